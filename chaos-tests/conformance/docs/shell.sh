@@ -90,7 +90,7 @@ create_orders() {
     seq 50 | duolog produce orders --partition 0 --key customer-7 &&
     duolog consume orders --group billing --from-beginning --max-records 50 &&
     duolog topic create %DLQ%billing --partitions 2 &&
-    seq 50 | duolog produce %DLQ%billing --partition 0 --header DLQ_ORIGIN_TOPIC=orders &&
+    seq 50 | duolog produce %DLQ%billing --partition 0 &&
     message_id=$(python3 "$REPOSITORY/chaos-tests/conformance/docs/clients.py" send)
 }
 

@@ -35,7 +35,7 @@ mod validate;
 pub use batch::RecordBatch;
 pub use batch::compression::Compression;
 pub use batch::error::{BatchError, BatchErrorKind};
-pub use batch::framing::{DECOMPRESSED_BYTES_MAX, HEADERS_MAX};
+pub use batch::framing::{DECOMPRESSED_BYTES_MAX, HEADERS_MAX, ORIGIN_TOPIC_HEADER, SHARE_ORIGIN_TOPIC_HEADER};
 pub use batch::header::{BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, BatchView, TimestampKind};
 pub use body::BodyCodec;
 pub use builder::{BatchBuilder, BuildError};

@@ -33,6 +33,8 @@ pub struct ValidationRules {
     pub requires_keys: bool,
     /// Whether a record may have one of [`crate::check_back::STEP_HEADERS`].
     pub allows_steps: bool,
+    /// Whether a record may have a header that names the original topic of a dead letter.
+    pub allows_origins: bool,
 }
 
 impl Default for ValidationRules {
@@ -45,6 +47,7 @@ impl Default for ValidationRules {
             compression_level: None,
             requires_keys: false,
             allows_steps: true,
+            allows_origins: true,
         }
     }
 }
@@ -120,6 +123,11 @@ fn check_records(batch: &RecordBatch, rules: &ValidationRules) -> Result<Timesta
         if frame.has_step && !rules.allows_steps {
             let what = "the headers duolog.prepare, duolog.commit and duolog.rollback need the topic config \
                         duolog.check.topic: set it, or remove the header";
+            first_error.get_or_insert(BatchError::Record { index: frame.index, what });
+        }
+        if frame.has_origin && !rules.allows_origins {
+            let what = "in a dead-letter or retry topic, only the broker sets the headers DLQ_ORIGIN_TOPIC and \
+                        __dlq.errors.topic: remove the header, or use another topic";
             first_error.get_or_insert(BatchError::Record { index: frame.index, what });
         }
         if !allowed.contains(&frame.timestamp.0) && frame.timestamp.0 != -1 && records.len() < REPORTED_RECORDS_MAX {

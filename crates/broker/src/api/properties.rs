@@ -4,9 +4,11 @@
 
 use std::borrow::Cow;
 
+pub use duolog_record::ORIGIN_TOPIC_HEADER;
 use duolog_record::Record;
 use duolog_record::light::LITE_TOPIC_HEADER;
-use duolog_types::{MessageType, PlaceBy, TimestampMs};
+use duolog_types::{MessageType, Offset, PlaceBy, TimestampMs, TopicPartition, limits};
+use md5::{Digest, Md5};
 
 use crate::api::messages::{
     BORN_TIME_HEADER, DELIVER_AT_HEADER, FIFO_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER, TAG_HEADER,
@@ -24,8 +26,12 @@ pub const TRACE_HEADER: &str = "__TRACE_CONTEXT";
 pub const ENCODING_HEADER: &str = "__ENCODING";
 /// Header with the priority of a message that has one.
 pub const PRIORITY_HEADER: &str = "__PRIORITY";
-/// Header of a dead letter or a retry with the name of the topic that it came from.
-pub const ORIGIN_TOPIC_HEADER: &str = "DLQ_ORIGIN_TOPIC";
+/// The prefix of the headers that name the origin of a dead letter or a retry.
+pub const ORIGIN_PREFIX: &str = "DLQ_ORIGIN_";
+/// Header with the partition in [`ORIGIN_TOPIC_HEADER`]. Without it, that topic is only the claim of a classic consumer.
+pub const ORIGIN_PARTITION_HEADER: &str = "DLQ_ORIGIN_PARTITION";
+/// Header with the offset in that partition.
+pub const ORIGIN_OFFSET_HEADER: &str = "DLQ_ORIGIN_OFFSET";
 /// Header with the number of times that a classic consumer sent the message back, unless that is 0.
 pub const RETRIES_HEADER: &str = "__RECONSUME_TIMES";
 /// Header with the application's flag of a classic producer's message, unless that is 0.
@@ -92,6 +98,22 @@ pub fn property_of(header: &str) -> Option<&str> {
 
 fn is_own(header: &str) -> bool {
     OWN_HEADERS.contains(&header) || header.starts_with(OWN_PREFIX)
+}
+
+/// Derives an id for a record without one: "01", like client ids, plus 32 hex digits.
+#[must_use]
+pub fn derived_id(partition: TopicPartition, offset: Offset) -> String {
+    let md5 = Md5::new()
+        .chain_update(partition.topic.0)
+        .chain_update(partition.partition.to_be_bytes())
+        .chain_update(offset.0.to_be_bytes());
+    format!("01{}", hex::encode_upper(md5.finalize()))
+}
+
+/// Whether a topic holds the dead letters or the retries of a RocketMQ consumer group.
+#[must_use]
+pub fn holds_copies(topic: &str) -> bool {
+    topic.starts_with(limits::DEAD_LETTER_TOPIC_PREFIX) || topic.starts_with(limits::RETRY_TOPIC_PREFIX)
 }
 
 /// The key of a record, if it is a message group. In a topic of type FIFO every key is one.
@@ -168,7 +190,7 @@ pub fn store_time(record: &Record) -> TimestampMs {
 #[cfg(test)]
 mod tests {
     use duolog_record::RecordHeader;
-    use duolog_types::Offset;
+    use duolog_types::TopicId;
 
     use super::*;
 
@@ -182,6 +204,12 @@ mod tests {
             value: None,
             headers,
         }
+    }
+
+    #[test]
+    fn derived_id_is_the_md5_of_the_location() {
+        let partition = TopicPartition { topic: TopicId([9; 16]), partition: 2 };
+        assert_eq!(derived_id(partition, Offset(7)), "014A90612AD3E34A2AAFA2E66A3A5B4043");
     }
 
     #[test]

@@ -37,8 +37,6 @@ pub struct SendBack {
     pub partition: TopicPartition,
     /// The message's offset.
     pub offset: Offset,
-    /// The id that the copy gets if the record has none.
-    pub message_id: String,
     /// A RocketMQ delay level. 0 means 3 plus the earlier retries. A negative level means a dead letter.
     pub delay_level: i32,
     /// The client's limit of retries, if it sent one. The group's explicit `retry.max.times` takes precedence.

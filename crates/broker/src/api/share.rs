@@ -20,7 +20,7 @@ pub const CLOSE_SESSION_EPOCH: i32 = -1;
 /// The prefix of the headers that describe a dead letter (KIP-1191).
 pub const DEAD_LETTER_HEADER_PREFIX: &str = "__dlq.errors.";
 /// Header of a dead letter with the topic of its record.
-pub const DEAD_LETTER_TOPIC_HEADER: &str = "__dlq.errors.topic";
+pub const DEAD_LETTER_TOPIC_HEADER: &str = duolog_record::SHARE_ORIGIN_TOPIC_HEADER;
 /// Header of a dead letter with the partition of its record.
 pub const DEAD_LETTER_PARTITION_HEADER: &str = "__dlq.errors.partition";
 /// Header of a dead letter with the offset of its record.

@@ -55,7 +55,7 @@ pub(crate) async fn send_one(
     let now = replica.clock().estimate();
     let deferred = deferred(message.delivery, now)?;
     let rules = match origin {
-        Origin::Producer => rocketmq_rules(&location.topic.row.config, now),
+        Origin::Producer => rocketmq_rules(&location.topic.row.name, &location.topic.row.config, now),
         Origin::Broker => ValidationRules::default(),
     };
     let batch = validate_batch(service, &replica, message.batch, &rules)?;

@@ -101,7 +101,7 @@ impl ValidBatch {
         }
         let (replica, config) = (service.replicas.get(location.group)?, &location.topic.row.config);
         let now = replica.clock().estimate();
-        let rules = kafka_rules(config, now);
+        let rules = kafka_rules(&location.topic.row.name, config, now);
         let batch = validate_batch(service, &replica, request.records, &rules)?;
         let split = split(&batch, config, now)?;
         let light_flags = light_flags::of_kafka_batch(&location, &batch)?;

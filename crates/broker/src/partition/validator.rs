@@ -4,10 +4,11 @@ use duolog_record::{BatchError, BatchErrorKind, Compression, ValidationRules};
 use duolog_replication::TimeEstimate;
 use duolog_types::{TimestampType, TopicConfig};
 
+use crate::api::properties::holds_copies;
 use crate::error::BrokerError;
 
 /// The rules for a Kafka producer's batch that arrives at `now`.
-pub(crate) fn kafka_rules(config: &TopicConfig, now: TimeEstimate) -> ValidationRules {
+pub(crate) fn kafka_rules(topic: &str, config: &TopicConfig, now: TimeEstimate) -> ValidationRules {
     let (before_ms, after_ms) = config.timestamp_window_ms();
     let (before_ms, after_ms) =
         (before_ms.saturating_add(now.uncertainty_ms), after_ms.saturating_add(now.uncertainty_ms));
@@ -22,13 +23,15 @@ pub(crate) fn kafka_rules(config: &TopicConfig, now: TimeEstimate) -> Validation
         compression_level: compression.and_then(|(_, level)| level),
         requires_keys: config.compacts(),
         allows_steps: config.check_topic().is_some(),
+        // A resend follows these headers with the permissions of an operator.
+        allows_origins: !holds_copies(topic) && !config.accepts_dead_letters(),
     }
 }
 
 /// The rules for a RocketMQ message. The front end enforces RocketMQ's size limit, so Kafka's default does not apply.
-pub(crate) fn rocketmq_rules(config: &TopicConfig, now: TimeEstimate) -> ValidationRules {
+pub(crate) fn rocketmq_rules(topic: &str, config: &TopicConfig, now: TimeEstimate) -> ValidationRules {
     // The front ends escape properties with these names, and nothing on their path would hide such a record.
-    let rules = ValidationRules { allows_steps: false, ..kafka_rules(config, now) };
+    let rules = ValidationRules { allows_steps: false, ..kafka_rules(topic, config, now) };
     // By value, so that a topic does not change when a tool writes back the configs that it was shown.
     match rules.batch_bytes_max == TopicConfig::default().max_message_bytes() {
         true => ValidationRules { batch_bytes_max: ValidationRules::default().batch_bytes_max, ..rules },
@@ -66,13 +69,13 @@ mod tests {
     #[test]
     fn uncertain_time_widens_the_timestamp_window() {
         let config = TopicConfig::new([("message.timestamp.before.max.ms", "10")]).unwrap();
-        assert_eq!(kafka_rules(&config, NOW).create_times, Some(490..=3_601_500));
+        assert_eq!(kafka_rules("t", &config, NOW).create_times, Some(490..=3_601_500));
     }
 
     #[test]
     fn default_kafka_size_limit_exempts_rocketmq_even_if_set() {
         let limit = |bytes: &str| {
-            rocketmq_rules(&TopicConfig::new([("max.message.bytes", bytes)]).unwrap(), NOW).batch_bytes_max
+            rocketmq_rules("t", &TopicConfig::new([("max.message.bytes", bytes)]).unwrap(), NOW).batch_bytes_max
         };
         assert!(limit("1048588") > 4 << 20);
         assert_eq!(limit("2000"), 2_000);

@@ -9,8 +9,12 @@ use duolog_types::{BrokerGroupId, TimestampMs, limits};
 
 use super::ack::{LedQueue, acknowledge_partition, led};
 use super::bad_receipt;
-use crate::api::messages::{BORN_TIME_HEADER, Consumer, Delivery, ReceiptHandle, SendMessage, dead_letter_topic};
-use crate::api::properties::ORIGIN_TOPIC_HEADER;
+use crate::api::messages::{
+    BORN_TIME_HEADER, Consumer, Delivery, MESSAGE_ID_HEADER, ReceiptHandle, SendMessage, dead_letter_topic,
+};
+use crate::api::properties::{
+    ORIGIN_OFFSET_HEADER, ORIGIN_PARTITION_HEADER, ORIGIN_PREFIX, ORIGIN_TOPIC_HEADER, derived_id, text,
+};
 use crate::api::{ItemResult, TopicRef};
 use crate::controller::internal_topics::{self, ensure_colocated_partition};
 use crate::deferred::{Origin, send_one};
@@ -66,6 +70,7 @@ async fn move_to_dead_letters(
     let (name, _) = consumers::configured(&service.metadata.catalog(), group);
     let (topic, partition) = ensure_partition(service, &name, origin.replica.id()).await?;
     add_origin(&mut record, &origin);
+    keep_id(&mut record, &origin);
     let message = SendMessage {
         topic,
         partition,
@@ -105,11 +110,19 @@ pub(super) fn check_capacity(catalog: &MetadataImage, topic: &str, prefix: &str)
     Err(BrokerError::InvalidRequest(message))
 }
 
-/// Adds headers with the topic, partition and offset that a record was read from.
+/// Adds headers with the topic, partition and offset that a record was read from. They replace any that it has.
 pub(super) fn add_origin(record: &mut Record, origin: &PartitionReader) {
+    record.headers.retain(|header| !header.key.starts_with(ORIGIN_PREFIX.as_bytes()));
     record.headers.push(RecordHeader::text(ORIGIN_TOPIC_HEADER, origin.topic.row.name.as_str()));
-    record.headers.push(RecordHeader::text("DLQ_ORIGIN_PARTITION", origin.partition.partition.to_string()));
-    record.headers.push(RecordHeader::text("DLQ_ORIGIN_OFFSET", record.offset.to_string()));
+    record.headers.push(RecordHeader::text(ORIGIN_PARTITION_HEADER, origin.partition.partition.to_string()));
+    record.headers.push(RecordHeader::text(ORIGIN_OFFSET_HEADER, record.offset.to_string()));
+}
+
+/// Stores the id that consumers have seen, if it was derived from the record's position.
+pub(super) fn keep_id(record: &mut Record, origin: &PartitionReader) {
+    if text(record, MESSAGE_ID_HEADER).is_none() {
+        record.headers.push(RecordHeader::text(MESSAGE_ID_HEADER, derived_id(origin.partition, record.offset)));
+    }
 }
 
 /// Builds a batch with a copy of a record. Its timestamp is now, which restarts retention; a header keeps the born time.

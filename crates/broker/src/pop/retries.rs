@@ -10,10 +10,10 @@ use duolog_types::{BrokerGroupId, TimestampMs, limits};
 
 use super::dead_letters;
 use crate::activity::Volume;
-use crate::api::messages::{DELIVER_AT_HEADER, Delivery, MESSAGE_ID_HEADER, STORE_TIME_HEADER, SendMessage, Sent};
+use crate::api::messages::{DELIVER_AT_HEADER, Delivery, STORE_TIME_HEADER, SendMessage, Sent};
 use crate::api::properties::{
     DELAY_LEVEL_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, TIMER_DELAY_MS_HEADER,
-    TIMER_DELAY_SEC_HEADER, text,
+    TIMER_DELAY_SEC_HEADER, holds_copies, text,
 };
 use crate::api::queues::{Resend, SendBack, retry_topic};
 use crate::api::{ItemResult, TopicRef};
@@ -71,16 +71,18 @@ impl PopService {
     /// `NotLeader`, `LeaderNotAvailable`, `RequestTimedOut`; `OffsetOutOfRange` if the message is not stored. The consumer
     /// then keeps its own copy.
     pub async fn send_back(&self, request: SendBack) -> ItemResult<()> {
-        let SendBack { group, partition, offset, message_id, delay_level, retries_max } = request;
+        let SendBack { group, partition, offset, delay_level, retries_max } = request;
         let origin = self.partitions.reader_by_id(partition)?;
         let Some(mut record) = self.partitions.message_at(partition, offset).await? else {
             let (start, end) = (origin.log_start()?, origin.check_leader().await?.last_stable_offset);
             return Err(BrokerError::OffsetOutOfRange { found: offset.0, start: start.0, end_inclusive: end.0 });
         };
-        if text(&record, ORIGIN_TOPIC_HEADER).is_none() {
+        // In any other topic, a producer may have set the header.
+        if !holds_copies(&origin.topic.row.name) || text(&record, ORIGIN_TOPIC_HEADER).is_none() {
             dead_letters::add_origin(&mut record, &origin);
         }
-        let retries = count_retry(&mut record, message_id);
+        dead_letters::keep_id(&mut record, &origin);
+        let retries = count_retry(&mut record);
         let levels = &self.settings.delay_levels;
         let level =
             next_level(retries, limit(self, &group, retries_max), delay_level).map(|level| levels.nearest(level));
@@ -159,13 +161,10 @@ fn is_orderly(service: &PopService, group: &GroupId, broker_group: BrokerGroupId
 }
 
 /// Gives a record the headers of its next retry. Returns the number of earlier retries.
-fn count_retry(record: &mut Record, message_id: String) -> u32 {
+fn count_retry(record: &mut Record) -> u32 {
     let retries: u32 = text(record, RETRIES_HEADER).and_then(|count| count.parse().ok()).unwrap_or(0);
     record.headers.retain(|header| !DROPPED_HEADERS.iter().any(|name| header.key == name.as_bytes()));
     record.headers.push(RecordHeader::text(RETRIES_HEADER, retries.saturating_add(1).to_string()));
-    if text(record, MESSAGE_ID_HEADER).is_none() {
-        record.headers.push(RecordHeader::text(MESSAGE_ID_HEADER, message_id));
-    }
     retries
 }
 

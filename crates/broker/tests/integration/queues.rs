@@ -6,7 +6,9 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{
     BORN_TIME_HEADER, DELIVER_AT_HEADER, Delivery, Filter, MESSAGE_ID_HEADER, Pull, Pulled,
 };
-use duolog_broker::api::properties::{KIND_HEADER, ORIGIN_TOPIC_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER};
+use duolog_broker::api::properties::{
+    KIND_HEADER, ORIGIN_TOPIC_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, derived_id,
+};
 use duolog_broker::api::queues::{Queue, Resend, SendBack};
 use duolog_broker::api::{ConfigEdit, TopicRef};
 use duolog_record::{BatchBuilder, Record};
@@ -50,7 +52,6 @@ fn send_back(node: &Node, queue: &Queue, offset: i64) -> Result<(), BrokerError>
         group: group(),
         partition: queue.partition,
         offset: Offset(offset),
-        message_id: format!("id of {}", queue.topic),
         delay_level: 1,
         retries_max: Some(2),
     }))
@@ -157,8 +158,13 @@ fn message_is_retried_until_the_limit_and_then_becomes_a_dead_letter() {
     let node = Node::with_topic(&[]);
     node.create_topic(RETRIES, &[("message.type", "MIXED"), ("max.message.bytes", "1000")]);
     let (value, far) = ("x".repeat(2_000), after(3_600_000).to_string());
-    let headers =
-        [("a", "1"), (DELIVER_AT_HEADER, far.as_str()), (KIND_HEADER, "TRANSACTION"), (PRODUCER_GROUP_HEADER, "p")];
+    let headers = [
+        ("a", "1"),
+        (ORIGIN_TOPIC_HEADER, "other"),
+        (DELIVER_AT_HEADER, far.as_str()),
+        (KIND_HEADER, "TRANSACTION"),
+        (PRODUCER_GROUP_HEADER, "p"),
+    ];
     node.send_at(TimestampMs(7), &value, Some("key"), &headers);
     let (mut queue, mut offset) = (first_queue(&node), 0);
     for (topic, at, retries, delay_ms) in
@@ -174,7 +180,7 @@ fn message_is_retried_until_the_limit_and_then_becomes_a_dead_letter() {
             ("a", "1"),
             (RETRIES_HEADER, retries),
             (ORIGIN_TOPIC_HEADER, "t"),
-            (MESSAGE_ID_HEADER, "id of t"),
+            (MESSAGE_ID_HEADER, &derived_id(first_queue(&node).partition, Offset(0))),
             (BORN_TIME_HEADER, "7"),
         ] {
             assert_eq!(header(&copy, name), [expected], "{name} of retry {retries}");

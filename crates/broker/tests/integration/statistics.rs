@@ -19,9 +19,7 @@ fn traffic_counts_for_its_broker_group_topic_and_consumer_group() {
     node.send_each(&["a", "b", "c"]);
     node.send_to(1, TimestampMs(1), "d", None, &[]);
     assert_eq!(node.receive(16, HOUR_MS).len(), 4);
-    let message_id = String::new();
-    let failed =
-        SendBack { group: group(), partition, offset: Offset(0), message_id, delay_level: 9, retries_max: None };
+    let failed = SendBack { group: group(), partition, offset: Offset(0), delay_level: 9, retries_max: None };
     node.runtime.block_on(node.broker.pop().send_back(failed)).unwrap();
     for offset in [1, 3] {
         let pull = Pull { group: puller.clone(), ..pull_request(Offset(offset)) };

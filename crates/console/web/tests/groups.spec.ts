@@ -64,7 +64,7 @@ test("a dead letter is traced and resent", async ({ page, cluster }) => {
 
   await page.goto(cluster.url("groups/mailer/dead-letters"));
   await button(row(page, "undeliverable"), "Resend").click();
-  await expect(dialog(page).getByLabel("Target topic")).toHaveValue("mails");
+  await expect(dialog(page).getByLabel("Target topic")).toHaveValue("");
   await submit(page, "Resend");
 
   await row(page, "undeliverable").getByText("undeliverable").click();

@@ -21,6 +21,10 @@ use crate::{BATCH_HEADER_BYTES, BatchError, BatchView, Compression, RecordBatch,
 pub const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 /// Maximum headers per record. A header of two bytes can take a hundred in memory.
 pub const HEADERS_MAX: u32 = 1 << 16;
+/// Header of a dead letter or a retry with the name of the topic that it came from.
+pub const ORIGIN_TOPIC_HEADER: &str = "DLQ_ORIGIN_TOPIC";
+/// Header of a share group's dead letter with the topic of its record (KIP-1191).
+pub const SHARE_ORIGIN_TOPIC_HEADER: &str = "__dlq.errors.topic";
 /// The buffer between a decoder and the parser: one block of LZ4 as clients write it.
 pub(crate) const STREAM_BUFFER_BYTES: usize = 64 << 10;
 
@@ -42,6 +46,16 @@ pub(crate) struct Frame {
     pub headers_start: usize,
     /// Whether it has one of [`STEP_HEADERS`].
     pub has_step: bool,
+    /// Whether it has [`ORIGIN_TOPIC_HEADER`] or [`SHARE_ORIGIN_TOPIC_HEADER`].
+    pub has_origin: bool,
+}
+
+/// The header keys that validation tells apart.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum HeaderKind {
+    Step,
+    Origin,
+    Other,
 }
 
 impl RecordBatch {
@@ -140,15 +154,29 @@ impl<R: BufRead> Parser<R> {
             return Err("more than 65536 headers");
         }
         let headers_start = input.position;
-        let mut has_step = false;
+        let (mut has_step, mut has_origin) = (false, false);
         for _ in 0..header_count {
-            has_step |= input.header_key().ok_or("header key length out of range")?.ok_or("null header key")?;
+            let kind = input.header_key().ok_or("header key length out of range")?.ok_or("null header key")?;
+            has_step |= kind == HeaderKind::Step;
+            has_origin |= kind == HeaderKind::Origin;
             input.blob().ok_or("header value length out of range")?;
         }
         let offset = Offset(self.base_offset.0.saturating_add(i64::from(delta)));
         let timestamp = self.log_append_time.unwrap_or(TimestampMs(create_time));
         let end = input.position;
-        Ok(Frame { index, offset, timestamp, size_bytes, end, key, value, header_count, headers_start, has_step })
+        Ok(Frame {
+            index,
+            offset,
+            timestamp,
+            size_bytes,
+            end,
+            key,
+            value,
+            header_count,
+            headers_start,
+            has_step,
+            has_origin,
+        })
     }
 }
 
@@ -199,29 +227,41 @@ impl<R: BufRead> Input<R> {
         self.skip(length).map(Some)
     }
 
-    /// Like [`Self::blob`], but returns whether the bytes are one of [`STEP_HEADERS`]. Validation needs that for every
+    /// Like [`Self::blob`], but returns the kind of a header key. Validation needs that for every
     /// batch, and a second pass would decompress the batch again.
     #[allow(clippy::option_option)]
     #[inline(always)]
-    fn header_key(&mut self) -> Option<Option<bool>> {
+    fn header_key(&mut self) -> Option<Option<HeaderKind>> {
         let length = match self.varint()? {
             -1 => return Some(None),
             length => usize::try_from(length).ok()?,
         };
-        if (COMMIT_HEADER.len()..=ROLLBACK_HEADER.len()).contains(&length) && self.buffered()?[0] == b'd' {
-            return self.is_step_header(length).map(Some);
+        let first_byte = match length {
+            _ if (COMMIT_HEADER.len()..=ROLLBACK_HEADER.len()).contains(&length) => Some(b'd'),
+            _ if length == ORIGIN_TOPIC_HEADER.len() => Some(b'D'),
+            _ if length == SHARE_ORIGIN_TOPIC_HEADER.len() => Some(b'_'),
+            _ => None,
+        };
+        if let Some(byte) = first_byte
+            && self.buffered()?[0] == byte
+        {
+            return self.header_kind(length).map(Some);
         }
-        self.skip(length).map(|_| Some(false))
+        self.skip(length).map(|_| Some(HeaderKind::Other))
     }
 
     /// Reads by bytes, because the key may be split between two buffers.
     #[cold]
-    fn is_step_header(&mut self, length: usize) -> Option<bool> {
-        let mut key = [0; ROLLBACK_HEADER.len()];
+    fn header_kind(&mut self, length: usize) -> Option<HeaderKind> {
+        let mut key = [0; SHARE_ORIGIN_TOPIC_HEADER.len()];
         for byte in &mut key[..length] {
             *byte = self.byte()?;
         }
-        Some(STEP_HEADERS.iter().any(|name| name.as_bytes() == &key[..length]))
+        Some(match std::str::from_utf8(&key[..length]) {
+            Ok(ORIGIN_TOPIC_HEADER | SHARE_ORIGIN_TOPIC_HEADER) => HeaderKind::Origin,
+            Ok(name) if STEP_HEADERS.contains(&name) => HeaderKind::Step,
+            _ => HeaderKind::Other,
+        })
     }
 
     #[inline(always)]

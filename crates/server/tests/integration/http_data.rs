@@ -189,7 +189,7 @@ fn finds_and_resends(http: Http) {
 
 fn resends_dead_letters_of_share_groups(http: Http) {
     http.ok("POST /topics", r#"{"name": "jobs", "partitions": 2}"#);
-    http.ok("POST /topics", r#"{"name": "letters", "configs": {"errors.deadletterqueue.group.enable": "true"}}"#);
+    http.ok("POST /topics", r#"{"name": "letters"}"#);
     http.ok("POST /topics/jobs/records", r#"{"records": [{"partition": 1, "value": "original"}]}"#);
     let letters = [("0", Some("copy")), ("0", None), ("9", None)].map(|(offset, value)| {
         let headers = [("topic", "jobs"), ("partition", "1"), ("offset", offset)];
@@ -197,6 +197,8 @@ fn resends_dead_letters_of_share_groups(http: Http) {
         json!({"partition": 0, "value": value, "headers": headers})
     });
     http.ok("POST /topics/letters/records", &json!({ "records": letters }).to_string());
+    http.ok("PATCH /topics/letters/configs", r#"{"set": {"errors.deadletterqueue.group.enable": "true"}}"#);
+    http.fails("POST /topics/letters/records", &json!({ "records": letters }).to_string(), 400, "only the broker");
     http.ok("POST /topics/letters/partitions/0/records/0/resend", "{}");
     http.ok("POST /topics/letters/partitions/0/records/1/resend", "{}");
     http.fails("POST /topics/letters/partitions/0/records/2/resend", "{}", 404, "has no copy");

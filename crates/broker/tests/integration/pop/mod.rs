@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use crate::common::{Node, TIMEOUT, fetch_request, until};
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{ConnectionId, DeliveredMessage, Receive};
+use duolog_broker::api::properties::derived_id;
 use duolog_broker::api::{GroupId, OffsetQuery, TopicRef};
 use duolog_record::BatchBuilder;
 use duolog_types::TimestampMs;
@@ -276,6 +277,7 @@ fn message_over_max_attempts_is_dead_lettered() {
     let headers: Vec<(&[u8], &[u8])> =
         poison.record.headers.iter().map(|header| (&header.key[..], header.value.as_deref().unwrap())).collect();
     assert_eq!(headers[..2], [(&b"colour"[..], &b"red"[..]), (b"DLQ_ORIGIN_TOPIC", b"t")]);
+    assert!(headers.contains(&(b"UNIQ_KEY", derived_id(receipt.partition, receipt.offset).as_bytes())));
     assert!(node.receive_with(|request| request.attempts_max = 2).unwrap().is_empty());
 }
 

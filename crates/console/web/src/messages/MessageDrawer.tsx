@@ -148,7 +148,7 @@ export function Resend(props: MessageProps) {
     return `${client_id} has consumed the message`;
   }
   async function toTopic(fields: Fields) {
-    const request = { params: recordPath(props), body: { to: fields("to").trim() } };
+    const request = { params: recordPath(props), body: { to: fields("to").trim() || undefined } };
     const copy = await call(api.POST("/api/v1/topics/{topic}/partitions/{partition}/records/{offset}/resend", request));
     return `Sent a copy to ${copy.topic}, partition ${copy.partition}`;
   }
@@ -186,7 +186,7 @@ export function Resend(props: MessageProps) {
             Every consumer group of the target topic receives a copy, even if it has consumed the original. The original
             stays where it is.
           </p>
-          <Input label="Target topic" name="to" defaultValue={originOf(props.record) ?? props.topic} required />
+          <Input label="Target topic" name="to" hint="Optional. By default, the original topic and partition." />
         </>
       )}
     </FormDialog>

@@ -3,11 +3,8 @@
 
 use duolog_admin_api::{self as api, Header, MessageFields, Payload};
 use duolog_broker::api::messages::{BORN_TIME_HEADER, STORE_TIME_HEADER};
-use duolog_broker::api::properties::{BORN_HOST_HEADER, STORE_HOST_HEADER, property_of};
+use duolog_broker::api::properties::{BORN_HOST_HEADER, ORIGIN_PREFIX, STORE_HOST_HEADER, property_of};
 use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, Record, TAG_HEADER};
-
-/// The prefix of the headers that name the origin of a dead letter.
-pub(super) const ORIGIN_PREFIX: &str = "DLQ_ORIGIN_";
 
 /// Converts a record, and cuts its value to at most `value_bytes_max`.
 pub(super) fn shown(partition: u32, record: &Record, value_bytes_max: usize) -> api::Record {

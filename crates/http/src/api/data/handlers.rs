@@ -12,7 +12,7 @@ use duolog_types::AclOperation::{Delete, Describe, Read, Write};
 use duolog_types::Offset;
 
 use super::configs::{self, Owner};
-use super::{Context, clients, groups, lite_topics, messages, now, produce, read, reset, scan, topics};
+use super::{Context, clients, groups, lite_topics, messages, now, produce, read, resend, reset, scan, topics};
 use crate::error::ApiResult;
 use crate::extract::{Json, Name, Path, Query, RawBody};
 use crate::routes::Permission::{Cluster, Group, InHandler, Topic};
@@ -230,7 +230,7 @@ async fn resend_message(
     Path((Name(topic), partition, offset)): Path<(Name, u32, i64)>,
     Json(body): Json<Resend>,
 ) -> ApiResult<Json<Resent>> {
-    messages::resend(&context, &topic, partition, offset, body).await.map(Json)
+    resend::resend(&context, &topic, partition, offset, body).await.map(Json)
 }
 
 /// Resends a message to one consumer group, and returns the result of its listener.

@@ -1,4 +1,4 @@
-//! Single messages: search, trace, and resend. A record of an open or aborted Kafka transaction is not a message.
+//! Single messages: search, trace, and direct delivery. A record of an open or aborted Kafka transaction is not a message.
 //!
 //! Leaders know which batches may contain an id or key, so such a search reads few batches. A RocketMQ message id contains its
 //! creation time, which narrows the search. A search by value reads every batch.
@@ -7,24 +7,19 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use duolog_admin_api::{
-    self as api, Deliver, Delivered, ErrorCode, GroupProgress, Resend, Resent, SearchQuery, SearchResult, Trace,
-    TraceEvent,
+    self as api, Deliver, Delivered, ErrorCode, GroupProgress, SearchQuery, SearchResult, Trace, TraceEvent,
 };
-use duolog_broker::api::messages::BORN_TIME_HEADER;
-use duolog_broker::api::properties::{ORIGIN_TOPIC_HEADER, RETRIES_HEADER};
+use duolog_broker::api::properties::{ORIGIN_TOPIC_HEADER, holds_copies};
 use duolog_broker::api::search::Criterion;
-use duolog_broker::api::share::{
-    DEAD_LETTER_HEADER_PREFIX, DEAD_LETTER_OFFSET_HEADER, DEAD_LETTER_PARTITION_HEADER, DEAD_LETTER_TOPIC_HEADER,
-};
 use duolog_broker::api::{TopicRef, TopicView};
 use duolog_broker::{BrokerError, PartitionRange};
-use duolog_record::{Compression, Record, RecordHeader};
+use duolog_record::Record;
 use duolog_rocketmq::clients::DirectMessage;
-use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, RETRY_TOPIC_PREFIX, TRACE_TOPIC};
+use duolog_types::limits::TRACE_TOPIC;
 use duolog_types::{AclOperation, Action, Offset, QuotaKind, TimestampMs, TopicPartition};
 
 use super::cursor::Position;
-use super::fields::{ORIGIN_PREFIX, header, made_ms};
+use super::fields::{header, made_ms};
 use super::partitions::no_leader;
 use super::read::{LIMIT_MAX, Reader};
 use super::scan::{Goal, Scanned};
@@ -54,7 +49,8 @@ pub(super) async fn search(context: &Context, name: &str, query: SearchQuery) ->
         (None, None, Some(part)) if !part.is_empty() => (None, Criterion::Value(part)),
         _ => return Err(ApiError::invalid("expected exactly one of `id`, `key` and `value`, and not an empty one")),
     };
-    let since_ms = query.since_ms.or(default);
+    // The copy of a Kafka record has a derived id, which contains no time.
+    let since_ms = query.since_ms.or(default.filter(|since| !holds_copies(name) && *since <= now(context).0));
     throttle(context, QuotaKind::Consume, 0).await?;
     let mut found = find(context, &view, since_ms, &Goal::Search { criterion, until_ms: query.until_ms, limit }).await;
     found.keep_oldest(limit);
@@ -67,7 +63,7 @@ pub(super) async fn search(context: &Context, name: &str, query: SearchQuery) ->
     })
 }
 
-async fn find(context: &Context, view: &TopicView, since_ms: Option<i64>, goal: &Goal) -> Scanned {
+pub(super) async fn find(context: &Context, view: &TopicView, since_ms: Option<i64>, goal: &Goal) -> Scanned {
     let positions =
         vec![since_ms.map_or(Position::Earliest, |since| Position::Time(since.max(0))); view.partitions.len()];
     Reader { context, view, positions, read_committed: true, time_max: TIME_MAX }.scan(goal).await
@@ -144,60 +140,6 @@ fn event(record: api::Record) -> Option<TraceEvent> {
     })
 }
 
-pub(super) async fn resend(
-    context: &Context,
-    name: &str,
-    partition: u32,
-    offset: i64,
-    request: Resend,
-) -> ApiResult<Resent> {
-    let view = topic(context, AclOperation::Read, name)?;
-    let stored = decoded_at(context, &view, partition, offset).await?;
-    let (origin, _, record) = original(context, &view, partition, stored).await?;
-    let to = request.to.unwrap_or(origin);
-    let target = topic(context, AclOperation::Write, &to).map_err(|failure| {
-        ApiError::new(failure.code, format!("cannot resend to topic {to:?}: {}", failure.message))
-    })?;
-    let partition = produce::placer(context, &target)?(&record);
-    let records = vec![(partition, copy(record, now(context)))];
-    // The original may have met the size limit only because it was compressed.
-    let stored = produce::store(context, &target, records, Compression::Zstd).await?;
-    Ok(Resent { topic: to, partition, offset: stored.first().and_then(|position| position.offset) })
-}
-
-/// The topic, partition and content of a dead letter's original. Any other record is its own original.
-async fn original(
-    context: &Context,
-    view: &TopicView,
-    partition: u32,
-    record: Record,
-) -> ApiResult<(String, u32, Record)> {
-    let Some((name, partition, offset)) = share_origin(&record).filter(|_| view.config.accepts_dead_letters()) else {
-        let origin = header(&record, ORIGIN_TOPIC_HEADER).filter(|_| view.name.starts_with(DEAD_LETTER_TOPIC_PREFIX));
-        return Ok((origin.unwrap_or(&view.name).to_owned(), partition, record));
-    };
-    if record.key.is_some() || record.value.is_some() || !record.headers.iter().all(describes_dead_letter) {
-        return Ok((name, partition, record));
-    }
-    let read = async { decoded_at(context, &topic(context, AclOperation::Read, &name)?, partition, offset).await };
-    let record = read.await.map_err(|failure: ApiError| {
-        let reason = "the dead letter has no copy of its record (errors.deadletterqueue.copy.record.enable)";
-        ApiError::new(failure.code, format!("{reason}, and the original cannot be read: {}", failure.message))
-    })?;
-    Ok((name, partition, record))
-}
-
-/// The topic, partition and offset that a share group's dead letter names.
-fn share_origin(record: &Record) -> Option<(String, u32, i64)> {
-    let partition = header(record, DEAD_LETTER_PARTITION_HEADER)?.parse().ok()?;
-    let offset = header(record, DEAD_LETTER_OFFSET_HEADER)?.parse().ok()?;
-    Some((header(record, DEAD_LETTER_TOPIC_HEADER)?.to_owned(), partition, offset))
-}
-
-fn describes_dead_letter(header: &RecordHeader) -> bool {
-    [ORIGIN_PREFIX, DEAD_LETTER_HEADER_PREFIX].iter().any(|prefix| header.key.starts_with(prefix.as_bytes()))
-}
-
 /// A dead letter or a retry reaches the listener under its original topic.
 pub(super) async fn deliver(
     context: &Context,
@@ -209,8 +151,7 @@ pub(super) async fn deliver(
     let view = topic(context, AclOperation::Read, name)?;
     context.caller.authorize(Action::on_group(AclOperation::Read, &group))?;
     let record = decoded_at(context, &view, partition, offset).await?;
-    let is_copy = name.starts_with(DEAD_LETTER_TOPIC_PREFIX) || name.starts_with(RETRY_TOPIC_PREFIX);
-    let origin = header(&record, ORIGIN_TOPIC_HEADER).filter(|_| is_copy).unwrap_or(name);
+    let origin = header(&record, ORIGIN_TOPIC_HEADER).filter(|_| holds_copies(name)).unwrap_or(name);
     // The listener cannot tell the message from one that was sent to that topic.
     context.caller.authorize(Action::on_topic(AclOperation::Write, origin))?;
     let consumer = clients::listener(context, &group, client_id.as_deref(), origin).await?;
@@ -227,45 +168,15 @@ pub(super) async fn deliver(
     Ok(Delivered { client_id, failure: (!result.is_success()).then_some(failure) })
 }
 
-async fn decoded_at(context: &Context, view: &TopicView, partition: u32, offset: i64) -> ApiResult<Record> {
+pub(super) async fn decoded_at(context: &Context, view: &TopicView, partition: u32, offset: i64) -> ApiResult<Record> {
     let api::Record { key, value, headers, timestamp_ms, .. } = record_at(context, view, partition, offset).await?;
     let stored = api::NewRecord { key, value, headers, partition: None, timestamp_ms: None };
     Ok(Record { timestamp: TimestampMs(timestamp_ms), ..produce::decode(0, stored, now(context))?.1 })
 }
 
-/// Copies a message without the dead-letter origin headers. Retries and retention start again, and a header keeps the
-/// creation time.
-fn copy(mut record: Record, now: TimestampMs) -> Record {
-    record.headers.retain(|header| !describes_dead_letter(header) && header.key != RETRIES_HEADER);
-    if header(&record, BORN_TIME_HEADER).is_none() {
-        record.headers.push(RecordHeader::text(BORN_TIME_HEADER, record.timestamp.to_string()));
-    }
-    Record { timestamp: now, ..record }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn resent_message_has_new_timestamp_and_keeps_born_time() {
-        let (origin, born) = (RecordHeader::text(ORIGIN_TOPIC_HEADER, "t"), RecordHeader::text(BORN_TIME_HEADER, "5"));
-        for (headers, born) in [(vec![origin], "1"), (vec![born], "5")] {
-            let dead = Record {
-                offset: Offset(3),
-                timestamp: TimestampMs(1),
-                arrival: Record::NO_ARRIVAL,
-                key: None,
-                value: None,
-                headers,
-            };
-            let sent = copy(dead, TimestampMs(7));
-            assert_eq!(
-                (sent.timestamp, sent.headers),
-                (TimestampMs(7), vec![RecordHeader::text(BORN_TIME_HEADER, born)])
-            );
-        }
-    }
 
     #[test]
     fn out_of_range_offset_error_shows_valid_range() {

@@ -14,6 +14,7 @@ mod messages;
 mod partitions;
 mod produce;
 mod read;
+mod resend;
 mod reset;
 mod scan;
 mod topics;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use duolog_broker::Boundary;
+use duolog_broker::api::properties::derived_id;
 use duolog_broker::api::queues::Queue;
 use duolog_broker::api::search::{Criterion, Search};
 use duolog_record::Record;
@@ -12,7 +13,6 @@ use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
 use serde_json::json;
 use tokio::sync::Semaphore;
 
-use crate::common::message::derived_id;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};

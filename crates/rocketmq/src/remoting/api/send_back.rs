@@ -2,7 +2,6 @@
 
 use duolog_broker::api::queues::SendBack;
 
-use crate::common::message::derived_id;
 use crate::remoting::access;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
@@ -22,7 +21,6 @@ pub(super) async fn send_back(server: &Server, request: &Request) -> Result<Comm
         group,
         partition: queue.partition,
         offset,
-        message_id: derived_id(queue.partition, offset),
         delay_level: command.optional("delayLevel")?.unwrap_or(0),
         retries_max: command.optional::<i32>("maxReconsumeTimes")?.and_then(|count| u32::try_from(count).ok()),
     };

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
 use duolog_broker::api::messages::{Delivery, TopicHead};
+use duolog_broker::api::properties::derived_id;
 use duolog_broker::api::queues::Queue;
 use duolog_record::{Compression, Record, RecordBatch, RecordHeader};
 use duolog_types::{
@@ -260,7 +261,7 @@ fn batch_has_a_record_per_message_and_no_delay() {
     let batch = records(converted.batch);
     let messages: Vec<Message<'_>> = batch.iter().map(received).collect();
     assert_eq!(messages.iter().map(|message| message.flag).collect::<Vec<_>>(), [1, 2, 3]);
-    let derived = |offset| crate::common::message::derived_id(queue(MessageType::Mixed).partition, Offset(offset));
+    let derived = |offset| derived_id(queue(MessageType::Mixed).partition, Offset(offset));
     let expected = ["A".to_owned(), derived(1), derived(2)].map(|id| format!("UNIQ_KEY={id}"));
     assert_eq!(messages.iter().map(shown).collect::<Vec<_>>(), expected);
 

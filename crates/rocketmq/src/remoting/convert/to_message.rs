@@ -14,13 +14,13 @@ use duolog_broker::api::messages::{BORN_TIME_HEADER, DELIVER_AT_HEADER, KEYS_HEA
 use duolog_broker::api::properties::{
     BORN_HOST_HEADER, DELAY_LEVEL_HEADER, ENCODING_HEADER, FLAG_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER,
     PRIORITY_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, SHARDING_KEY, TIMER_DELAY_MS_HEADER,
-    TIMER_DELAY_SEC_HEADER, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, message_group, property_of, store_time,
+    TIMER_DELAY_SEC_HEADER, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, derived_id, message_group, property_of,
+    store_time,
 };
 use duolog_broker::api::queues::Queue;
 use duolog_record::{BodyCodec, Record};
 use duolog_types::{MessageType, limits};
 
-use crate::common::message::derived_id;
 use crate::proto::Encoding;
 use crate::proto::MessageType as Kind;
 use crate::remoting::protocol::message::{Message, Properties, TOPIC_BYTES_MAX, is_representable, property};

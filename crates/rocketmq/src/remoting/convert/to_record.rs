@@ -11,8 +11,8 @@ use duolog_broker::api::messages::{
     TAG_HEADER, TopicHead,
 };
 use duolog_broker::api::properties::{
-    BORN_HOST_HEADER, CHECK_IMMUNITY, CHECK_TIMES, DELAY_LEVEL_HEADER, FLAG_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER,
-    PRIORITY_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, SHARDING_KEY, TIMER_DELAY_MS_HEADER,
+    BORN_HOST_HEADER, CHECK_IMMUNITY, CHECK_TIMES, DELAY_LEVEL_HEADER, FLAG_HEADER, KIND_HEADER, ORIGIN_PREFIX,
+    ORIGIN_TOPIC_HEADER, PRIORITY_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, SHARDING_KEY, TIMER_DELAY_MS_HEADER,
     TIMER_DELAY_SEC_HEADER, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, header_of,
 };
 use duolog_record::{BatchBuilder, Compression};
@@ -227,6 +227,8 @@ fn split_properties(text: &str, is_retry: bool) -> (SystemProperties<'_>, Vec<He
             property::TIMER_DELIVER_MS => &mut system.deliver_at_ms,
             property::TIMER_OUT_MS => &mut system.fired_timer,
             property::TIMER_DELETE_KEY => &mut system.cancelled_timer,
+            // Only the broker states the position of an original.
+            _ if is_retry && name.starts_with(ORIGIN_PREFIX) => continue,
             _ if TRANSIENT.contains(&name) => continue,
             _ => {
                 if name == CHECK_IMMUNITY {

@@ -8,6 +8,7 @@ mod consumers;
 mod groups;
 mod light;
 mod reading;
+mod resend;
 mod setup;
 mod shutdown;
 mod statistics;

@@ -13,12 +13,11 @@ use duolog_broker::api::lite::LITE_TOPIC_HEADER;
 use duolog_broker::api::messages::{BORN_TIME_HEADER, DELIVER_AT_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, TAG_HEADER};
 use duolog_broker::api::properties::{
     BORN_HOST_HEADER, ENCODING_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER, PRIORITY_HEADER, SHARDING_KEY,
-    STORE_HOST_HEADER, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, message_group, property_of, store_time,
+    STORE_HOST_HEADER, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, derived_id, message_group, property_of, store_time,
 };
 use duolog_record::Record;
 use duolog_types::{TimestampMs, TopicPartition};
 
-use crate::common::message::derived_id;
 use crate::grpc::protocol::digest;
 use crate::grpc::protocol::time::to_timestamp;
 use crate::grpc::protocol::validator::Kind;

@@ -45,6 +45,9 @@ pub(super) async fn send(server: &Server, request: &Request) -> Result<Command> 
     // The rare paths are boxed, so that they do not enlarge the future of every send.
     if let Some(group) = header.topic.strip_prefix(limits::RETRY_TOPIC_PREFIX) {
         let group = group_named(group)?;
+        if let Some(origin) = find_property(header.properties, property::RETRY_TOPIC) {
+            access::require_topic(server, request, AclOperation::Read, origin)?;
+        }
         let serve_locally = || resend(server, request, &header, &group);
         return Box::pin(at_leader(server, request, request.broker_group(), serve_locally)).await;
     }
