@@ -1,13 +1,10 @@
 //! Validation of sent messages, with the protocol's error codes.
 
-use std::collections::HashSet;
-use std::sync::LazyLock;
-
 use duolog_broker::api::lite::LIGHT_QUEUES_HEADER;
 use duolog_types::MessageType;
 
 use crate::common::lite;
-use crate::common::message::BODY_BYTES_MAX;
+use crate::common::message::{BODY_BYTES_MAX, is_system_property};
 use crate::grpc::protocol::digest;
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::proto::{self, Code, Message, SystemProperties};
@@ -17,15 +14,6 @@ const PROPERTIES_BYTES_MAX: usize = 16 << 10;
 const PROPERTIES_MAX: usize = 128;
 const MESSAGE_ID_BYTES_MAX: usize = 255;
 const MESSAGE_GROUP_BYTES_MAX: usize = 64;
-
-/// Reserved property names: `MessageConst.STRING_HASH_SET` of RocketMQ 5.5.0. A producer that sets `DELAY` or
-/// `TIMER_DELAY_SEC` must get an error, because they delay nothing.
-const SYSTEM_PROPERTIES: &str = "1ST_POP_TIME ARRIVE_TIME BORN_TIMESTAMP BUYER_ID CLUSTER CONSUME_START_TIME CORRECTION_FLAG \
-    CORRELATION_ID DELAY DLQ_ORIGIN_MESSAGE_ID DLQ_ORIGIN_TOPIC DUP_INFO EXTEND_UNIQ_INFO INNER_MULTI_QUEUE_OFFSET INSTANCE_ID KEYS \
-    MAX_OFFSET MAX_RECONSUME_TIMES MIN_OFFSET MQ2_FLAG MSG_REGION MSG_TYPE ORIGIN_GROUP ORIGIN_MESSAGE_ID PGROUP POP_CK POP_CK_OFFSET \
-    PUSH_REPLY_TIME REAL_QID REAL_TOPIC RECONSUME_TIME REPLY_TO_CLIENT RETRY_TOPIC TAGS TIMER_DELAY_LEVEL TIMER_DELAY_MS \
-    TIMER_DELAY_SEC TIMER_DELIVER_MS TIMER_DEL_UNIQKEY TIMER_DEQUEUE_MS TIMER_ENQUEUE_MS TIMER_OUT_MS TIMER_ROLL_TIMES TRACE_ON \
-    TRANSFER_FLAG TRAN_MSG TRAN_PREPARED_QUEUE_OFFSET TTL UNIQ_KEY WAIT _SYS_MSG_PRIORITY_ __BORNHOST __CRC32# __LITE_TOPIC";
 
 /// The protocol's message type.
 pub(crate) type Kind = proto::MessageType;
@@ -95,7 +83,6 @@ pub(crate) fn lite_topic(name: &str) -> Result<(), RequestError> {
 }
 
 fn properties(message: &Message) -> Result<(), RequestError> {
-    static RESERVED: LazyLock<HashSet<&str>> = LazyLock::new(|| SYSTEM_PROPERTIES.split(' ').collect());
     let properties = &message.user_properties;
     let bytes: usize = properties.iter().map(|(name, value)| name.len() + value.len()).sum();
     if bytes > PROPERTIES_BYTES_MAX || properties.len() > PROPERTIES_MAX {
@@ -107,7 +94,7 @@ fn properties(message: &Message) -> Result<(), RequestError> {
     }
     let illegal = |reason| Err(RequestError::new(Code::IllegalMessagePropertyKey, reason));
     if let Some(name) =
-        properties.keys().find(|name| name.chars().any(char::is_control) || RESERVED.contains(name.as_str()))
+        properties.keys().find(|name| name.chars().any(char::is_control) || is_system_property(name.as_str()))
     {
         return illegal(format!(
             "property {name:?}: the name has control characters or is reserved: choose another one"

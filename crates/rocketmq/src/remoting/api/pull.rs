@@ -3,7 +3,6 @@
 //! A pull may also carry an offset to commit. It is ignored, because each commit is replicated. Consumers commit every
 //! five seconds anyway, and before they give up a queue.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::pin::pin;
 use std::time::Duration;
@@ -16,18 +15,16 @@ use duolog_broker::api::queues::Queue;
 use duolog_broker::api::{PullPosition, Redirect, TopicRef};
 use duolog_record::Record;
 use duolog_record::group::GroupId;
-use duolog_types::{Offset, TopicPartition};
-use parking_lot::Mutex;
+use duolog_types::Offset;
 use tokio::time::Instant;
 
 use super::light::{self, Light};
 use super::offsets::{Source, consumed_queue};
 use crate::remoting::clients::Consumption;
-use crate::remoting::protocol::codec::BODY_BYTES_MAX;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
-use crate::remoting::protocol::json::{SQL92, Subscription, broker_name, filter_of};
+use crate::remoting::protocol::json::{SQL92, Subscription, filter_of};
 use crate::remoting::protocol::message::Message;
 use crate::remoting::request::Request;
 use crate::remoting::routing::poll_at_leader_with;
@@ -48,8 +45,6 @@ const MESSAGES_MAX: u32 = 1_024;
 const BYTES_MAX: usize = 256 << 10;
 /// The same limit after gzip bodies are decompressed. Only a single message may exceed it.
 const DECOMPRESSED_BYTES_MAX: usize = 4 << 20;
-/// The shortest time between two warnings about an oversized message in one queue.
-const OVERSIZED_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// What most messages need beside their body.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
 
@@ -225,8 +220,7 @@ async fn read(
     let body = BytesMut::with_capacity(pulled.records.iter().map(expected_bytes).sum());
     let messages = pulled.records.iter().map(|record| convert::to_message(record, queue, request.origin.store_host));
     let retained = pulled.log_start_offset..pulled.last_stable_offset;
-    encode_response(server, body, messages, offset..pulled.next_offset, retained)
-        .map_err(|(offset, size_bytes)| oversized(request, queue, offset, size_bytes))
+    Ok(encode_response(server, body, messages, offset..pulled.next_offset, retained))
 }
 
 /// Serves a pull of a light message queue at its leader.
@@ -258,14 +252,7 @@ async fn read_light(
     let topic = request.command.text("topic")?;
     let messages =
         pulled.messages.iter().filter_map(|found| light::to_message(server, topic, found, request.origin.store_host));
-    let encoded = encode_response(server, BytesMut::new(), messages, offset..pulled.next_offset, pulled.offsets);
-    encoded.map_err(|(offset, size_bytes)| {
-        let remark = format!(
-            "the message at offset {offset} of {topic} has {size_bytes} bytes: classic clients read at most \
-             {BODY_BYTES_MAX}. Pull from the next offset"
-        );
-        RemotingError::new(codes::SYSTEM_ERROR, remark)
-    })
+    Ok(encode_response(server, BytesMut::new(), messages, offset..pulled.next_offset, pulled.offsets))
 }
 
 /// The most messages, the most bytes and the filter of a pull. `subscription` is `None` if the pull carries its own.
@@ -293,14 +280,14 @@ fn failed(error: BrokerError) -> Result<Command> {
     }
 }
 
-/// Encodes the messages that were found in `scanned`. The error has the offset and the size of one that fits in no frame.
+/// Encodes the messages that were found in `scanned`.
 fn encode_response<'a>(
     server: &Server,
     mut body: BytesMut,
     messages: impl Iterator<Item = Message<'a>>,
     scanned: Range<Offset>,
     retained: Range<Offset>,
-) -> Result<Command, (Offset, usize)> {
+) -> Command {
     let mut next = scanned.end;
     let mut count = 0;
     for message in messages {
@@ -311,9 +298,6 @@ fn encode_response<'a>(
             next = offset;
             break;
         }
-        if body.len() > BODY_BYTES_MAX {
-            return Err((offset, body.len()));
-        }
         count += 1;
     }
     server.metrics.delivered_messages.inc_by(count);
@@ -322,30 +306,7 @@ fn encode_response<'a>(
         (true, true) => codes::PULL_RETRY_IMMEDIATELY,
         (true, false) => codes::PULL_NOT_FOUND,
     };
-    Ok(response(code, next, retained).with_body(body))
-}
-
-/// The error for a message that fits in no frame. Consumers repeat their pull, so the warning is limited per queue.
-fn oversized(request: &Request, queue: &Queue, offset: Offset, size_bytes: usize) -> RemotingError {
-    static WARNED_AT: Mutex<BTreeMap<TopicPartition, Instant>> = Mutex::new(BTreeMap::new());
-    let (topic, id, broker, next) = (&queue.topic, queue.id, broker_name(queue.broker_group), offset.plus(1));
-    let (group, address) =
-        (request.command.optional_text("consumerGroup").unwrap_or_default(), request.origin.store_host);
-    let remark = format!(
-        "the message at offset {offset} of topic {topic}, queue {id} of {broker}, has {size_bytes} bytes: classic clients \
-         read at most {BODY_BYTES_MAX}. Read it from partition {} with a Kafka client, and skip it with version 5 of \
-         `mqadmin resetOffsetByTime -g {group} -t {topic} -s now -b {address} -q {id} -o {next}`",
-        queue.partition.partition
-    );
-    let is_due = {
-        let mut warned_at = WARNED_AT.lock();
-        warned_at.retain(|_, at| at.elapsed() < OVERSIZED_WARNING_INTERVAL);
-        !warned_at.contains_key(&queue.partition) && warned_at.insert(queue.partition, Instant::now()).is_none()
-    };
-    if is_due {
-        tracing::warn!(consumer_group = group, reason = %remark, "a message is too large, and blocks its queue");
-    }
-    RemotingError::new(codes::SYSTEM_ERROR, remark)
+    response(code, next, retained).with_body(body)
 }
 
 fn response(code: i32, next: Offset, retained: Range<Offset>) -> Command {

@@ -3,6 +3,7 @@
 //! A message becomes the same record as that of a gRPC producer ([`crate::grpc::protocol::convert`]), so all three kinds of client
 //! read it. System properties without a header of their own are stored like user properties.
 
+mod producer_rules;
 mod to_message;
 mod to_record;
 

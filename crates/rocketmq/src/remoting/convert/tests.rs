@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use duolog_broker::api::messages::{Delivery, TopicHead};
 use duolog_broker::api::properties::derived_id;
 use duolog_broker::api::queues::Queue;
@@ -24,6 +24,7 @@ use crate::remoting::protocol::message::tests::{encode_batch, owned};
 use crate::remoting::protocol::message::{Message, SentMessage};
 use crate::remoting::protocol::offset_id::Position;
 use crate::remoting::protocol::send_header::SendHeader;
+use crate::testing::{Frame, PulledMessage};
 
 const NOW: TimestampMs = TimestampMs(1_000_000);
 const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
@@ -94,7 +95,7 @@ fn of_kafka(key: Option<&'static str>, headers: Vec<RecordHeader>) -> Record {
         timestamp: TimestampMs(7),
         arrival: Record::NO_ARRIVAL,
         key: key.map(Bytes::from),
-        value: None,
+        value: Some(TEXT.into()),
         headers,
     }
 }
@@ -163,8 +164,52 @@ fn kafka_record_has_the_id_that_grpc_consumers_see() {
     let record = of_kafka(Some("key"), headers);
     let id = received_by_grpc(&record).system_properties.unwrap().message_id;
     let message = received(&record);
-    assert_eq!(shown(&message), format!("KEYS=key;UNIQ_KEY={id};int.base64=AAAB;raw.base64=////;twice=2"));
-    assert_eq!((message.body.len(), message.born_timestamp, message.store_timestamp), (0, 7, 7));
+    assert_eq!(
+        shown(&message),
+        format!("KEYS=key;POP_CK.header=forged;UNIQ_KEY={id};int.base64=AAAB;raw.base64=////;twice=2")
+    );
+    assert_eq!((message.body.len(), message.born_timestamp, message.store_timestamp), (TEXT.len(), 7, 7));
+}
+
+/// A record as it is in the bytes of a response, without the properties that every message has.
+fn on_the_wire(record: &Record) -> PulledMessage {
+    let mut bytes = BytesMut::new();
+    received(record).encode(&mut bytes);
+    let mut message = Frame { body: bytes.to_vec(), ..Frame::default() }.messages().remove(0);
+    message.properties.retain(|name, _| name != "UNIQ_KEY" && name != "MSG_REGION");
+    message
+}
+
+#[test]
+fn every_value_is_sent_as_a_body_that_a_producer_accepts_and_returns_unchanged() {
+    for (value, reason) in [(None, Some("null")), (Some(""), Some("empty")), (Some(" "), None)] {
+        let record = Record { value: value.map(Bytes::from), ..of_kafka(None, Vec::new()) };
+        let PulledMessage { body, properties, .. } = on_the_wire(&record);
+        assert_eq!((&body[..], properties.get("__BODY").map(String::as_str)), (&b" "[..], reason));
+
+        let properties: String = properties.iter().map(|(name, value)| format!("{name}\u{1}{value}\u{2}")).collect();
+        let header = SendHeader { properties: &properties, ..SendHeader::default() };
+        assert_eq!(records(convert(&header, &body, None).unwrap().batch)[0].value, record.value);
+    }
+    assert_eq!(stored("__BODY=null", mixed()).value, Some("body".into()), "the application has set another body");
+}
+
+#[test]
+fn every_header_is_sent_as_a_property_that_a_producer_accepts() {
+    for (name, value, expected) in [
+        ("DELAY", "1", Some(("DELAY.header", "1"))),
+        ("duolog.property.TAGS", "a", Some(("TAGS.header", "a"))),
+        ("TRAN_MSG", "false", Some(("TRAN_MSG.header", "false"))),
+        ("CORRELATION_ID", "7", Some(("CORRELATION_ID", "7"))),
+        ("__PRIORITY", "high", None),
+        ("duolog.deliver-at", "soon", None),
+        ("blank", " ", Some(("blank.base64", "IA=="))),
+        (" ", "nameless", None),
+    ] {
+        let sent = on_the_wire(&of_kafka(None, vec![RecordHeader::text(name, value)])).properties;
+        let sent: Vec<_> = sent.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        assert_eq!(sent, expected.as_slice(), "{name}");
+    }
 }
 
 #[test]
@@ -272,7 +317,7 @@ fn batch_has_a_record_per_message_and_no_delay() {
 proptest! {
     #[test]
     fn body_and_user_properties_survive(
-        body in vec(any::<u8>(), 0..100),
+        body in vec(any::<u8>(), 1..100),
         sent in btree_map("[a-z]{1,5}|duolog\\.[a-z]{1,5}|__FIFO|__TYPE|__ENCODING", "[^\\x01\\x02]{1,9}", 0..6),
     ) {
         let properties: String = sent.iter().map(|(name, value)| format!("{name}\u{1}{value}\u{2}")).collect();

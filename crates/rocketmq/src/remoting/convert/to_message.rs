@@ -1,16 +1,20 @@
 //! Conversion of a record from any protocol to a message.
 //!
 //! A header value that cannot be a property is base64-encoded under the name plus `.base64`. A header with an empty value
-//! or an unusable name is dropped.
+//! or an unusable name is dropped. A reserved name gets the suffix `.header`.
 
 use std::borrow::Cow;
+use std::cell::LazyCell;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use duolog_broker::api::lite::LITE_TOPIC_HEADER;
-use duolog_broker::api::messages::{BORN_TIME_HEADER, DELIVER_AT_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, TAG_HEADER};
+use duolog_broker::api::messages::{
+    BORN_TIME_HEADER, DELIVER_AT_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER, TAG_HEADER,
+};
 use duolog_broker::api::properties::{
     BORN_HOST_HEADER, DELAY_LEVEL_HEADER, ENCODING_HEADER, FLAG_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER,
     PRIORITY_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, SHARDING_KEY, TIMER_DELAY_MS_HEADER,
@@ -21,6 +25,7 @@ use duolog_broker::api::queues::Queue;
 use duolog_record::{BodyCodec, Record};
 use duolog_types::{MessageType, limits};
 
+use super::producer_rules::{OVERSIZED, PLACEHOLDER, is_blank, is_reserved, placeholder_reason};
 use crate::proto::Encoding;
 use crate::proto::MessageType as Kind;
 use crate::remoting::protocol::message::{Message, Properties, TOPIC_BYTES_MAX, is_representable, property};
@@ -29,6 +34,8 @@ use crate::remoting::protocol::send_header::PLAIN_BODY_BYTES_MAX;
 
 /// RocketMQ's default. The Java client traces the consumption of a message only if it has a region.
 const REGION: &str = "DefaultRegion";
+/// It leaves room for the additions of a client.
+const RETRIES_MAX: i32 = i32::MAX / 2;
 
 /// The headers of the broker. One that is empty or not UTF-8 counts as missing.
 #[derive(Default)]
@@ -57,13 +64,24 @@ struct OwnHeaders<'a> {
 pub(in crate::remoting) fn to_message<'a>(record: &'a Record, queue: &Queue, store_host: SocketAddr) -> Message<'a> {
     let (own, mut properties) = split_headers(record);
     add_system_properties(&mut properties, &own, record, queue);
-    let mut body = record.value.clone().unwrap_or_default();
+    let mut body = record.value.clone();
     if own.encoding == Some(Encoding::Gzip.as_str_name()) {
-        match BodyCodec::Gzip.decompress(&body, PLAIN_BODY_BYTES_MAX) {
-            Ok(plain) => body = plain,
+        match BodyCodec::Gzip.decompress(body.as_deref().unwrap_or_default(), PLAIN_BODY_BYTES_MAX) {
+            Ok(plain) => body = Some(plain),
             Err(_) => put(&mut properties, ENCODING_HEADER, Encoding::Gzip.as_str_name().as_bytes()),
         }
     }
+    let body = match placeholder_reason(body.as_deref()) {
+        Some(reason) => {
+            if reason == OVERSIZED {
+                tracing::warn!(topic = &*queue.topic, partition = queue.partition.partition, offset = %record.offset,
+                    "a record is too large for a classic client, which gets it without its body: read it with a Kafka client");
+            }
+            properties.insert(property::BODY.into(), reason.into());
+            Bytes::from_static(PLACEHOLDER)
+        }
+        None => body.unwrap_or_default(),
+    };
     let born_address: Option<IpAddr> = parsed(own.born_host);
     if let (None, Some(name)) = (born_address, own.born_host) {
         put(&mut properties, property::BORN_HOST, name.as_bytes());
@@ -80,7 +98,7 @@ pub(in crate::remoting) fn to_message<'a>(record: &'a Record, queue: &Queue, sto
         born_host: SocketAddr::new(born_address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), 0),
         store_timestamp: store_time(record).0,
         store_host,
-        reconsume_times: parsed::<i32>(own.retries).unwrap_or(0).max(0),
+        reconsume_times: parsed::<i32>(own.retries).unwrap_or(0).clamp(0, RETRIES_MAX),
         properties,
         body,
     }
@@ -89,6 +107,8 @@ pub(in crate::remoting) fn to_message<'a>(record: &'a Record, queue: &Queue, sto
 /// Separates the broker's headers from the user properties. The last of duplicates wins.
 fn split_headers(record: &Record) -> (OwnHeaders<'_>, Properties<'_>) {
     let (mut own, mut properties) = (OwnHeaders::default(), Properties::new());
+    // RocketMQ's producers in other languages can send blank properties.
+    let is_of_kafka = LazyCell::new(|| record.headers.iter().all(|header| header.key != STORE_TIME_HEADER));
     for header in &record.headers {
         let Some(name) = utf8(&header.key) else { continue };
         let value: &[u8] = header.value.as_deref().unwrap_or_default();
@@ -112,14 +132,25 @@ fn split_headers(record: &Record) -> (OwnHeaders<'_>, Properties<'_>) {
             RETRIES_HEADER => &mut own.retries,
             PRODUCER_GROUP_HEADER => &mut own.producer_group,
             _ => {
-                // A consumer would acknowledge the message with a receipt that its producer chose.
-                if let Some(name) = property_of(name).filter(|name| *name != property::POP_RECEIPT) {
-                    put(&mut properties, name, value);
+                match property_of(name) {
+                    Some(name) if is_reserved(name) => put(&mut properties, format!("{name}.header"), value),
+                    Some(name) if is_blank(name.as_bytes()) && *is_of_kafka => {}
+                    Some(name) if !value.is_empty() && is_blank(value) && *is_of_kafka => {
+                        put_base64(&mut properties, name, value)
+                    }
+                    Some(name) => put(&mut properties, name, value),
+                    None => {}
                 }
                 continue;
             }
         };
         *field = text_of(value);
+    }
+    for field in [&mut own.delay_level, &mut own.priority] {
+        field.take_if(|text| text.parse::<i32>().is_err());
+    }
+    for field in [&mut own.deliver_at, &mut own.delay_s, &mut own.delay_ms] {
+        field.take_if(|text| text.parse::<i64>().is_err());
     }
     (own, properties)
 }
@@ -165,12 +196,17 @@ fn add_system_properties<'a>(properties: &mut Properties<'a>, own: &OwnHeaders<'
     properties.insert(property::UNIQ_KEY.into(), id);
 }
 
-fn put<'a>(properties: &mut Properties<'a>, name: &'a str, value: &'a [u8]) {
+fn put<'a>(properties: &mut Properties<'a>, name: impl Into<Cow<'a, str>>, value: &'a [u8]) {
+    let name = name.into();
     match text_of(value).filter(|text| is_representable(text)) {
-        Some(text) => properties.insert(name.into(), text.into()),
-        None if value.is_empty() => properties.remove(name),
-        None => properties.insert(format!("{name}.base64").into(), STANDARD.encode(value).into()),
-    };
+        Some(text) => drop(properties.insert(name, text.into())),
+        None if value.is_empty() => drop(properties.remove(&name)),
+        None => put_base64(properties, &name, value),
+    }
+}
+
+fn put_base64(properties: &mut Properties<'_>, name: &str, value: &[u8]) {
+    properties.insert(format!("{name}.base64").into(), STANDARD.encode(value).into());
 }
 
 fn text_of(bytes: &[u8]) -> Option<&str> {

@@ -18,6 +18,7 @@ use duolog_broker::api::properties::{
 use duolog_record::{BatchBuilder, Compression};
 use duolog_types::{MessageType, Principal, Session, TimestampMs, TimestampType};
 
+use super::producer_rules::{EMPTY, NULL, value_of};
 use crate::common::sending::{on_commit, record_timestamp};
 use crate::proto::MessageType as Kind;
 use crate::remoting::protocol::codes;
@@ -168,7 +169,7 @@ fn push(
     let first_key = system.keys.filter(|_| !is_fifo_topic).and_then(|keys| keys.split(' ').find(|key| !key.is_empty()));
     let key = system.message_group.or(first_key).map(str::as_bytes);
     let headers = headers.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())));
-    let pushed = builder.push_with_header_slices(timestamp, key, Some(message.body), headers);
+    let pushed = builder.push_with_header_slices(timestamp, key, value_of(message.body, system.placeholder), headers);
     pushed.map(|_| delivery).map_err(|error| illegal(error.to_string()))
 }
 
@@ -194,6 +195,7 @@ struct SystemProperties<'a> {
     deliver_at_ms: Option<&'a str>,
     fired_timer: Option<&'a str>,
     cancelled_timer: Option<&'a str>,
+    placeholder: Option<&'a str>,
 }
 
 #[derive(Clone, Copy)]
@@ -227,6 +229,7 @@ fn split_properties(text: &str, is_retry: bool) -> (SystemProperties<'_>, Vec<He
             property::TIMER_DELIVER_MS => &mut system.deliver_at_ms,
             property::TIMER_OUT_MS => &mut system.fired_timer,
             property::TIMER_DELETE_KEY => &mut system.cancelled_timer,
+            property::BODY if matches!(value, NULL | EMPTY) => &mut system.placeholder,
             // Only the broker states the position of an original.
             _ if is_retry && name.starts_with(ORIGIN_PREFIX) => continue,
             _ if TRANSIENT.contains(&name) => continue,

@@ -48,6 +48,8 @@ pub(crate) mod property {
     pub(crate) const REGION: &str = "MSG_REGION";
     pub(crate) const BORN_HOST: &str = "__BORNHOST";
     pub(crate) const POP_RECEIPT: &str = "POP_CK";
+    /// Duolog's own: what the body stands for, if it is a placeholder.
+    pub(crate) const BODY: &str = "__BODY";
 }
 
 pub(crate) const TOPIC_BYTES_MAX: usize = i8::MAX as usize;
@@ -65,8 +67,14 @@ const FIXED_BYTES_MAX: usize = 115;
 const NAME_END: u8 = 1;
 const VALUE_END: u8 = 2;
 /// Clients lose or misroute a message without these properties.
-const ESSENTIAL: [&str; 5] =
-    [property::UNIQ_KEY, property::TAGS, property::RETRY_TOPIC, property::PRODUCER_GROUP, property::POP_RECEIPT];
+const ESSENTIAL: [&str; 6] = [
+    property::UNIQ_KEY,
+    property::TAGS,
+    property::RETRY_TOPIC,
+    property::PRODUCER_GROUP,
+    property::POP_RECEIPT,
+    property::BODY,
+];
 
 /// The properties of a message. Most names and values are borrowed from its record.
 pub(crate) type Properties<'a> = BTreeMap<Cow<'a, str>, Cow<'a, str>>;

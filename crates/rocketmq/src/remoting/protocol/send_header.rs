@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use duolog_record::BodyCodec;
 use duolog_types::TimestampMs;
+use duolog_types::limits::RETRY_TOPIC_PREFIX;
 
 use super::codes;
 use super::command::Command;
@@ -17,6 +18,9 @@ const SEND_BATCH_MESSAGE: i32 = 320;
 /// The largest body after decompression. Consumers get plain bodies, so it must fit in a frame with its properties.
 pub(crate) const PLAIN_BODY_BYTES_MAX: usize = 15 << 20;
 const _: () = assert!(PLAIN_BODY_BYTES_MAX + 2 * PROPERTIES_BYTES_MAX < super::codec::BODY_BYTES_MAX);
+
+/// What a consumer may add to the properties of a message that it sends to its retry topic.
+const CONSUMER_PROPERTIES_BYTES_MAX: usize = 2 << 10;
 
 /// Bits of the system flag.
 const COMPRESSED: i32 = 1;
@@ -66,7 +70,8 @@ impl<'a> SendHeader<'a> {
             is_batch: command.code == SEND_BATCH_MESSAGE || command.flag(name("m", "batch")),
         };
         check_size("body", command.body.len(), BODY_BYTES_MAX)?;
-        check_size("properties string", header.properties.len(), PROPERTIES_BYTES_MAX)?;
+        let added_bytes = if header.topic.starts_with(RETRY_TOPIC_PREFIX) { CONSUMER_PROPERTIES_BYTES_MAX } else { 0 };
+        check_size("properties string", header.properties.len(), PROPERTIES_BYTES_MAX + added_bytes)?;
         Ok(header)
     }
 
@@ -144,6 +149,7 @@ mod tests {
     fn oversized_request_is_illegal() {
         let least = Command::new(Kind::Request, 310).with("b", "t").with("e", -1);
         assert_eq!(SendHeader::of(&least).unwrap(), SendHeader { topic: "t", ..SendHeader::default() });
+        SendHeader::of(&least.clone().with("b", "%RETRY%g").with("i", "x".repeat(33_000))).unwrap();
         for large in [least.clone().with_body(vec![0_u8; BODY_BYTES_MAX + 1]), least.with("i", "x".repeat(32_768))] {
             assert_eq!(SendHeader::of(&large).unwrap_err().code, codes::MESSAGE_ILLEGAL);
         }

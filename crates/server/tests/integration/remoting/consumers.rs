@@ -13,7 +13,6 @@ use crate::common::{Cluster, Layout, wait_for};
 
 const LOCK: i32 = 41;
 const UNLOCK: i32 = 42;
-const SYSTEM_ERROR: i32 = 1;
 const SERVICE_NOT_AVAILABLE: i32 = 14;
 const PULL_RETRY_IMMEDIATELY: i32 = 20;
 const PULL_OFFSET_MOVED: i32 = 21;
@@ -205,8 +204,8 @@ fn held_pull_skips_nothing_when_its_filter_changes() {
 }
 
 #[test]
-fn oversized_record_is_reported_until_a_reset_skips_it() {
-    const WARNING: &str = "a message is too large";
+fn oversized_record_is_reported_and_delivered_without_its_body() {
+    const WARNING: &str = "a record is too large";
     let (cluster, mut consumer) = start_with_messages();
     assert_eq!(consumer.call(Frame::heartbeat("c", "g")).code, SUCCESS);
     let now = TimestampMs(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
@@ -217,15 +216,8 @@ fn oversized_record_is_reported_until_a_reset_skips_it() {
     let produced = cluster.node(0).client().produce_records("t", 0, batch.build().unwrap().into_bytes()).unwrap();
     assert_eq!((produced.error_code, produced.offset), (0, 3));
 
-    let before = consumer.call(Frame::pull("g", "t", 3));
-    assert!(before.body_contains("before") && before.fields["nextBeginOffset"] == "4", "{:?}", before.fields);
-    for _ in 0..2 {
-        let Frame { code, remark, .. } = consumer.call(Frame::pull("g", "t", 4));
-        assert_eq!(code, SYSTEM_ERROR);
-        assert!(remark.contains("offset 4 of topic t, queue 0 of broker-1") && remark.contains("-o 5"), "{remark}");
-    }
-    assert_eq!(consumer.call(reset(5)).code, SUCCESS);
-    assert_eq!(consumer.call(Frame::pull("g", "t", 4)).code, PULL_OFFSET_MOVED);
+    let large = consumer.call(Frame::pull("g", "t", 4)).messages().remove(0);
+    assert_eq!((large.queue_offset, &large.body[..], &*large.properties["__BODY"]), (4, &b" "[..], "oversized"));
     assert!(consumer.call(Frame::pull("g", "t", 5)).body_contains("after"));
     wait_for("the warning", LIMIT, || cluster.node(0).output().contains(WARNING));
     assert_eq!(cluster.node(0).output().matches(WARNING).count(), 1);
