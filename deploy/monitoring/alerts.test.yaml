@@ -532,6 +532,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologBackupOverdue", job="duolog"}', value: 1 }
 
+  - name: DuologExpiryPaused
+    interval: 1m
+    input_series:
+      - { series: 'duolog_expiry_paused{job="duolog", instance="a"}', values: 1x70 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 59m
+      - expr: *firing
+        eval_time: 60m
+        exp_samples:
+          - { labels: '{alertname="DuologExpiryPaused", job="duolog"}', value: 1 }
+
   - name: DuologNoBackup
     interval: 1m
     input_series:

@@ -263,6 +263,14 @@ groups:
           summary: "The newest backup is {{ $value | humanizeDuration }} old."
           runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
 
+      - alert: DuologExpiryPaused
+        expr: max by (job, namespace) (duolog_expiry_paused) == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "Expiry is paused, so the disks fill up."
+          runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
+
       - alert: DuologNoBackup
         expr: max by (job, namespace) (duolog_backups_retained and duolog_backup_interval_seconds) == 0
         for: 6h

@@ -22,6 +22,7 @@
 //! | `GET /cluster` | | [`Cluster`] |
 //! | `PATCH /cluster` | [`AlterCluster`] | [`Balance`] |
 //! | `GET /cluster/activity` | ?[`ActivityQuery`] | [`Activity`] |
+//! | `GET`, `PATCH /cluster/expiry` | [`AlterExpiry`] | [`Expiry`], for `GET` |
 //! | `GET /cluster/state-hashes` | ?[`StateHashQuery`] | [`StateHashes`] |
 //! | `GET`, `POST /cluster/upgrade` | [`Upgrade`] | [`FeatureLevels`]; 409 if a node is too old, 503 if one is down |
 //! | `POST /cluster/recovery` | [`RecoverCluster`] | [`Recovery`]; 409 if a lost node responds, or a silent one is not named |
@@ -91,6 +92,7 @@ mod cluster;
 mod common;
 mod diagnostics;
 mod durability;
+mod expiry;
 mod groups;
 mod nodes;
 mod records;
@@ -106,6 +108,7 @@ pub use cluster::*;
 pub use common::*;
 pub use diagnostics::*;
 pub use durability::*;
+pub use expiry::*;
 pub use groups::*;
 pub use nodes::*;
 pub use records::*;

@@ -43,6 +43,7 @@ pub use locks::LockService;
 pub use metadata::authorizer::Authorizer;
 pub use metadata::cache::MetadataCache;
 pub use node::broker::Broker;
+pub use node::expiry::{Overdue, OverdueKind};
 pub use node::exposure::{LedExposure, TopicDurability};
 pub use node::group_overview::{GroupOverview, GroupProgress, MemberOverview, RebalanceProtocol};
 pub use node::log_status::LogStatus;

@@ -9,6 +9,7 @@
 //!                 'm' last number u32       range of partition numbers in use
 //!                 'f'                       topic defaults
 //!                 'q'                       client quotas
+//!                 'w'                       whether expiry is paused
 //!                 't' topic id[16]          topic
 //!                 'n' name                  topic id
 //!                 'd' topic id[16]          deleted topic
@@ -98,6 +99,8 @@ pub const NEXT_PARTITION_NUMBER: &[u8] = b"r";
 pub const TOPIC_DEFAULTS: &[u8] = b"f";
 /// Catalog: all client quotas.
 pub const CLIENT_QUOTAS: &[u8] = b"q";
+/// Catalog: whether expiry is paused.
+pub const EXPIRY: &[u8] = b"w";
 
 /// Length of a partition's key, the prefix of all its rows.
 pub const PARTITION_BYTES: usize = 20;

@@ -172,6 +172,13 @@ pub struct TopicDefaultsRow {
     pub version: u64,
 }
 
+/// The switch of all expiry by time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpiryRow {
+    /// Whether nothing expires.
+    pub is_paused: bool,
+}
+
 /// All client quotas.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct QuotasRow(pub ClientQuotas);
@@ -504,6 +511,7 @@ versioned!(
     UsedNumbers,
     DeletedTopic,
     TopicDefaultsRow,
+    ExpiryRow,
     QuotasRow,
     NameRow,
     TopicRow,

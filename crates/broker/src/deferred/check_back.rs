@@ -44,6 +44,8 @@ struct Due {
     handle: DeferredHandle,
     row: DeferredRow,
     prepared_at: TimestampMs,
+    /// When its checks stop. That is never while expiry is paused.
+    park_at: TimestampMs,
 }
 
 /// Runs until the broker group stops.
@@ -89,6 +91,7 @@ fn find_due(service: &DeferredService, replica: &Replica, now: TimestampMs) -> I
         first if first.iter().all(|timer| timer.time > now) => Ok(first),
         _ => reader::timers_from(&*tables, TimerKind::InDoubt, from, ROUND_RECORDS_MAX),
     };
+    let may_park = service.replicas.expiry_time().is_some();
     let (mut due, mut bytes) = (Vec::new(), 0);
     for reader::Timer { time, partition, address } in replica.timers().in_doubt.scan(read).map_err(storage)? {
         if time > now || bytes > ROUND_BYTES_MAX {
@@ -101,7 +104,9 @@ fn find_due(service: &DeferredService, replica: &Replica, now: TimestampMs) -> I
         {
             bytes += row.size_bytes as usize;
             let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
-            due.push(Due { topic: location.topic, handle, row, prepared_at });
+            let park_ms = if may_park { location.topic.row.config.check_park_ms() } else { i64::MAX };
+            let park_at = TimestampMs(prepared_at.0.saturating_add(park_ms));
+            due.push(Due { topic: location.topic, handle, row, prepared_at, park_at });
         }
     }
     Ok(due)
@@ -113,7 +118,7 @@ async fn check_or_park(
     due: &Due,
     now: TimestampMs,
 ) -> ItemResult<CheckOutcome> {
-    if due.park_at() <= now {
+    if due.park_at <= now {
         tracing::warn!(topic = due.topic.row.name, partition = %due.handle.partition, log_index = %due.handle.index,
             "parking a prepared record that has no verdict: find it with `duolog transaction list`, and decide it");
         return Ok(CheckOutcome::Parked);
@@ -131,10 +136,6 @@ async fn check_or_park(
 }
 
 impl Due {
-    fn park_at(&self) -> TimestampMs {
-        TimestampMs(self.prepared_at.0.saturating_add(self.topic.row.config.check_park_ms()))
-    }
-
     fn reschedule(&self, outcome: CheckOutcome, now: TimestampMs) -> CheckBack {
         let (config, checks) = (&self.topic.row.config, self.row.state.checks());
         let wait_ms = match outcome {
@@ -144,7 +145,7 @@ impl Due {
                 (now.0 - self.prepared_at.0).clamp(config.check_interval_ms(0), config.check_interval_ms(u32::MAX))
             }
         };
-        let next = TimestampMs(now.0.saturating_add(wait_ms)).min(self.park_at());
+        let next = TimestampMs(now.0.saturating_add(wait_ms)).min(self.park_at);
         CheckBack { partition: self.handle.partition, address: self.handle.address(), checks, next }
     }
 

@@ -10,11 +10,12 @@ use duolog_state::{Response, StateError, reader};
 use duolog_types::TimestampMs;
 
 use crate::replica::Replica;
+use crate::replica::manager::ReplicaManager;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until the broker group stops.
-pub(crate) async fn clean_up(replica: Arc<Replica>) {
+pub(crate) async fn clean_up(replicas: Arc<ReplicaManager>, replica: Arc<Replica>) {
     let mut tick = tokio::time::interval(SCAN_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut ids_from = TimestampMs(i64::MIN);
@@ -22,7 +23,7 @@ pub(crate) async fn clean_up(replica: Arc<Replica>) {
         tick.tick().await;
         // One command deletes a limited number.
         while replica.subscribe_serving().borrow().is_some() {
-            let Some(now) = replica.clock().confirmed() else { break };
+            let Some(now) = replicas.expiry_time() else { break };
             match next_command(&replica, now, &mut ids_from) {
                 Ok(Some(command)) if propose(&replica, command.clone()).await => {}
                 Ok(_) => break,

@@ -12,6 +12,7 @@ use duolog_state::rows::{DeferredRow, DeferredState};
 use duolog_types::{TimestampMs, TopicId, TopicPartition};
 
 use super::record;
+use super::transaction_check::is_too_old;
 use crate::api::messages::DeferredHandle;
 use crate::api::properties::text;
 use crate::api::{ItemResult, TopicRef};
@@ -21,6 +22,9 @@ use crate::replica::{Replica, storage};
 /// The timers of the half messages that are listed. Parked ones come first, so that a limit does not hide them.
 const LISTED_KINDS: [&[TimerKind]; 2] =
     [&[TimerKind::Parked], &[TimerKind::InDoubt, TimerKind::CheckBack, TimerKind::Expiry]];
+
+/// The most half messages of a broker group that are read to find the overdue ones.
+const OVERDUE_READS_MAX: usize = 10_000;
 
 /// A half message that is not visible.
 #[derive(Debug, Clone)]
@@ -165,6 +169,23 @@ impl DeferredService {
             }
         }
         Ok(shown)
+    }
+
+    /// The topic of each half message that would be rolled back or parked for its age at `now`. Blocks on disk reads.
+    pub(crate) fn overdue(&self, replica: &Arc<Replica>, now: TimestampMs) -> ItemResult<Vec<String>> {
+        let (catalog, mut topics) = (self.metadata.catalog(), Vec::new());
+        for (partition, address) in waiting(replica, &[TimerKind::CheckBack, TimerKind::InDoubt], OVERDUE_READS_MAX)? {
+            let Ok(Some(half)) = self.transaction_at(replica, partition, address) else { continue };
+            let is_overdue = match (half.state, catalog.by_id(partition.topic)) {
+                (TransactionState::Open { .. }, _) => is_too_old(&half.record, now),
+                (TransactionState::InDoubt { prepared_at, .. }, Some(topic)) => {
+                    now.0 - prepared_at.0 >= topic.row.config.check_park_ms()
+                }
+                _ => false,
+            };
+            topics.extend(is_overdue.then_some(half.topic));
+        }
+        Ok(topics)
     }
 
     fn topic_id(&self, name: Option<&str>) -> ItemResult<Option<TopicId>> {

@@ -127,7 +127,9 @@ async fn of_group(service: &DeferredService, replica: &Arc<Replica>) -> ItemResu
     let (mut due_checks, mut too_old, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
     for due in due {
         match disk_read::cold(|| record(replica, due.handle, &due.row)).await {
-            Ok(record) if now.0.saturating_sub(store_time(&record).0) > AGE_MS_MAX => too_old.push(due),
+            Ok(record) if service.replicas.expiry_time().is_some_and(|now| is_too_old(&record, now)) => {
+                too_old.push(due)
+            }
             Ok(record) => due_checks.extend(due_check(service, &due, record)),
             Err(error) => {
                 let DeferredHandle { partition, index, .. } = due.handle;
@@ -141,6 +143,10 @@ async fn of_group(service: &DeferredService, replica: &Arc<Replica>) -> ItemResu
     // Unreadable messages cannot be checked, but counting them makes them expire.
     count(replica, unreadable).await?;
     Ok(due_checks)
+}
+
+pub(super) fn is_too_old(record: &Record, now: TimestampMs) -> bool {
+    now.0.saturating_sub(store_time(record).0) > AGE_MS_MAX
 }
 
 /// Due half messages, oldest first, up to the limits of one scan.

@@ -37,7 +37,7 @@ use duolog_types::BrokerGroupId;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 
 pub(crate) use offset_commit::commit;
-pub(crate) use offset_expiry::expire;
+pub(crate) use offset_expiry::{expire, overdue_offsets};
 pub(crate) use offset_truncation::resume_offset;
 pub(crate) use resets::{holder_of, holders_of, redirect_of};
 

@@ -13,8 +13,10 @@ use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{TimestampMs, TopicId};
 
 use super::Coordinator;
+use crate::api::ItemResult;
 use crate::group::GroupCoordinator;
 use crate::metadata::image::MetadataImage;
+use crate::replica::storage;
 
 /// A scan reads all committed offsets. The pause after it is this many times as long, so that a series of topic
 /// deletions shares a few scans.
@@ -68,18 +70,11 @@ pub(crate) async fn expire(service: GroupCoordinator, coordinator: Coordinator, 
 }
 
 async fn scan(service: &GroupCoordinator, coordinator: &Coordinator, retention_ms: i64, is_periodic: bool) {
-    let listed = coordinator.inspect(|machine| machine.list().map(|listing| listing.group).collect::<Vec<_>>()).await;
     // The new coordinator runs its own scan.
-    let Ok(groups) = listed else { return };
-    let context = Arc::new(ScanContext {
-        catalog: service.metadata.catalog(),
-        system: service.replicas.system().tables(),
-        own: coordinator.replica.tables(),
-        // Without a confirmed time no offset is old, but those of deleted topics still go.
-        now: service.replicas.clock().confirmed().unwrap_or(TimestampMs(i64::MIN)),
-        retention_ms,
-        is_periodic,
-    });
+    let Ok(groups) = list(coordinator).await else { return };
+    // Without an expiry time no offset is old, but those of deleted topics still go.
+    let now = service.replicas.expiry_time().unwrap_or(TimestampMs(i64::MIN));
+    let context = Arc::new(ScanContext { is_periodic, ..ScanContext::new(service, coordinator, now, retention_ms) });
     for group in groups {
         let context = context.clone();
         let step = move |machine: &GroupMachine| match context.check(machine, &group) {
@@ -95,7 +90,36 @@ async fn scan(service: &GroupCoordinator, coordinator: &Coordinator, retention_m
     }
 }
 
+/// The number of offsets that a scan at `now` would delete from each group.
+pub(crate) async fn overdue_offsets(
+    service: &GroupCoordinator,
+    coordinator: &Coordinator,
+    now: TimestampMs,
+    retention_ms: i64,
+) -> ItemResult<Vec<(GroupId, u64)>> {
+    let (context, mut counts) = (Arc::new(ScanContext::new(service, coordinator, now, retention_ms)), Vec::new());
+    for group in list(coordinator).await? {
+        let context = context.clone();
+        let event = coordinator.inspect(move |machine| context.check(machine, &group)).await?.map_err(storage)?;
+        if let Some(Event::Expire(Expired { group, offsets, .. })) = event
+            && !offsets.is_empty()
+        {
+            counts.push((group, offsets.len() as u64));
+        }
+    }
+    Ok(counts)
+}
+
+async fn list(coordinator: &Coordinator) -> ItemResult<Vec<GroupId>> {
+    coordinator.inspect(|machine| machine.list().map(|listing| listing.group).collect()).await
+}
+
 impl ScanContext {
+    fn new(service: &GroupCoordinator, coordinator: &Coordinator, now: TimestampMs, retention_ms: i64) -> Self {
+        let (system, own) = (service.replicas.system().tables(), coordinator.replica.tables());
+        Self { catalog: service.metadata.catalog(), system, own, now, retention_ms, is_periodic: false }
+    }
+
     fn check(&self, machine: &GroupMachine, group: &GroupId) -> Result<Option<Event>, StateError> {
         if reader::has_pending_offsets(&*self.own, group)? {
             return Ok(None);

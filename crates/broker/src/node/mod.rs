@@ -1,6 +1,7 @@
 //! The broker of a node: it builds the services, and reports their state.
 
 pub(crate) mod broker;
+pub(crate) mod expiry;
 pub(crate) mod exposure;
 pub(crate) mod group_overview;
 mod lag;

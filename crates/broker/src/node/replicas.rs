@@ -119,10 +119,14 @@ impl OpenReplica {
         tasks.spawn("local-retention", id, local_retention::run(replicas.clone(), replica.clone(), interval));
         tasks.spawn("state-corruption", id, scrubber::watch(replica.clone()));
         tasks.spawn("state-scrubber", id, scrubber::verify(replica.clone()));
-        tasks.spawn("retention", id, retention::run(replica.clone(), every(settings.retention_check_interval_ms)));
+        tasks.spawn(
+            "retention",
+            id,
+            retention::run(replicas.clone(), replica.clone(), every(settings.retention_check_interval_ms)),
+        );
         let (interval, age_ms) =
             (every(settings.producer_id_expiration_check_interval_ms), age(settings.producer_id_expiration_ms));
-        tasks.spawn("producer-expiry", id, producer_expiry::run(replica.clone(), interval, age_ms));
+        tasks.spawn("producer-expiry", id, producer_expiry::run(replicas.clone(), replica.clone(), interval, age_ms));
         let (interval, age_ms) =
             (every(settings.offsets_retention_check_interval_ms), age(settings.offsets_retention_ms));
         tasks.spawn(
@@ -133,7 +137,7 @@ impl OpenReplica {
         tasks.spawn("delayed-delivery", id, deferred::deliver(deferred.clone(), replica.clone()));
         tasks.spawn("check-back", id, deferred::check(deferred.clone(), replica.clone()));
         tasks.spawn("publication", id, deferred::publish(replica.clone()));
-        tasks.spawn("deferred-cleanup", id, deferred::clean_up(replica.clone()));
+        tasks.spawn("deferred-cleanup", id, deferred::clean_up(replicas.clone(), replica.clone()));
         tasks.spawn("reconciler", id, reconciler::reconcile(controller.clone(), replica.clone()));
     }
 }

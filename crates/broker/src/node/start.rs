@@ -195,6 +195,7 @@ impl Broker {
         calls.register::<ListRanges>(&broker);
         calls.register::<super::lag::ListCommitted>(&broker);
         calls.register::<ListGroups>(&broker);
+        calls.register::<super::expiry::FindOverdue>(&broker);
         calls.register::<DescribeGroup>(&broker);
         calls.register::<GetRouteAges>(&self.0.metadata);
         let partitions = Arc::new(self.partitions().clone());

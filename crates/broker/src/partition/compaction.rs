@@ -50,7 +50,9 @@ pub(crate) async fn run(replicas: Arc<ReplicaManager>, interval: Duration, bytes
             // A rewrite takes space before the log cleaner frees any.
             let has_space =
                 || replicas.cluster.disk_space().state == DiskState::Writable && !replica.quorum_lacks_disk();
-            if let Err(error) = compact_group(&replica, bytes_per_second, has_space).await {
+            // Tombstones and the compaction lag expire by time.
+            let may_rewrite = || has_space() && replicas.expiry_time().is_some();
+            if let Err(error) = compact_group(&replica, bytes_per_second, may_rewrite).await {
                 tracing::debug!(broker_group = %replica.id(), %error, "interrupted compaction");
             }
         }
@@ -58,12 +60,16 @@ pub(crate) async fn run(replicas: Arc<ReplicaManager>, interval: Duration, bytes
 }
 
 /// Fails if no further partition of the broker group can be compacted now.
-async fn compact_group(replica: &Replica, bytes_per_second: u64, has_space: impl Fn() -> bool) -> Result<(), Stopped> {
+async fn compact_group(
+    replica: &Replica,
+    bytes_per_second: u64,
+    may_rewrite: impl Fn() -> bool,
+) -> Result<(), Stopped> {
     for (topic, row) in disk_read::cold(|| reader::hosted_topics(&*replica.tables())).await? {
         let TopicRow::Live { partitions, config, .. } = row else { continue };
         for partition in partitions.into_iter().filter(|_| config.compacts()) {
             let partition = TopicPartition { topic, partition };
-            match compact(replica, partition, bytes_per_second, &has_space).await {
+            match compact(replica, partition, bytes_per_second, &may_rewrite).await {
                 Ok(()) | Err(Stopped::NotApplied(Response::Unchanged | Response::NoSuchTopic)) => {}
                 Err(
                     error @ (Stopped::State(_) | Stopped::NotApplied(_) | Stopped::Broker(BrokerError::Storage(_))),
@@ -81,7 +87,7 @@ async fn compact(
     replica: &Replica,
     partition: TopicPartition,
     bytes_per_second: u64,
-    has_space: impl Fn() -> bool,
+    may_rewrite: impl Fn() -> bool,
 ) -> Result<(), Stopped> {
     let term = replica.served_term(Instant::now()).await?;
     let Some((high_watermark, _)) = replica.ends(partition)? else { return Ok(()) };
@@ -91,13 +97,13 @@ async fn compact(
     };
     let Some(now) = replica.clock().confirmed() else { return Ok(()) };
     let plan = disk_read::cold(|| Plan::of(&*replica.tables(), partition, stable_end, now)).await?;
-    let Some(plan) = plan.filter(|_| has_space()) else { return Ok(()) };
+    let Some(plan) = plan.filter(|_| may_rewrite()) else { return Ok(()) };
     let mut compaction = Compaction::new(plan, term, KEY_MAP_BYTES, RandomState::new());
     let read = |batch: &reader::Batch| -> Result<RecordBatch, Stopped> {
         Ok(read::read(replica, read::BatchRef::of_row(partition, batch))?)
     };
     let counts = replica.compaction_counts();
-    while has_space() && replica.served_term(Instant::now()).await? == term {
+    while may_rewrite() && replica.served_term(Instant::now()).await? == term {
         let started_at = Instant::now();
         let Some(now) = replica.clock().confirmed() else { break };
         let step = disk_read::cold(|| compaction.step(&*replica.tables(), now, read)).await?;

@@ -17,6 +17,7 @@ use duolog_state::{StateError, reader};
 use duolog_types::{Offset, ProducerId, TimestampMs, TopicPartition};
 
 use crate::replica::Replica;
+use crate::replica::manager::ReplicaManager;
 
 /// Maximum producers per command.
 const PRODUCERS_PER_COMMAND: usize = 1_000;
@@ -26,7 +27,7 @@ const PRODUCERS_PER_COMMAND: usize = 1_000;
 type Idle = BTreeMap<TopicPartition, Vec<(ProducerId, (Offset, i32))>>;
 
 /// Runs until the replica stops.
-pub(crate) async fn run(replica: Arc<Replica>, interval: Duration, expiration_ms: i64) {
+pub(crate) async fn run(replicas: Arc<ReplicaManager>, replica: Arc<Replica>, interval: Duration, expiration_ms: i64) {
     let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut before = Idle::new();
@@ -35,7 +36,7 @@ pub(crate) async fn run(replica: Arc<Replica>, interval: Duration, expiration_ms
         if replica.subscribe_serving().borrow().is_none() {
             continue;
         }
-        let Some(now) = replica.clock().confirmed() else { continue };
+        let Some(now) = replicas.expiry_time() else { continue };
         let group = replica.clone();
         let scan = move || idle(&group, now, expiration_ms).map_err(io::Error::other);
         match blocking(scan).await {

@@ -14,20 +14,21 @@ use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 
 use crate::partition::log_start::{self, Start};
 use crate::replica::Replica;
+use crate::replica::manager::ReplicaManager;
 
 /// After this time, the remaining work is left to the next check.
 const ADVANCE_TIMEOUT: Duration = Duration::from_secs(60);
 const ADVANCED_AT_ONCE: usize = 256;
 
 /// Periodically applies retention to one broker group.
-pub(crate) async fn run(replica: Arc<Replica>, interval: Duration) {
+pub(crate) async fn run(replicas: Arc<ReplicaManager>, replica: Arc<Replica>, interval: Duration) {
     let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
         if replica.subscribe_serving().borrow().is_some() {
-            let group = replica.clone();
-            match blocking(move || overdue(&group).map_err(io::Error::other)).await {
+            let (group, expiry_time) = (replica.clone(), replicas.expiry_time());
+            match blocking(move || overdue(&group, expiry_time).map_err(io::Error::other)).await {
                 Ok(starts) => _ = advance(&replica, Start::Log, starts).await,
                 Err(error) => tracing::error!(broker_group = %replica.id(), %error, "failed to check retention"),
             }
@@ -35,15 +36,27 @@ pub(crate) async fn run(replica: Arc<Replica>, interval: Duration) {
     }
 }
 
+/// The number of offsets that retention would delete from each partition at `now`.
+pub(crate) fn overdue_records(replica: &Replica, now: TimestampMs) -> Result<Vec<(TopicPartition, u64)>, StateError> {
+    let mut counts = Vec::new();
+    for (partition, offset) in overdue(replica, Some(now))? {
+        let count = offset.0 - reader::log_start(&*replica.tables(), partition)?.0;
+        if count > 0 {
+            counts.push((partition, count.unsigned_abs()));
+        }
+    }
+    Ok(counts)
+}
+
 /// The new log starts that retention requires.
-fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
-    let (tables, now) = (replica.tables(), replica.clock().confirmed());
+fn overdue(replica: &Replica, expiry_time: Option<TimestampMs>) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
+    let tables = replica.tables();
     let mut starts = Vec::new();
     for (topic, row) in reader::hosted_topics(&*tables)? {
         let TopicRow::Live { partitions, config, .. } = row else { continue };
         for partition in partitions.into_iter().map(|partition| TopicPartition { topic, partition }) {
             let Some(row) = reader::partition_row(&*tables, partition)? else { continue };
-            let by_time = match config.retention_ms().zip(now) {
+            let by_time = match config.retention_ms().zip(expiry_time) {
                 Some((ms, now)) => reader::expired_end(&*tables, partition, TimestampMs(now.0.saturating_sub(ms)))?,
                 None => None,
             };

@@ -42,8 +42,8 @@ use crate::partition::PartitionService;
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
 
-pub(crate) use lite::{FindLightCommits, LiteSubscriptions, trim_light_queues};
-pub(crate) use offset_sync::publish;
+pub(crate) use lite::{FindLightCommits, LiteSubscriptions, overdue_lite_topics, trim_light_queues};
+pub(crate) use offset_sync::{idle_consumers, publish};
 pub(crate) use proposer::run as propose;
 pub(crate) use queues::{PopQueues, Submitted};
 pub(crate) use start_position::FindStarts;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_state::command::{Command, GroupCommand, PopUpdate, Progress};
 use duolog_state::{Response, reader};
-use duolog_types::{BrokerGroupId, FlushPolicy, Offset, TopicPartition};
+use duolog_types::{BrokerGroupId, FlushPolicy, Offset, TimestampMs, TopicPartition};
 use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -238,9 +238,12 @@ impl PopService {
     }
 }
 
-/// Deletes the consumers of broadcasting groups that have been idle for the offset retention time.
-async fn expire_idle(service: &PopService, replica: &Replica) -> ItemResult<()> {
-    let Some(now) = replica.clock().confirmed() else { return Ok(()) };
+/// The consumers of broadcasting groups that have been idle in a partition for the offset retention time.
+pub(crate) fn idle_consumers(
+    service: &PopService,
+    replica: &Replica,
+    now: TimestampMs,
+) -> ItemResult<Vec<(GroupId, TopicPartition)>> {
     let before = now.0.saturating_sub(i64::try_from(service.settings.offsets_retention_ms).unwrap_or(i64::MAX));
     let catalog = service.metadata.catalog();
     let tables = replica.tables();
@@ -257,7 +260,12 @@ async fn expire_idle(service: &PopService, replica: &Replica) -> ItemResult<()> 
             }
         }
     }
-    for (group, partition) in idle {
+    Ok(idle)
+}
+
+async fn expire_idle(service: &PopService, replica: &Replica) -> ItemResult<()> {
+    let Some(now) = service.replicas.expiry_time() else { return Ok(()) };
+    for (group, partition) in idle_consumers(service, replica, now)? {
         tracing::info!(consumer_group = %group, %partition, "expiring an idle consumer of a broadcasting group");
         let LedQueue { reader, handle } = led(service, &group, partition).await?;
         reader.replica.pop_queues().delete(&mut *handle.lock().await).await?;

@@ -4,6 +4,7 @@ pub(crate) mod append_hook;
 pub(crate) mod bucket;
 pub(crate) mod catalog_journal;
 pub(crate) mod disk_read;
+mod expiry;
 pub(crate) mod inbox;
 pub(crate) mod leader_log;
 mod log_starts;

@@ -189,7 +189,7 @@ impl<'a> Driver<'a> {
     /// Expires idle transactional ids, and the idle producers of pending offsets.
     async fn expire(&mut self) -> Result<(), StateError> {
         let (replica, tables) = (&self.shard.replica, self.shard.replica.tables());
-        let Some(now) = replica.clock().confirmed() else { return Ok(()) };
+        let Some(now) = self.service.replicas.expiry_time() else { return Ok(()) };
         let settings = &self.service.settings;
         let is_older =
             |time: TimestampMs, age_ms| u64::try_from(now.0.saturating_sub(time.0)).is_ok_and(|age| age >= age_ms);

@@ -7,6 +7,7 @@ mod can_stop;
 mod clean;
 pub(crate) mod debug;
 mod drain;
+mod expiry;
 mod health;
 mod moves;
 mod producers;
@@ -46,6 +47,9 @@ pub enum ClusterCommand {
     /// Shows and steers the moves of replicas between nodes.
     #[command(subcommand)]
     Balancer(balancer::BalancerCommand),
+    /// Shows, pauses and resumes the expiry of records and offsets. A restore pauses it.
+    #[command(subcommand)]
+    Expiry(expiry::ExpiryCommand),
     /// Adds broker groups, or changes the replication factor.
     Alter(alter::AlterCommand),
     /// Shows the feature levels, or raises the level once every node runs a new version.
@@ -71,6 +75,7 @@ impl ClusterCommand {
             Self::RemoveNode(command) => run::block_on(remove_node::run(command))?,
             Self::Drain(command) => run::block_on(drain::run(command))?,
             Self::Balancer(command) => run::block_on(balancer::run(command))?,
+            Self::Expiry(command) => run::block_on(expiry::run(command))?,
             Self::Alter(command) => run::block_on(alter::run(command))?,
             Self::Upgrade(command) => run::block_on(upgrade::run(command))?,
             Self::Clean(command) => run::block_on(clean::run(command))?,

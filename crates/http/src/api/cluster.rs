@@ -62,6 +62,9 @@ async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
     }
     // These affect no client, so they must not block a rolling restart that waits for `healthy`.
     health.problems.extend(warnings.into_iter().map(|message| Problem { status: HealthStatus::Healthy, message }));
+    if node.broker.is_expiry_paused() {
+        health.problems.push(Problem { status: HealthStatus::Healthy, message: super::expiry::PAUSED.to_owned() });
+    }
     let (known, partitions) = (node.broker.replication().members(), node.broker.partition_counts());
     let topology = node.broker.replication().topology();
     // Every member has a replica of the system group.

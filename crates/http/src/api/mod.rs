@@ -7,6 +7,7 @@ mod cluster;
 mod data;
 mod diagnostics;
 mod durability;
+mod expiry;
 mod nodes;
 mod quotas;
 mod recovery;
@@ -31,6 +32,7 @@ pub(super) fn add(routes: &mut Routes) {
     backups::add(routes);
     diagnostics::add(routes);
     durability::add(routes);
+    expiry::add(routes);
     data::add(routes);
     transactions::add(routes);
     users::add(routes);

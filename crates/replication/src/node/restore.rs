@@ -7,7 +7,7 @@
 //! Invariant: only one data directory runs with an incarnation of the plan. A second one would have forgotten its votes.
 //!
 //! A restored replica looks as if it had just installed a snapshot. The batches are in packs, and the Raft log starts above them with a
-//! membership entry. In the system group, a new topology, a new bucket state and a skip of producer ids follow. In a data group, an
+//! membership entry. In the system group, a new topology, a new bucket state, a skip of producer ids and a pause of expiry follow. In a data group, an
 //! entry follows that aborts ongoing Kafka transactions and fences their producers. These entries depend only on the plan and the backup,
 //! so all replicas get the same. The restore applies them, so no node ever sees the old topology.
 
@@ -20,7 +20,7 @@ use duolog_commit_log::{CommitLog, PackWriter};
 use duolog_state::command::{CatalogCommand, Command, TransactionCommand};
 use duolog_types::bucket::BucketState;
 use duolog_types::topology::{BROKER_GROUPS_MAX, ReplicaId, Topology};
-use duolog_types::{BrokerGroupId, Incarnation, LogIndex, ProducerId, Term};
+use duolog_types::{BrokerGroupId, FeatureLevel, Incarnation, LogIndex, ProducerId, Term};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use openraft::EntryPayload;
 use tokio::time::{Instant, sleep};
@@ -228,7 +228,9 @@ impl Restore<'_> {
             topology.nodes.keys().filter_map(|node| topology.replica_on(id, *node)).map(member).collect();
         let membership = RaftMembership::new(vec![voters], members).map_err(io::Error::other)?;
         let commands: Vec<Command> = if id.is_system() {
-            self.catalog_commands(state)?.map(Command::Catalog).into()
+            let pause = (self.plan.feature_level >= FeatureLevel::SECOND)
+                .then_some(CatalogCommand::SetExpiry { is_paused: true });
+            self.catalog_commands(state)?.into_iter().chain(pause).map(Command::Catalog).collect()
         } else {
             vec![Command::Transactions(TransactionCommand::Restore)]
         };

@@ -10,7 +10,7 @@ use super::{access, partition_numbers};
 use crate::command::{CatalogCommand, Response};
 use crate::event::{CatalogChange, StateEvent};
 use crate::rows::{
-    CatalogGroup, CatalogTopic, ClusterRow, Counter, DeletedTopic, NameRow, QuotasRow, TopicDefaultsRow,
+    CatalogGroup, CatalogTopic, ClusterRow, Counter, DeletedTopic, ExpiryRow, NameRow, QuotasRow, TopicDefaultsRow,
 };
 use crate::tables::TableId;
 use crate::{StateError, keys, reader};
@@ -57,6 +57,10 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
         }
         CatalogCommand::PutTopicDefaults { defaults, expected_version } => {
             put_topic_defaults(context, defaults, expected_version)
+        }
+        CatalogCommand::SetExpiry { is_paused } => {
+            context.put(TableId::Catalog, keys::EXPIRY.to_vec(), &ExpiryRow { is_paused });
+            Ok(Response::Ok)
         }
         CatalogCommand::AlterQuotas { entity, changes } => {
             let mut quotas = reader::client_quotas(&context.tables)?;

@@ -132,6 +132,11 @@ pub enum CatalogCommand {
     PutBucketStateV1(Box<BucketStateV1>),
     /// Replaces the row about the bucket, if the new one has the next version. The catalog version stays.
     PutBucketState(Box<BucketState>),
+    /// Pauses or resumes all expiry by time. It needs feature level 2. The catalog version stays.
+    SetExpiry {
+        /// Whether nothing expires.
+        is_paused: bool,
+    },
 }
 
 impl CatalogCommand {

@@ -7,7 +7,7 @@ use duolog_types::{Acl, ClientQuotas, TopicId};
 
 use super::{for_each, get};
 use crate::rows::{
-    AclRow, CatalogGroup, CatalogTopic, CatalogUser, ClusterRow, Counter, DeletedTopic, NameRow, QuotasRow,
+    AclRow, CatalogGroup, CatalogTopic, CatalogUser, ClusterRow, Counter, DeletedTopic, ExpiryRow, NameRow, QuotasRow,
     TopicDefaultsRow,
 };
 use crate::tables::{TableId, TableReader};
@@ -99,6 +99,14 @@ pub fn topics(tables: &dyn TableReader) -> Result<Vec<(TopicId, CatalogTopic)>, 
 /// See [`super::applied`].
 pub fn topic_defaults(tables: &dyn TableReader) -> Result<TopicDefaultsRow, StateError> {
     Ok(get(tables, TableId::Catalog, keys::TOPIC_DEFAULTS)?.unwrap_or_default())
+}
+
+/// The switch of expiry; `None` if it was never set.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn expiry(tables: &dyn TableReader) -> Result<Option<ExpiryRow>, StateError> {
+    get(tables, TableId::Catalog, keys::EXPIRY)
 }
 
 /// All client quotas.

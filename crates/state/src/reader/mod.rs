@@ -21,9 +21,9 @@ mod times;
 mod transactions;
 
 pub use catalog::{
-    acls, bucket_state, catalog_version, client_quotas, cluster, deleted_topic, deleted_topic_by_name, group_config,
-    group_configs, has_acl, next_producer_id, topic_by_id, topic_by_name, topic_defaults, topics, topology, user,
-    user_acls, users,
+    acls, bucket_state, catalog_version, client_quotas, cluster, deleted_topic, deleted_topic_by_name, expiry,
+    group_config, group_configs, has_acl, next_producer_id, topic_by_id, topic_by_name, topic_defaults, topics,
+    topology, user, user_acls, users,
 };
 pub use check_back::{check_back_counts, expiring_ids, prepared_id};
 pub(crate) use consumer_groups::is_share_group;

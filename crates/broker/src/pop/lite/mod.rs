@@ -33,7 +33,7 @@ use crate::pop::PopService;
 use crate::replica::{Replica, storage};
 
 pub(crate) use pull::FindLightCommits;
-pub(crate) use retention::run as trim_light_queues;
+pub(crate) use retention::{overdue_lite_topics, run as trim_light_queues};
 pub(crate) use subscriptions::{Candidate, LiteSubscriptions, Subscriber};
 
 /// How a group consumes a topic.

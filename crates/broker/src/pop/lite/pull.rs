@@ -161,7 +161,7 @@ impl PopService {
             return Ok(());
         }
         let keep_from =
-            TimestampMs(replica.clock().confirmed().map_or(0, |now| now.0.saturating_sub_unsigned(retention_ms)));
+            TimestampMs(self.replicas.expiry_time().map_or(0, |now| now.0.saturating_sub_unsigned(retention_ms)));
         let action = LightAction::Commit { group: group.clone(), offset, now, keep_from };
         let change = LightChange { queue: queue.clone(), seen, action };
         propose(self, broker_group, vec![change]).await.map(drop)

@@ -1,5 +1,6 @@
 //! Retention of light queues: the leader trims the index rows of deleted records, and expires idle queues.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use duolog_record::light::LightQueue;
 use duolog_state::command::{Command, LightAction, LightChange, PartitionCommand};
 use duolog_state::rows::{LightMessageRow, LightQueueRow, TopicRow};
 use duolog_state::{StateError, TableReader, reader};
-use duolog_types::{FlushPolicy, Offset};
+use duolog_types::{FlushPolicy, Offset, TimestampMs, TopicPartition};
 use tokio::time::{Instant, sleep};
 
 use crate::api::ItemResult;
@@ -37,10 +38,11 @@ async fn check_all(service: &PopService, replica: &Replica) -> ItemResult<()> {
             replica.light_queue_count.store(count, Ordering::Relaxed);
             break;
         };
-        from = LightQueue { parent: last.parent, name: format!("{}\0", last.name) };
+        from = successor(last);
         count += page.len() as u64;
+        let now = service.replicas.expiry_time();
         let check = || -> Result<Vec<LightChange>, StateError> {
-            page.into_iter().filter_map(|(queue, row)| change(service, replica, queue, row).transpose()).collect()
+            page.into_iter().filter_map(|(queue, row)| change(service, replica, queue, row, now).transpose()).collect()
         };
         let changes = disk_read::cold(check).await.map_err(storage)?;
         if !changes.is_empty() {
@@ -52,12 +54,38 @@ async fn check_all(service: &PopService, replica: &Replica) -> ItemResult<()> {
     Ok(())
 }
 
+/// The number of lite topics that would expire in each partition at `now`.
+pub(crate) fn overdue_lite_topics(
+    service: &PopService,
+    replica: &Replica,
+    now: TimestampMs,
+) -> Result<BTreeMap<TopicPartition, u64>, StateError> {
+    let (mut from, mut counts) = (LightQueue { parent: None, name: String::new() }, BTreeMap::new());
+    loop {
+        let page = reader::light_queues(&*replica.tables(), &from, PAGE_QUEUES)?;
+        let Some((last, _)) = page.last() else { return Ok(counts) };
+        from = successor(last);
+        for (queue, row) in page {
+            if let Some(parent) = queue.parent
+                && change(service, replica, queue, row, Some(now))?.is_some_and(|due| due.action == LightAction::Expire)
+            {
+                *counts.entry(parent).or_default() += 1;
+            }
+        }
+    }
+}
+
+fn successor(queue: &LightQueue) -> LightQueue {
+    LightQueue { parent: queue.parent, name: format!("{}\0", queue.name) }
+}
+
 /// The change that is due for a queue. An empty queue keeps its offsets for as long as committed offsets are kept.
 fn change(
     service: &PopService,
     replica: &Replica,
     queue: LightQueue,
     seen: LightQueueRow,
+    now: Option<TimestampMs>,
 ) -> Result<Option<LightChange>, StateError> {
     let tables = replica.tables();
     let start = first_retained(&*tables, &queue, seen)?;
@@ -66,7 +94,7 @@ fn change(
         Some(Some(TopicRow::Live { config, .. })) => config.lite_expiration_ms(),
         _ => None,
     };
-    let idle_ms = replica.clock().confirmed().map(|now| now.0 - seen.appended.0);
+    let idle_ms = now.map(|now| now.0 - seen.appended.0);
     let action = match configured_ms.or(if_empty_ms).zip(idle_ms) {
         Some((ms_max, idle_ms)) if idle_ms >= ms_max => LightAction::Expire,
         _ if start > seen.start => LightAction::Trim(start),

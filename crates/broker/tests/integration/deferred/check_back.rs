@@ -1,6 +1,7 @@
 //! Check-back for Kafka producers on a real node.
 
 use bytes::Bytes;
+use duolog_broker::OverdueKind;
 use duolog_broker::api::messages::{DELIVER_AT_HEADER, DeferredHandle, Delivery, Resolution};
 use duolog_broker::api::{ConfigChange, ConfigEdit, ItemResult, TopicRef};
 use duolog_broker::{BrokerError, TransactionState};
@@ -142,6 +143,20 @@ fn record_in_doubt_is_checked_then_parked_and_can_still_be_decided() {
     decide(a, Resolution::Commit).unwrap();
     assert_eq!(values(&node, 2), ["b", "a"]);
     assert_eq!((counts(&node).in_doubt, counts(&node).parked), (0, 0));
+}
+
+#[test]
+fn overdue_record_is_checked_and_not_parked_while_expiry_is_paused() {
+    let node = start("100");
+    node.create_topic_of("checks", 1, &[]);
+    node.runtime.block_on(node.broker.set_expiry_paused(true)).unwrap();
+    set(&node, "duolog.check.park.ms", "0");
+    send(&node, &[(PREPARE, "a")]);
+    until("the check is repeated", || counts(&node).checks >= 2);
+    let overdue = node.runtime.block_on(node.broker.overdue()).unwrap().counts;
+    assert_eq!(overdue, [((OverdueKind::HalfMessages, TOPIC.to_owned()), 1)].into());
+    node.runtime.block_on(node.broker.set_expiry_paused(false)).unwrap();
+    until("it is parked", || counts(&node).parked == 1);
 }
 
 #[test]

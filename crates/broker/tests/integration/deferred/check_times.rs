@@ -1,6 +1,7 @@
 //! The transaction check count that consumers see on a committed half message.
 
-use duolog_broker::api::messages::{Delivery, Filter, Pull, Resolution};
+use duolog_broker::OverdueKind;
+use duolog_broker::api::messages::{Delivery, Filter, Pull, Resolution, STORE_TIME_HEADER};
 use duolog_broker::api::properties::{CHECK_TIMES, KIND_HEADER};
 use duolog_record::RecordHeader;
 use duolog_types::Offset;
@@ -31,4 +32,16 @@ fn committed_message_carries_transaction_check_count() {
         records.iter().map(|record| record.offset.0).collect::<Vec<_>>()
     };
     until("each has its count", || ["IS NULL", "= 2", "= 1"].map(matching) == [[0], [1], [2]]);
+}
+
+#[test]
+fn old_half_message_is_still_checked_while_expiry_is_paused() {
+    let node = Node::start_with_topic(&[]);
+    node.runtime.block_on(node.broker.set_expiry_paused(true)).unwrap();
+    let batch = batch_with(b"a", &[RecordHeader::text(STORE_TIME_HEADER, "1")]);
+    let handle = node.send_batch(batch, Delivery::OnCommit { check_at: after(0) }).unwrap().handle.unwrap();
+    until("it is checked", || !node.due_checks().is_empty());
+    let overdue = node.runtime.block_on(node.broker.overdue()).unwrap().counts;
+    assert_eq!(Vec::from_iter(overdue.into_keys().map(|(kind, _)| kind)), [OverdueKind::HalfMessages]);
+    node.end(handle, Resolution::Commit).unwrap();
 }

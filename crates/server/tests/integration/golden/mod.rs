@@ -51,6 +51,7 @@ fn backup_is_restored_with_its_contents() {
         let bucket = files.path().join("bucket");
         let mut cluster = Cluster::restore(LAYOUT, &bucket, &backup_ids(&bucket)[1]);
         assert_eq!(read(&cluster, "tail", "%v"), "");
+        assert_eq!(query(&cluster, "cluster expiry status")["paused"], true);
         assert_level(&cluster, level);
         contents::check(&mut cluster);
     }

@@ -70,6 +70,9 @@ pub fn configs(script: &mut Script) {
         expected_version: 0,
     });
     script.command(Command::CatalogBatch(topics.chain(groups).collect()));
+    if level >= FeatureLevel::SECOND {
+        script.command(Command::Catalog(Catalog::SetExpiry { is_paused: true }));
+    }
 }
 
 pub fn access(script: &mut Script) {
