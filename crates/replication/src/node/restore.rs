@@ -242,8 +242,8 @@ impl Restore<'_> {
     }
 
     fn catalog_commands(&self, state: &dyn ReplicatedState) -> io::Result<[CatalogCommand; 3]> {
-        let Topology { version, balancer, .. } = Topology::clone(&state.topology());
-        let topology = Topology { version: version + 1, balancer, ..self.plan.topology.clone() };
+        let Topology { version, replication_factor, balancer, .. } = Topology::clone(&state.topology());
+        let topology = Topology { version: version + 1, replication_factor, balancer, ..self.plan.topology.clone() };
         // The backups and the marker belong to the old cluster.
         let BucketState { version, epoch, policy, .. } = state.bucket_state()?;
         let bucket =

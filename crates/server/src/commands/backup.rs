@@ -9,6 +9,7 @@ use duolog_cli::backup::{self as cli, Args, BucketArgs, Command};
 use duolog_cli::{Exit, note};
 use duolog_http::describe_backup;
 use duolog_replication::backup::{self, PlannedRestore, Progress, RestoreOptions};
+use duolog_types::bucket::BackupSummary;
 use serde_json::json;
 
 use crate::config::{Loaded, NodeConfig};
@@ -66,18 +67,48 @@ async fn restore(args: cli::restore::Args) -> anyhow::Result<()> {
         accept_loss: args.accept_loss,
     };
     let planning = backup::plan_restore(&bucket, &summary, &options, &progress);
-    let PlannedRestore { cluster_id, warnings } = showing("copied", &progress, planning).await?;
+    let planned = showing("copied", &progress, planning).await?;
+    let notes = describe_changes(&summary, &planned, &config);
+    let PlannedRestore { cluster_id, warnings, .. } = planned;
     for warning in &warnings {
         note!("warning: {warning}\n");
     }
     let (id, nodes) = (&summary.id, Vec::from_iter(config.nodes.iter().map(|node| node.id)));
     let text = format!(
-        "prepared cluster {cluster_id} from backup {id}, with nodes {}\n\n\
+        "prepared cluster {cluster_id} from backup {id}, with nodes {}\n  {}\n\n\
          Start them with empty data directories and this setting (or DUOLOG_BUCKET_RESTORE):\n\n  \
          [bucket]\n  restore = \"{cluster_id}\"\n\nKeep the backup until all of them are ready.",
-        duolog_types::list(nodes.iter().copied())
+        duolog_types::list(nodes.iter().copied()),
+        notes.join("\n  ")
     );
-    args.output.print(&json!({"backup_id": id, "cluster_id": cluster_id, "nodes": nodes, "warnings": warnings}), &text)
+    args.output.print(
+        &json!({"backup_id": id, "cluster_id": cluster_id, "nodes": nodes, "notes": notes, "warnings": warnings}),
+        &text,
+    )
+}
+
+/// How the new cluster differs from the old one, and from its config.
+fn describe_changes(backup: &BackupSummary, planned: &PlannedRestore, config: &NodeConfig) -> Vec<String> {
+    let (nodes, groups) = (config.nodes.len(), planned.broker_groups);
+    let factor = planned.replication_factor.map(|factor| format!(" {factor}")).unwrap_or_default();
+    let mut notes = vec![format!(
+        "it keeps the backup's replication factor{factor} and its {groups} broker groups, whatever the config says"
+    )];
+    if planned.replication_factor.is_some_and(|factor| factor as usize > nodes) {
+        notes.push(format!("until more nodes join, the number of replicas is {nodes}"));
+    }
+    if backup.cluster_name != config.cluster_name {
+        notes.push(format!("cluster_name changes from {:?} to {:?}", backup.cluster_name, config.cluster_name));
+    }
+    notes.extend(
+        [
+            "replicas are placed anew, and no node is drained or leaving",
+            "the keys of node.toml, such as those in [broker], are not in a backup: the new config applies",
+            "expiry is paused: check `duolog cluster expiry status`, and then run `duolog cluster expiry resume`",
+        ]
+        .map(str::to_owned),
+    );
+    notes
 }
 
 fn open(source: &BucketArgs) -> anyhow::Result<Bucket> {

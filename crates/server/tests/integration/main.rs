@@ -36,6 +36,7 @@ mod node_certificates;
 mod operators;
 mod profiles;
 mod remoting;
+mod restored_cluster;
 mod share_commands;
 mod transaction_checks;
 mod upgrades;

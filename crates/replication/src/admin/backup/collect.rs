@@ -222,6 +222,7 @@ impl Backup<'_> {
         let manifest = Manifest {
             feature_level: self.shared.identity.level(),
             cluster_id: self.cluster_id.clone(),
+            replication_factor: Some(self.shared.topology().replication_factor).filter(|factor| *factor > 0),
             broker_groups,
             groups,
         };

@@ -28,6 +28,8 @@ pub struct Manifest {
     pub feature_level: FeatureLevel,
     /// The cluster that wrote it.
     pub cluster_id: String,
+    /// Its replication factor, for the first placement of a restore. Older backups have it only in the catalog.
+    pub replication_factor: Option<u32>,
     /// The number of broker groups in the catalog.
     pub broker_groups: u32,
     /// Ascending. A broker group without a quorum or without a replica is absent.

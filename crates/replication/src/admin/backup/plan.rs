@@ -20,7 +20,7 @@ use crate::model::balancer::initial_topology;
 pub struct RestoreOptions {
     /// Its nodes. Their number need not be that of the old cluster.
     pub nodes: Vec<NodeAddress>,
-    /// The voters of each broker group, if there are enough nodes.
+    /// The voters of each broker group at the start, if the manifest names none. The cluster keeps the factor of its catalog.
     pub replication_factor: u32,
     /// Whether to continue if the backup is partial, or objects of tiered storage are missing or corrupt.
     pub accept_loss: bool,
@@ -31,6 +31,10 @@ pub struct RestoreOptions {
 pub struct PlannedRestore {
     /// Its id, for [`crate::ClusterOptions::restore`].
     pub cluster_id: String,
+    /// See [`Manifest::replication_factor`].
+    pub replication_factor: Option<u32>,
+    /// The number of its broker groups.
+    pub broker_groups: u32,
     /// What it will lack, one sentence each.
     pub warnings: Vec<String>,
 }
@@ -85,14 +89,16 @@ pub fn plan_restore<'a>(
             planned_at_ms,
         };
         put_checked(bucket, &Plan::key(&cluster_id), to_json(&plan)).await?;
-        Ok(PlannedRestore { cluster_id, warnings })
+        let Manifest { replication_factor, broker_groups, .. } = manifest;
+        Ok(PlannedRestore { cluster_id, replication_factor, broker_groups, warnings })
     })
 }
 
 /// A group that the backup lacks keeps its founders, so the nodes create it.
 fn new_topology(manifest: &Manifest, options: &RestoreOptions) -> Topology {
     let members = options.nodes.iter().map(|node| (node.id, node.member(uuid::Uuid::new_v4().to_string())));
-    let mut topology = initial_topology(members.collect(), manifest.broker_groups, options.replication_factor);
+    let factor = manifest.replication_factor.unwrap_or(options.replication_factor);
+    let mut topology = initial_topology(members.collect(), manifest.broker_groups, factor);
     topology.feature_level = manifest.feature_level;
     for group in &manifest.groups {
         topology.groups.entry(group.broker_group).and_modify(Placement::complete);
