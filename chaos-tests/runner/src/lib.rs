@@ -22,6 +22,7 @@ pub mod observe;
 pub mod power;
 pub mod preload;
 pub mod report;
+mod restore;
 pub mod run;
 pub mod target;
 mod wire;

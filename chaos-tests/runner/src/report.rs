@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use duolog_checker::check::check_back::CheckBackCounts;
 use duolog_checker::check::messages::MessageCounts;
+use duolog_checker::check::restored::RestoredCounts;
 use duolog_checker::check::shares::ShareCounts;
 use duolog_checker::check::transactions::TransactionCounts;
 use duolog_checker::check::{Findings, TopicCounts, Verdict, Violation};
@@ -53,6 +54,7 @@ struct Summary<'a> {
     share_group: Option<ShareCounts>,
     check_back: Option<CheckBackCounts>,
     bucket: Option<BucketCounts>,
+    restored: &'a [RestoredCounts],
     error_lines: usize,
     notes: &'a [String],
     kept: Option<&'a Path>,
@@ -86,6 +88,7 @@ pub fn json(history: &History, findings: &Findings, remarks: &ReportNotes) -> St
         share_group: findings.shares,
         check_back: findings.check_back,
         bucket: findings.bucket,
+        restored: &findings.restored,
         error_lines: remarks.error_lines.len(),
         notes: &remarks.notes,
         kept: remarks.kept.as_deref(),
@@ -131,6 +134,11 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
     }
     if let Some(counts) = findings.bucket {
         let _ = writeln!(text, "\nbucket: {}", bucket(counts));
+    }
+    for RestoredCounts { backup, under_faults, records, required } in &findings.restored {
+        let when = if *under_faults { "under faults" } else { "without faults" };
+        let _ =
+            writeln!(text, "restored {backup}, taken {when}: {records} records; its cut required {required} writes");
     }
     let _ = writeln!(text, "\nlongest time without an acknowledgement: {} ms", longest_no_ack_ms(findings));
     for note in &remarks.notes {

@@ -16,11 +16,12 @@ use crate::faults::{self, FaultContext, Kind, members, scale};
 use crate::load::Load;
 use crate::observe::{self, Leaders};
 use crate::report::ReportNotes;
-use crate::workload::check_back::CheckBack;
+use crate::restore::{self, ReadBack};
+use crate::workload::check_back::{self, CheckBack};
 use crate::workload::messages::{self, Brokers, Messages};
 use crate::workload::shares::Shares;
 use crate::workload::topics::ConfigNames;
-use crate::workload::transactions::Transactions;
+use crate::workload::transactions::{self, Transactions};
 use crate::workload::{Shared, Threads, final_read, group, probe, producer, replay, tail, topics};
 
 /// The first startup includes the elections of all groups, on a busy machine.
@@ -184,6 +185,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     if let Err(why) = observe::compare_replicas(&shared, &cluster.members(), REPLICAS_LIMIT) {
         remarks.notes.push(format!("replicas were not compared: {why}"));
     }
+    let backups = shared.with_bucket.then(|| cluster.complete_backups());
     cluster.notice_exits(&shared.recorder)?;
     for node in cluster.stop(STOP_LIMIT) {
         remarks
@@ -191,6 +193,17 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
             .push(format!("node {node} did not stop within {} s of SIGTERM and was killed", STOP_LIMIT.as_secs()));
     }
     remarks.error_lines = cluster.read_logs(&shared.recorder)?;
+    if let Some(backups) = backups {
+        progress("restoring backups");
+        let reads = [
+            settings.with_transactions.then_some(transactions::read_back as ReadBack),
+            settings.with_check_back.then_some(check_back::read_back as ReadBack),
+        ];
+        let (reads, load_ms) = (Vec::from_iter(reads.into_iter().flatten()), load_begin_ms..load_end_ms);
+        if let Err(error) = backups.and_then(|backups| restore::run(&shared, &cluster, backups, load_ms, &reads)) {
+            shared.recorder.record(Event::BackupFailed { error: format!("{error:#}") });
+        }
+    }
 
     let Settings { seed, node_count, .. } = *settings;
     let faults = settings.faults.iter().map(|kind| kind.name());

@@ -184,6 +184,20 @@ pub struct BucketCounts {
     pub verified_backups: u64,
 }
 
+/// What a new cluster served after the restore of a backup.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Restored {
+    pub backup: String,
+    /// The backup's time, converted from the cluster's clock.
+    pub taken_ms: u64,
+    /// The events of a final read.
+    pub events: Vec<Event>,
+    /// The committed offsets of the RocketMQ groups.
+    pub pop_offsets: Vec<messages::MessagePosition>,
+    /// The share group's start offset in each partition.
+    pub share_offsets: Vec<(i32, i64)>,
+}
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Event {
@@ -361,7 +375,9 @@ pub enum Event {
     UpgradeFailed {
         error: String,
     },
-    /// A backup could not be written or verified after the faults.
+    /// The contents of a backup.
+    Restored(Box<Restored>),
+    /// A backup could not be written, verified or restored after the faults.
     BackupFailed {
         error: String,
     },

@@ -17,6 +17,13 @@ const READ_BYTES_METRIC: &str = "duolog_tiered_read_bytes_total ";
 /// A step is repeated for this long, because a leader change or the expiry of a backup may fail it.
 const RETRY_LIMIT: Duration = Duration::from_secs(60);
 
+/// A retained backup.
+pub struct Backup {
+    pub id: String,
+    /// Since 1970, by the cluster's clock.
+    pub taken_at_ms: u64,
+}
+
 impl Cluster {
     /// Begins or ends an outage. Permissions would not stop root, and a put in flight would recreate a renamed directory.
     pub fn set_bucket_reachable(&self, is_reachable: bool) -> Result<()> {
@@ -49,6 +56,16 @@ impl Cluster {
             }
             Ok(backups.len() as u64)
         })
+    }
+
+    /// The retained backups that lack nothing. A partial or incomplete one has warnings.
+    pub fn complete_backups(&self) -> Result<Vec<Backup>> {
+        let status = retry(|| self.query("bucket"))?;
+        let all = status["backups"].as_array().into_iter().flatten();
+        let complete = all.filter(|backup| backup["warnings"].as_array().is_some_and(Vec::is_empty));
+        let parse =
+            |of: &Value| Some(Backup { id: of["id"].as_str()?.to_owned(), taken_at_ms: of["taken_at_ms"].as_u64()? });
+        complete.map(|backup| parse(backup).context("a backup has no id or no time")).collect()
     }
 
     /// The records of a topic that no replica has any more.
@@ -87,7 +104,7 @@ impl Cluster {
     }
 }
 
-fn retry<T>(step: impl Fn() -> Result<T>) -> Result<T> {
+pub(super) fn retry<T>(step: impl Fn() -> Result<T>) -> Result<T> {
     let mut last = None;
     wait_until(RETRY_LIMIT, || last.insert(step()).is_ok());
     last.expect("the step runs at least once")

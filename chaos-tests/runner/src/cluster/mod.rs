@@ -6,6 +6,7 @@ mod bucket;
 mod config;
 mod guest;
 mod node;
+mod restored;
 mod segments;
 
 use std::fs::File;
@@ -22,9 +23,11 @@ use duolog_local_cluster::{self as local, PortBlock, SecurityFiles, address_list
 use crate::net::Network;
 use crate::preload::{self, Control};
 
+pub use bucket::Backup;
 pub use config::{DISK_FREE_BYTES_MIN, Plan, SCALED_NODES, SCRUB_BYTES_PER_SECOND};
 pub use guest::{Guest, Step};
 pub use node::{Build, Node};
+pub use restored::RestoredNode;
 
 const PAGE_LIMIT: Duration = Duration::from_secs(5);
 

@@ -15,7 +15,9 @@ use duolog_record::check_back::{
     CHECK_ID_HEADER, CHECK_PARTITION_HEADER, COMMIT_HEADER, PREPARE_HEADER, ROLLBACK_HEADER,
 };
 use rdkafka::Message;
+use rdkafka::message::BorrowedMessage;
 
+use super::messages::kafka::read_all;
 use super::rounds::{self, Producer};
 use super::{Shared, Stop, Threads, topics};
 
@@ -103,13 +105,19 @@ fn send_verdict(producer: &Producer, partition: i32, id: u64, end: End) -> Resul
 
 fn read(shared: &Shared, stop: &Stop) -> Result<()> {
     rounds::follow(shared, TOPIC, PARTITIONS, stop, |message| {
-        let (time_ms, value) = (shared.recorder.now_ms(), Value::of_payload(message.payload().unwrap_or_default()));
-        record(
-            shared,
-            CheckBackEvent::Read { time_ms, partition: message.partition(), offset: message.offset(), value },
-        );
+        record_read(shared, message);
         Ok(())
     })
+}
+
+/// Reads the topic from the start to the end.
+pub fn read_back(shared: &Shared) -> Result<()> {
+    read_all(shared, TOPIC, PARTITIONS, |message| record_read(shared, message)).map(drop)
+}
+
+fn record_read(shared: &Shared, message: &BorrowedMessage<'_>) {
+    let (time_ms, value) = (shared.recorder.now_ms(), Value::of_payload(message.payload().unwrap_or_default()));
+    record(shared, CheckBackEvent::Read { time_ms, partition: message.partition(), offset: message.offset(), value });
 }
 
 fn record(shared: &Shared, event: CheckBackEvent) {

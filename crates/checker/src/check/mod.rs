@@ -20,6 +20,7 @@ pub mod messages;
 pub mod order;
 pub mod processes;
 pub mod read_order;
+pub mod restored;
 pub mod shares;
 pub mod stable_reads;
 pub mod transactions;
@@ -80,6 +81,8 @@ pub struct Findings {
     pub check_back: Option<CheckBackCounts>,
     /// `None` unless the run has recorded its use of the bucket.
     pub bucket: Option<BucketCounts>,
+    /// One per restored backup.
+    pub restored: Vec<restored::RestoredCounts>,
     pub kills: u64,
     pub pauses: u64,
     /// Rounds by [`Fault::as_str`](crate::history::Fault::as_str).
@@ -135,6 +138,7 @@ pub fn check(history: &History) -> Findings {
     full_disk::check(&view, &mut findings);
     processes::check(&view, &mut findings);
     bucket::check(&view, &mut findings);
+    restored::check(&view, &mut findings);
     enough::check(&view, &mut findings);
     messages::check(history, &mut findings);
     transactions::check(history, &mut findings);

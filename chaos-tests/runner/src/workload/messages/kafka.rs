@@ -51,7 +51,7 @@ pub fn read_back(shared: &Shared, topic: u16) -> Result<()> {
 }
 
 /// (partition, high watermark, whether it was reached) of each partition.
-fn read_all(
+pub fn read_all(
     shared: &Shared,
     topic: &str,
     partition_count: i32,

@@ -13,7 +13,7 @@ pub mod codec;
 mod consumer;
 mod dead_letters;
 mod delayed;
-mod kafka;
+pub(super) mod kafka;
 mod ordered;
 mod plain;
 mod remoting;

@@ -16,7 +16,7 @@ use super::rounds::{self, Producer};
 use super::{Shared, Stop, Threads, topics};
 
 /// The name of the topic and of the group.
-const NAME: &str = "chaos-jobs";
+pub const NAME: &str = "chaos-jobs";
 const DEAD_LETTER_TOPIC: &str = "dlq.chaos-jobs";
 const PARTITIONS: i32 = 2;
 const CONSUMERS_PER_PARTITION: i32 = 2;

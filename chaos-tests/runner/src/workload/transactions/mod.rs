@@ -65,9 +65,14 @@ impl Transactions {
         let workers = self.workers.join();
         self.others.join()?;
         workers?;
-        readers::read_back(&self.shared)?;
-        (0..WORKERS).try_for_each(|worker| worker::record_final_offset(&self.shared, worker))
+        read_back(&self.shared)
     }
+}
+
+/// Reads the accounts and the offsets of the workers.
+pub fn read_back(shared: &Shared) -> Result<()> {
+    readers::read_back(shared)?;
+    (0..WORKERS).try_for_each(|worker| worker::record_final_offset(shared, worker))
 }
 
 /// Workers identify an input by its offset, so a failed send does no harm.
