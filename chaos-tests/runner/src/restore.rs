@@ -12,7 +12,7 @@ use duolog_checker::recorder::Recorder;
 
 use crate::cluster::{Backup, Cluster, RestoredNode};
 use crate::load::Load;
-use crate::workload::{Shared, Threads, final_read, group, messages, shares};
+use crate::workload::{Shared, Threads, final_read, group, messages};
 
 /// The final read of a workload with topics of its own.
 pub type ReadBack = fn(&Shared) -> Result<()>;
@@ -39,15 +39,8 @@ pub fn run(
             let offsets = node.offsets(&of.group, &of.name)?.into_iter();
             pop_offsets.extend(offsets.map(|(partition, offset)| MessagePosition { topic, partition, offset }));
         }
-        let share_offsets = node.offsets(shares::NAME, shares::NAME)?;
         let events = read(shared, &node, reads).with_context(|| format!("cannot read the restored backup {backup}"))?;
-        shared.recorder.record(Event::Restored(Box::new(Restored {
-            backup,
-            taken_ms,
-            events,
-            pop_offsets,
-            share_offsets,
-        })));
+        shared.recorder.record(Event::Restored(Box::new(Restored { backup, taken_ms, events, pop_offsets })));
     }
     Ok(())
 }

@@ -19,7 +19,7 @@ use crate::report::ReportNotes;
 use crate::restore::{self, ReadBack};
 use crate::workload::check_back::{self, CheckBack};
 use crate::workload::messages::{self, Brokers, Messages};
-use crate::workload::shares::Shares;
+use crate::workload::shares::{self, Shares};
 use crate::workload::topics::ConfigNames;
 use crate::workload::transactions::{self, Transactions};
 use crate::workload::{Shared, Threads, final_read, group, probe, producer, replay, tail, topics};
@@ -198,6 +198,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         let reads = [
             settings.with_transactions.then_some(transactions::read_back as ReadBack),
             settings.with_check_back.then_some(check_back::read_back as ReadBack),
+            settings.with_share_group.then_some(shares::read_first as ReadBack),
         ];
         let (reads, load_ms) = (Vec::from_iter(reads.into_iter().flatten()), load_begin_ms..load_end_ms);
         if let Err(error) = backups.and_then(|backups| restore::run(&shared, &cluster, backups, load_ms, &reads)) {

@@ -190,12 +190,10 @@ pub struct Restored {
     pub backup: String,
     /// The backup's time, converted from the cluster's clock.
     pub taken_ms: u64,
-    /// The events of a final read.
+    /// The events of a final read, and the first deliveries of the share group.
     pub events: Vec<Event>,
     /// The committed offsets of the RocketMQ groups.
     pub pop_offsets: Vec<messages::MessagePosition>,
-    /// The share group's start offset in each partition.
-    pub share_offsets: Vec<(i32, i64)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

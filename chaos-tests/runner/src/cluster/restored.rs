@@ -47,7 +47,7 @@ impl RestoredNode {
         local::address_list([self.node.ports.kafka], ",")
     }
 
-    /// A group's committed offset or start offset in the partitions of a topic. Empty if there is no such group.
+    /// A group's committed offsets in the partitions of a topic. Empty if there is no such group.
     pub fn offsets(&self, group: &str, topic: &str) -> Result<Vec<(i32, i64)>> {
         retry(|| {
             let page = self.node.get(&format!("/api/v1/groups/{group}"), PAGE_LIMIT)?;

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use duolog_checker::decisions::acknowledgement;
 use duolog_checker::history::Value;
 use duolog_checker::history::shares::{Acknowledgement, Delivery, ShareEvent, ShareRecord};
+use duolog_checker::recorder::wait_until;
 use duolog_record::{BatchView, RecordBatch};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -29,6 +30,9 @@ const SHARE_FETCH_VERSION: i16 = 1;
 const BYTES_MAX: i32 = 1 << 20;
 /// A consumer drops its connection after this many fetches, with the records of the last one.
 const SESSION_FETCHES: i32 = 40;
+/// The first fetch may end while tiered records are loaded.
+const BRIEF_SESSION_FETCHES: i32 = 2;
+const BRIEF_SESSION_LIMIT: Duration = Duration::from_secs(20);
 /// The time for which a consumer holds its records, and its pause after a failure.
 const PAUSE: Duration = Duration::from_millis(40);
 /// The cluster time may be corrected during a lock.
@@ -58,14 +62,27 @@ pub fn run(shared: &Shared, partition: i32, load_end: &Stop, stop: &Stop) {
     let mut consumer = Consumer { shared, partition, load_end, nodes, held: Vec::new() };
     for turn in (0..).take_while(|_| !stop.is_requested()) {
         // Faults end sessions. If none succeeds, the records stay unsettled.
-        let _ = consumer.run_session(turn, stop);
+        let _ = consumer.run_session(turn, SESSION_FETCHES, stop);
         consumer.record_held();
         sleep(shared.load.interval(PAUSE));
     }
 }
 
+/// Completes one short session with a cluster of one node.
+pub fn run_briefly(shared: &Shared, partition: i32) -> Result<()> {
+    let (never, nodes) = (Stop::default(), [shared.bootstrap.clone()].into());
+    let mut consumer = Consumer { shared, partition, load_end: &never, nodes, held: Vec::new() };
+    let mut result = Ok(());
+    wait_until(BRIEF_SESSION_LIMIT, || {
+        result = consumer.run_session(0, BRIEF_SESSION_FETCHES, &never);
+        consumer.record_held();
+        result.is_ok()
+    });
+    result
+}
+
 impl Consumer<'_> {
-    fn run_session(&mut self, turn: usize, stop: &Stop) -> Result<()> {
+    fn run_session(&mut self, turn: usize, fetches: i32, stop: &Stop) -> Result<()> {
         let mut any = connect(self.nodes.iter().nth(turn % self.nodes.len()).expect("the index is below the length"))?;
         let leader = self.find_leader(&mut any)?;
         let mut stream = connect(&leader.address)?;
@@ -79,7 +96,7 @@ impl Consumer<'_> {
             .with_max_records(50)
             .with_batch_size(50)
             .with_topics(vec![leader.topic.clone()]);
-        for epoch in (0..SESSION_FETCHES).take_while(|_| !stop.is_requested()) {
+        for epoch in (0..fetches).take_while(|_| !stop.is_requested()) {
             let start_ms = self.shared.recorder.now_ms();
             let data = self.fetch(&mut stream, template.clone().with_share_session_epoch(epoch))?;
             self.hold(data, start_ms)?;

@@ -16,7 +16,7 @@ use super::rounds::{self, Producer};
 use super::{Shared, Stop, Threads, topics};
 
 /// The name of the topic and of the group.
-pub const NAME: &str = "chaos-jobs";
+const NAME: &str = "chaos-jobs";
 const DEAD_LETTER_TOPIC: &str = "dlq.chaos-jobs";
 const PARTITIONS: i32 = 2;
 const CONSUMERS_PER_PARTITION: i32 = 2;
@@ -62,6 +62,11 @@ impl Shares {
         rounds::drain(&self.shared, is_drained);
         self.others.join().and(producer)
     }
+}
+
+/// Records the first deliveries of each partition. A new leader releases all records, so the earlier ones are settled.
+pub fn read_first(shared: &Shared) -> Result<()> {
+    (0..PARTITIONS).try_for_each(|partition| consumer::run_briefly(shared, partition))
 }
 
 fn produce(shared: &Shared, stop: &Stop) -> Result<()> {

@@ -96,7 +96,7 @@ impl Backup<'_> {
                 if delivery.acknowledgement == Some(Acknowledgement::Accept) && delivery.count < DELIVERIES_MAX =>
             {
                 let ShareRecord { partition, offset, .. } = delivery.record;
-                let is_past = restored.share_offsets.iter().any(|(of, start)| *of == partition && offset < *start);
+                let is_past = held.share_starts.get(&partition).is_some_and(|start| offset < *start);
                 (Request::Share(partition, offset), delivery.acquired_ms, is_past)
             }
             Event::Transaction(TransactionEvent::Committing { time_ms, transaction }) => {

@@ -15,6 +15,7 @@ use serde::Serialize;
 use super::{Findings, View};
 use crate::history::check_back::CheckBackEvent;
 use crate::history::messages::{Kind, MessageEvent, MessagePosition};
+use crate::history::shares::ShareEvent;
 use crate::history::transactions::{Posting, Reader, TransactionEvent};
 use crate::history::{Event, History, PartitionKey, Value};
 
@@ -40,6 +41,8 @@ struct Contents {
     committed: BTreeMap<PartitionKey, i64>,
     transactions: BTreeMap<u64, BTreeSet<Posting>>,
     worker_offsets: BTreeMap<u32, i64>,
+    /// The first offset that the share group got from each partition.
+    share_starts: BTreeMap<i32, i64>,
     /// The visible records of the topic with check-back.
     published: BTreeSet<Value>,
     /// The partitions that were read to their high watermark.
@@ -59,6 +62,9 @@ impl Contents {
                 }
                 Event::Message(MessageEvent::FinalRecord { spot, value }) => {
                     all.messages.insert(spot, value);
+                }
+                Event::Share(ShareEvent::Delivered(ref delivery)) => {
+                    all.share_starts.entry(delivery.record.partition).or_insert(delivery.record.offset);
                 }
                 Event::CheckBack(CheckBackEvent::Read { value, .. }) => {
                     all.published.insert(value);

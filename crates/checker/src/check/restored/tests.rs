@@ -4,7 +4,7 @@ use super::*;
 use crate::check::fixture::{SYNC, clean};
 use crate::history::check_back::prepared_value;
 use crate::history::messages::{End, Outcome};
-use crate::history::shares::{Acknowledgement, Delivery, ShareEvent, ShareRecord};
+use crate::history::shares::{Acknowledgement, Delivery, ShareRecord};
 use crate::history::{BucketCounts, Restored, Sync};
 
 const KEY: PartitionKey = PartitionKey { topic: SYNC, partition: 0 };
@@ -21,8 +21,7 @@ fn findings(change: impl FnOnce(&mut History, &mut Restored)) -> Findings {
     events.retain(|event| {
         matches!(event, Event::FinalRecord { offset: ..250, .. } | Event::FinalEnd { .. } | Event::CommittedRead { .. })
     });
-    let mut restored =
-        Restored { backup: "b".into(), taken_ms: 4_000, events, pop_offsets: Vec::new(), share_offsets: Vec::new() };
+    let mut restored = Restored { backup: "b".into(), taken_ms: 4_000, events, pop_offsets: Vec::new() };
     change(&mut history, &mut restored);
     history.events.push(Event::Restored(Box::new(restored)));
     let mut findings = Findings {
@@ -104,8 +103,9 @@ fn every_kind_of_request_requires_the_earlier_writes() {
     finds("share acknowledgement", |history, backup| {
         let mut delivery = Delivery::new(ShareRecord { partition: 0, offset: 0, value }, 1, None, 0..time_ms, 0);
         delivery.acknowledgement = Some(Acknowledgement::Accept);
-        history.events.push(Event::Share(ShareEvent::Delivered(delivery)));
-        backup.share_offsets.push((0, 1));
+        history.events.push(Event::Share(ShareEvent::Delivered(delivery.clone())));
+        delivery.record.offset = 1;
+        backup.events.push(Event::Share(ShareEvent::Delivered(delivery)));
     });
     let ended = MessageEvent::Ended {
         start_ms,
