@@ -136,7 +136,7 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
         let _ = writeln!(text, "\nbucket: {}", bucket(counts));
     }
     for RestoredCounts { backup, under_faults, records, required } in &findings.restored {
-        let when = if *under_faults { "under faults" } else { "without faults" };
+        let when = if *under_faults { "under faults" } else { "outside the faults" };
         let _ =
             writeln!(text, "restored {backup}, taken {when}: {records} records; its cut required {required} writes");
     }

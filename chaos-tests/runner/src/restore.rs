@@ -1,6 +1,5 @@
 //! The restore of backups at the end of a run. [`duolog_checker::check::restored`] has the checks.
 
-use std::cmp::Reverse;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
@@ -17,7 +16,7 @@ use crate::workload::{Shared, Threads, final_read, group, messages};
 /// The final read of a workload with topics of its own.
 pub type ReadBack = fn(&Shared) -> Result<()>;
 
-/// Restores the newest backups from the time of the load, or else later ones, and records their contents.
+/// Restores the newest backups from the time of the load, or else the next ones, and records their contents.
 pub fn run(
     shared: &Shared,
     cluster: &Cluster,
@@ -30,7 +29,7 @@ pub fn run(
     // An earlier one may lack topics.
     backups.retain(|(taken_ms, _)| *taken_ms > load_ms.start);
     ensure!(!backups.is_empty(), "no complete backup is retained");
-    backups.sort_by_key(|(taken_ms, _)| Reverse((load_ms.contains(taken_ms), *taken_ms)));
+    backups.sort_by_key(|(taken_ms, _)| (!load_ms.contains(taken_ms), taken_ms.abs_diff(load_ms.end)));
     backups.truncate(if shared.load == Load::Full { 3 } else { 1 });
     for (taken_ms, backup) in backups {
         let node = cluster.restore(&backup).with_context(|| format!("cannot restore backup {backup}"))?;

@@ -239,6 +239,10 @@ fn recover(shared: &Arc<Shared>, cluster: &mut Cluster, producers: Threads, mess
     {
         shared.recorder.record(Event::BackupFailed { error: format!("{error:#}") });
     }
+    if shared.with_bucket {
+        // The cut of an idle cluster would prove little.
+        cluster.replace_failed_backups();
+    }
     quiesce(shared, producers)?;
     messages.map_or(Ok(()), Messages::drain)
 }

@@ -44,6 +44,13 @@ impl Cluster {
         retry(|| self.backup_command(&["schedule", "--every", "off", "--keep-count", "off"]))
     }
 
+    /// Tries to write a backup if the only complete one is from the start. [`Self::check_backups`] reports a lasting failure.
+    pub fn replace_failed_backups(&self) {
+        if self.complete_backups().is_ok_and(|backups| backups.len() <= 1) {
+            let _ = self.backup_command(&["create"]);
+        }
+    }
+
     /// Writes a backup, and verifies all retained ones. Returns their number.
     pub fn check_backups(&self) -> Result<u64> {
         retry(|| self.backup_command(&["create"]))?;
