@@ -49,7 +49,7 @@ pub struct Backup {
     pub with_uncommitted: bool,
     /// The broker groups that it lacks. With any, it is partial, and a restore must accept the loss.
     pub missing_broker_groups: Vec<u32>,
-    /// Whether the cluster has taken it over from another writer of the bucket. It then never expires.
+    /// Whether it is from another writer of the bucket, or the last one before the rebuild of a broker group. It then never expires.
     pub adopted: bool,
     /// What it lacks.
     pub warnings: Vec<String>,

@@ -76,7 +76,8 @@ pub struct BackupSummary {
     /// The broker groups that it lacks, ascending. The catalog stores them from level 2 on.
     #[serde(default)]
     pub missing_groups: Vec<BrokerGroupId>,
-    /// Whether another writer has left it (ADR 0075). It never expires, and no backup builds on it. Since level 2.
+    /// Whether it may have records that the cluster has lost: another writer has left it, or it is the last one before a
+    /// rebuild (ADR 0075). It never expires, and no backup builds on it. Since level 2.
     #[serde(default)]
     pub is_adopted: bool,
 }

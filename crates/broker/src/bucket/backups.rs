@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use duolog_bucket::{BucketError, ErrorKind};
-use duolog_replication::backup::{self, BackupRequest, Progress};
+use duolog_replication::backup::{self, BackupRequest, Progress, WrittenBackup};
 use duolog_types::bucket::{BackupSummary, BucketState};
 use futures_util::future::BoxFuture;
 
@@ -117,7 +117,7 @@ impl BucketService {
         let epoch = state.epoch;
         let request = BackupRequest { epoch, bases: newest(&state), with_uncommitted: false };
         let checks_epoch = !self.replicas.cluster.system().injected_bugs().deposed_backup();
-        let summary = tokio::select! {
+        let WrittenBackup { summary, bases_before_rebuild } = tokio::select! {
             biased;
             written = self.replicas.cluster.write_backup(request, progress) => written?,
             () = self.wait_fenced(epoch), if checks_epoch => return Err(fenced()),
@@ -127,19 +127,29 @@ impl BucketService {
                 if checks_epoch {
                     check_epoch(state, epoch)?;
                 }
+                // The new backup must not make the last copy of lost records expire.
+                for base in state.backups.iter_mut().filter(|base| base.is_partial() || !summary.is_partial()) {
+                    base.is_adopted |= bases_before_rebuild.contains(&base.id);
+                }
                 state.backups.push(summary.clone());
             }
             Ok(())
         };
-        self.replicas.update_bucket_state(&add).await?;
+        let state = self.replicas.update_bucket_state(&add).await?;
         self.publish(&summary).await?;
+        for base in &state.backups {
+            if base.is_adopted && bases_before_rebuild.contains(&base.id) {
+                tracing::info!(backup = base.id, "the last backup before a rebuild stays until it is deleted");
+                self.publish(base).await?;
+            }
+        }
         Ok(summary)
     }
 
     /// Writes and publishes a backup without the catalog.
     pub(super) async fn write_uncommitted(&self, progress: Arc<Progress>) -> Result<BackupSummary, BackupError> {
         let request = BackupRequest { epoch: self.state()?.epoch, bases: Vec::new(), with_uncommitted: true };
-        let summary = self.replicas.cluster.write_backup(request, progress).await?;
+        let summary = self.replicas.cluster.write_backup(request, progress).await?.summary;
         backup::publish(self.bucket()?, &summary).await?;
         Ok(summary)
     }

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use duolog_bucket::{Bucket, Objects};
-use duolog_types::bucket::BackupSummary;
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, LogIndex, NodeId, Term};
 use futures_util::future::BoxFuture;
@@ -131,7 +130,7 @@ impl Cluster {
         &self,
         request: BackupRequest,
         progress: Arc<Progress>,
-    ) -> BoxFuture<'_, io::Result<BackupSummary>> {
+    ) -> BoxFuture<'_, io::Result<backup::WrittenBackup>> {
         Box::pin(async move { backup::write(&self.shared, request, &progress).await })
     }
 

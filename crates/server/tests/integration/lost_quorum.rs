@@ -71,7 +71,7 @@ fn a_dead_data_group_gets_no_partition_and_is_backed_up_in_full_after_its_rebuil
     cluster.node(0).client().create_topic("t", &[]);
     wait_for("node 3 leads the topic", LIMIT, || cluster.node(0).client().leader("t") == Some(3));
     (0..20).for_each(|_| assert_eq!(cluster.produce("t", "lost").error_code, 0));
-    cluster.node(0).back_up(&[]);
+    let before = cluster.node(0).back_up(&[]);
     [3, 4].into_iter().for_each(|id| cluster.node_mut(id).kill());
     cluster.node_mut(2).start();
 
@@ -93,4 +93,11 @@ fn a_dead_data_group_gets_no_partition_and_is_backed_up_in_full_after_its_rebuil
     let restored =
         Cluster::restore(Layout { nodes: 1, broker_groups: 3, ..LAYOUT }, &cluster.node(0).bucket_dir(), &backup.id);
     assert_eq!(restored.fetch_all("t"), ["after"]);
+
+    // The last backup before the rebuild has the only copy of the lost records, so it does not expire.
+    assert!(run(&cluster, &["backup", "schedule", "--keep-count", "1"]).0);
+    cluster.node(0).back_up(&[]);
+    wait_for("a later backup expires", LIMIT, || !run(&cluster, &["backup", "list"]).1.contains(&backup.id));
+    let (_, listed) = run(&cluster, &["backup", "list"]);
+    assert!(listed.contains(&before.id) && listed.contains("adopted"), "{listed}");
 }

@@ -22,10 +22,11 @@ use super::published::{STANDALONE_PREFIX, delete_all};
 use super::source::{self, Base, Begin, Messages, Reply, Step, Uploaded};
 use super::upload::Work;
 use super::{
-    BackupRequest, GroupManifest, Manifest, NO_BUCKET, Progress, copy_tiered, describe_lost_tiered, quorum,
-    read_manifest, size_bytes, to_json,
+    BackupRequest, GroupManifest, Manifest, NO_BUCKET, Progress, WrittenBackup, copy_tiered, describe_lost_tiered,
+    quorum, read_manifest, size_bytes, to_json,
 };
 use crate::cluster::Shared;
+use crate::model::rebuild;
 use crate::transport::codec::proto::BackupMessage;
 
 /// The cleaners pause after a round of uploads that was this small.
@@ -36,7 +37,7 @@ pub(crate) async fn write(
     shared: &Arc<Shared>,
     request: BackupRequest,
     progress: &Progress,
-) -> io::Result<BackupSummary> {
+) -> io::Result<WrittenBackup> {
     let BackupRequest { epoch, bases, with_uncommitted } = request;
     let bucket = shared.options.bucket.as_ref().ok_or_else(|| io::Error::other(NO_BUCKET))?;
     let cluster_id =
@@ -47,7 +48,7 @@ pub(crate) async fn write(
     let mut manifests = Vec::new();
     for base in bases {
         if base.prefix == prefix {
-            manifests.extend(read_base(bucket, &base).await?);
+            manifests.extend(read_base(bucket, &base).await?.map(|manifest| (base.id, manifest)));
         }
     }
     let objects = bucket.objects(&prefix);
@@ -97,7 +98,8 @@ struct Backup<'a> {
     cluster_id: String,
     prefix: String,
     epoch: u64,
-    bases: Vec<Manifest>,
+    /// With their ids, newest first.
+    bases: Vec<(String, Manifest)>,
     /// The data groups without a quorum.
     omitted: Vec<BrokerGroupId>,
     with_uncommitted: bool,
@@ -105,7 +107,7 @@ struct Backup<'a> {
 }
 
 impl Backup<'_> {
-    async fn write(&self) -> io::Result<BackupSummary> {
+    async fn write(&self) -> io::Result<WrittenBackup> {
         let mut parts = self.begin().await?;
         self.upload_packs(&mut parts).await?;
         // Each part takes a lock. The order prevents a deadlock with another backup.
@@ -130,7 +132,15 @@ impl Backup<'_> {
         let object = self.objects.upload(self.epoch, vec![to_json(&manifest)]).await?;
         // Some of the expected batches may have died before their turn.
         self.progress.total_bytes.store(self.progress.done_bytes.load(Ordering::Relaxed), Ordering::Relaxed);
-        Ok(self.summarize(&manifest, object, taken_at, warnings))
+        let summary = self.summarize(&manifest, object, taken_at, warnings);
+        Ok(WrittenBackup { summary, bases_before_rebuild: self.bases_before_rebuild(&manifest) })
+    }
+
+    fn bases_before_rebuild(&self, manifest: &Manifest) -> Vec<String> {
+        let is_rebuilt = |old: &GroupManifest| {
+            manifest.group(old.broker_group).is_some_and(|new| rebuild::is_between(Term(old.term), Term(new.term)))
+        };
+        self.bases.iter().filter(|(_, base)| base.groups.iter().any(is_rebuilt)).map(|(id, _)| id.clone()).collect()
     }
 
     /// Begins with a replica of each broker group that has one, ascending.
@@ -156,7 +166,7 @@ impl Backup<'_> {
 
     /// The part of a broker group in the newest base that has it.
     fn previous(&self, group: BrokerGroupId) -> Option<&GroupManifest> {
-        self.bases.iter().find_map(|base| base.group(group))
+        self.bases.iter().find_map(|(_, base)| base.group(group))
     }
 
     fn base_of(&self, group: BrokerGroupId) -> Base {
@@ -249,7 +259,7 @@ impl Backup<'_> {
         warnings: Vec<String>,
     ) -> BackupSummary {
         let reused: BTreeSet<_> =
-            self.bases.iter().flat_map(Manifest::states_and_packs).map(|object| object.id).collect();
+            self.bases.iter().flat_map(|(_, base)| base.states_and_packs()).map(|object| object.id).collect();
         let objects = manifest.states_and_packs();
         let time = jiff::Timestamp::from_millisecond(taken_at.0).unwrap_or_default();
         BackupSummary {

@@ -49,6 +49,15 @@ pub struct BackupRequest {
     pub with_uncommitted: bool,
 }
 
+/// The result of [`crate::Cluster::write_backup`].
+#[derive(Debug)]
+pub struct WrittenBackup {
+    /// The new backup.
+    pub summary: BackupSummary,
+    /// The ids of the bases after which a broker group was rebuilt. They may have records that the cluster has lost.
+    pub bases_before_rebuild: Vec<String>,
+}
+
 /// How far a long operation is.
 #[derive(Debug, Default)]
 pub struct Progress {

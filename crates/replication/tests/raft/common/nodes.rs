@@ -591,7 +591,7 @@ impl Nodes {
 
     /// Makes a node write a backup.
     pub fn back_up(&self, id: u64, request: BackupRequest) -> std::io::Result<BackupSummary> {
-        self.runtime.block_on(self.node(id).write_backup(request, Arc::default()))
+        self.runtime.block_on(self.node(id).write_backup(request, Arc::default())).map(|written| written.summary)
     }
 
     /// Makes a node pack its whole log, and waits until it is done.
