@@ -322,6 +322,9 @@ impl Shared {
             initialized: self.is_initialized(),
             stored_level: file.feature_level.0.into(),
             highest_level: FeatureLevel::highest().0.into(),
+            knows_all_leaders: caller.is_none()
+                && !topology.groups.is_empty()
+                && topology.groups.keys().all(|group| self.leader_of(*group).1.is_some()),
             may_found: bootstrap::may_found(self),
             members: members.into_iter().map(|(node, member)| codec::member_to_wire(node, member)).collect(),
             broker_groups: self.options.broker_groups,

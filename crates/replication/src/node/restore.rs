@@ -69,8 +69,11 @@ pub(super) async fn run(options: &ClusterOptions, prepare: &PrepareReplica, dial
     if interrupted.is_none() && (list.exists() || options.group_dir(BrokerGroupId::SYSTEM).exists()) {
         return Err(io::Error::other("data_dir has replicas but no node.json: use an empty directory"));
     }
-    let members = probe_members(options, dialer).await;
-    if members.iter().any(|member| member.cluster_id == *cluster_id && rules_out_restore(member, options)) {
+    let members = || async {
+        let replies = probe_members(options, dialer).await.into_iter();
+        replies.filter(|reply| reply.cluster_id == *cluster_id)
+    };
+    if members().await.any(|member| rules_out_restore(&member, options)) {
         tracing::info!(
             "the restored cluster runs, and does not wait for this node's restore; it joins as an empty node"
         );
@@ -81,7 +84,14 @@ pub(super) async fn run(options: &ClusterOptions, prepare: &PrepareReplica, dial
     let is_same = interrupted.is_some_and(|file| file.cluster_id == options.restore && file.node_id == options.node_id);
     if !(is_same && list.exists()) {
         discard(options)?;
-        let plan = Plan::read(bucket, cluster_id).await?;
+        let plan = match Plan::read(bucket, cluster_id).await {
+            // Not every member remembers this node. A group without a leader may still need its restored replica.
+            Err(error) if members().await.any(|member| member.knows_all_leaders) => {
+                tracing::warn!(%error, "the plan of the restore is unreadable; this node refills from the running cluster");
+                return Ok(());
+            }
+            plan => plan?,
+        };
         let is_unused = match bucket.get(&used, None).await {
             Err(error) if error.kind == ErrorKind::NotFound => true,
             found => found.map(|_| false)?,

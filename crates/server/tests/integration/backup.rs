@@ -232,6 +232,20 @@ fn the_other_groups_are_backed_up_while_one_has_no_quorum() {
     assert!(next.uploaded_bytes < 500_000, "each group reuses its packs: {next:?}");
 }
 
+#[test]
+fn a_late_node_of_a_restore_refills_if_the_bucket_is_gone() {
+    let old = Cluster::with_records(Layout { nodes: 1, ..LAYOUT }, TOPIC, ["kept".to_owned()].into_iter());
+    let (backup, bucket) = (old.node(0).back_up(&[]), old.node(0).bucket_dir());
+    let mut new = Cluster::plan_restore(LAYOUT, &bucket, &[&backup.id]).unwrap();
+    (0..2).for_each(|id| new.node_mut(id).start());
+    new.wait_ready();
+    fs::remove_dir_all(bucket).expect("the bucket");
+    new.node_mut(2).start();
+    new.wait_ready();
+    new.wait_balanced(3);
+    assert_eq!(new.fetch_all(TOPIC), ["kept"]);
+}
+
 fn large_value(number: usize) -> String {
     format!("record {number:03} ").repeat(5_000)
 }
