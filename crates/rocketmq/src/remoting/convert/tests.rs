@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use duolog_broker::api::messages::{Delivery, TopicHead};
 use duolog_broker::api::properties::derived_id;
 use duolog_broker::api::queues::Queue;
@@ -20,11 +20,10 @@ use crate::proto;
 use crate::proto::MessageType as Kind;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::error::Result;
-use crate::remoting::protocol::message::tests::{encode_batch, owned};
+use crate::remoting::protocol::message::tests::{as_received, encode_batch, owned};
 use crate::remoting::protocol::message::{Message, SentMessage};
 use crate::remoting::protocol::offset_id::Position;
 use crate::remoting::protocol::send_header::SendHeader;
-use crate::testing::{Frame, PulledMessage};
 
 const NOW: TimestampMs = TimestampMs(1_000_000);
 const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
@@ -172,19 +171,17 @@ fn kafka_record_has_the_id_that_grpc_consumers_see() {
 }
 
 /// A record as it is in the bytes of a response, without the properties that every message has.
-fn on_the_wire(record: &Record) -> PulledMessage {
-    let mut bytes = BytesMut::new();
-    received(record).encode(&mut bytes);
-    let mut message = Frame { body: bytes.to_vec(), ..Frame::default() }.messages().remove(0);
-    message.properties.retain(|name, _| name != "UNIQ_KEY" && name != "MSG_REGION");
-    message
+fn on_the_wire(record: &Record) -> (Bytes, BTreeMap<String, String>) {
+    let (body, _, mut properties) = as_received(&received(record));
+    properties.retain(|name, _| name != "UNIQ_KEY" && name != "MSG_REGION");
+    (body, properties)
 }
 
 #[test]
 fn every_value_is_sent_as_a_body_that_a_producer_accepts_and_returns_unchanged() {
     for (value, reason) in [(None, Some("null")), (Some(""), Some("empty")), (Some(" "), None)] {
         let record = Record { value: value.map(Bytes::from), ..of_kafka(None, Vec::new()) };
-        let PulledMessage { body, properties, .. } = on_the_wire(&record);
+        let (body, properties) = on_the_wire(&record);
         assert_eq!((&body[..], properties.get("__BODY").map(String::as_str)), (&b" "[..], reason));
 
         let properties: String = properties.iter().map(|(name, value)| format!("{name}\u{1}{value}\u{2}")).collect();
@@ -206,7 +203,7 @@ fn every_header_is_sent_as_a_property_that_a_producer_accepts() {
         ("blank", " ", Some(("blank.base64", "IA=="))),
         (" ", "nameless", None),
     ] {
-        let sent = on_the_wire(&of_kafka(None, vec![RecordHeader::text(name, value)])).properties;
+        let (_, sent) = on_the_wire(&of_kafka(None, vec![RecordHeader::text(name, value)]));
         let sent: Vec<_> = sent.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         assert_eq!(sent, expected.as_slice(), "{name}");
     }

@@ -280,7 +280,7 @@ pub(crate) mod tests {
     }
 
     /// Encodes a message after another one. Reads its body, topic and properties with Java's signed lengths.
-    fn as_received(sent: &Message<'_>) -> (Bytes, Bytes, BTreeMap<String, String>) {
+    pub(crate) fn as_received(sent: &Message<'_>) -> (Bytes, Bytes, BTreeMap<String, String>) {
         let mut out = BytesMut::new();
         message().encode(&mut out);
         let start = out.len();
