@@ -74,6 +74,9 @@ async fn rebuild(RecoverCommand { common, lost, accept_loss, yes, .. }: RecoverC
         confirm(prompt, "stopped")?;
     }
     let done: Recovery = api.post("/cluster/recovery", &RecoverCluster { accept_loss, ..request }).await?;
+    // The rebuilt catalog may name further groups, which the operator has not seen.
+    let rest: Recovery = api.post("/cluster/recovery", &RecoverCluster::default()).await?;
+    anyhow::ensure!(!rest.is_needed, "further broker groups have no quorum: run `duolog cluster recover` again");
     let line = format!(
         "done: rebuilt broker groups {}. They tolerate no failure until they have new replicas: see `duolog cluster balancer status`. \
          Restart the clients of their topics",
