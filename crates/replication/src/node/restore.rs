@@ -10,6 +10,8 @@
 //! membership entry. In the system group, a new topology, a new bucket state, a skip of producer ids and a pause of expiry follow. In a data group, an
 //! entry follows that aborts ongoing Kafka transactions and fences their producers. These entries depend only on the plan and the backup,
 //! so all replicas get the same. The restore applies them, so no node ever sees the old topology.
+//!
+//! A group that the backup lacks starts empty, like one that was rebuilt without a survivor.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +22,7 @@ use duolog_commit_log::{CommitLog, PackWriter};
 use duolog_state::command::{CatalogCommand, Command, TransactionCommand};
 use duolog_types::bucket::BucketState;
 use duolog_types::topology::{BROKER_GROUPS_MAX, ReplicaId, Topology};
-use duolog_types::{BrokerGroupId, FeatureLevel, Incarnation, LogIndex, ProducerId, Term};
+use duolog_types::{BrokerGroupId, FeatureLevel, Incarnation, LogIndex, ProducerId, Term, TimestampMs};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use openraft::EntryPayload;
 use tokio::time::{Instant, sleep};
@@ -156,8 +158,7 @@ impl Restore<'_> {
     async fn write_replicas(&self, manifest: &Manifest) -> io::Result<()> {
         let ClusterOptions { data_dir, disk, node_id, .. } = self.options;
         let replica_of = |id| Some((id, self.plan.topology.replica_on(id, *node_id)?));
-        let replicas: BTreeMap<_, _> =
-            manifest.groups.iter().filter_map(|group| replica_of(group.broker_group)).collect();
+        let replicas: BTreeMap<_, _> = self.plan.topology.groups.keys().copied().filter_map(replica_of).collect();
         let groups: Vec<_> = replicas.keys().filter_map(|id| manifest.group(*id)).collect();
         let (bytes, free_bytes) =
             (groups.iter().map(|group| group.size_bytes()).sum::<u64>(), disk.usage(data_dir)?.free_bytes);
@@ -168,36 +169,44 @@ impl Restore<'_> {
             return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
         }
         tracing::info!(backup = self.plan.backup.id, replicas = groups.len(), bytes, "restoring from the bucket");
-        for group in groups {
-            self.write_replica(group).await?;
+        for id in replicas.keys() {
+            self.write_replica(*id, manifest.group(*id)).await?;
         }
         ReplicaList::create(data_dir, &replicas).map(drop)
     }
 
-    async fn write_replica(&self, group: &GroupManifest) -> io::Result<()> {
-        let (id, dir) = (group.broker_group, self.options.group_dir(group.broker_group));
+    async fn write_replica(&self, id: BrokerGroupId, saved: Option<&GroupManifest>) -> io::Result<()> {
+        let dir = self.options.group_dir(id);
         let state_dir = dir.join("state");
         let first = state_dir.join("db-1");
-        group.download_state(&self.objects, &first).await?;
+        if let Some(group) = saved {
+            group.download_state(&self.objects, &first).await?;
+            self.write_packs(group).await?;
+        } else {
+            fs::create_dir_all(&first)?;
+        }
         write_current(&state_dir, &first)?;
-        self.write_packs(group).await?;
         let mut state = (self.prepare)(id).factory.open_copy(id, &first)?;
-        if state.applied().map(|mark| (mark.term, mark.index)) != Some((group.term, group.index)) {
+        if let Some(group) = saved
+            && state.applied().map(|mark| (mark.term, mark.index)) != Some((group.term, group.index))
+        {
             let reason =
                 format!("the backup is corrupt: the state of broker group {id} is not at log index {}", group.index);
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
         // The term must exceed any that the old cluster reached after the backup, because running clients reject an older
         // leader epoch. Unix time in minutes is about 30 million, far below Kafka's maximum leader epoch.
-        let term = (self.plan.planned_at_ms / 60_000).max(group.term + 1);
-        let entries = self.entries(group, term, &*state)?;
+        let term = (self.plan.planned_at_ms / 60_000).max(saved.map_or(0, |group| group.term + 1));
+        let entries = self.entries(id, saved, term, &*state)?;
         state.apply(&entries.iter().map(applied_entry).collect::<Vec<_>>())?;
         state.files().make_durable()?;
 
         let (observer, _) = ProgressObserver::new();
         let (log, _) = CommitLog::open(self.options.disk.clone(), &dir.join("log"), self.options.log.clone(), observer)
             .map_err(io::Error::other)?;
-        log.purge(LogIndex(group.index), Term(group.term));
+        if let Some(group) = saved {
+            log.purge(LogIndex(group.index), Term(group.term));
+        }
         log.append(entries.iter().map(to_log_entry).collect::<Vec<_>>(), None).map_err(io::Error::other)?;
         // The log orders this write, and the final flush makes it durable.
         log.save_vote(
@@ -230,8 +239,14 @@ impl Restore<'_> {
     }
 
     /// The entries that follow the backup.
-    fn entries(&self, group: &GroupManifest, term: u64, state: &dyn ReplicatedState) -> io::Result<Vec<RaftEntry>> {
-        let (id, topology) = (group.broker_group, &self.plan.topology);
+    fn entries(
+        &self,
+        id: BrokerGroupId,
+        saved: Option<&GroupManifest>,
+        term: u64,
+        state: &dyn ReplicatedState,
+    ) -> io::Result<Vec<RaftEntry>> {
+        let topology = &self.plan.topology;
         let voters = topology.groups[&id].replicas.iter().map(|replica| replica.0).collect();
         let member = |replica: ReplicaId| (replica.0, topology.nodes[&replica.node()].member.clone());
         let members: BTreeMap<_, _> =
@@ -241,13 +256,17 @@ impl Restore<'_> {
             let pause = (self.plan.feature_level >= FeatureLevel::SECOND)
                 .then_some(CatalogCommand::SetExpiry { is_paused: true });
             self.catalog_commands(state)?.into_iter().chain(pause).map(Command::Catalog).collect()
+        } else if saved.is_none() && self.plan.feature_level >= FeatureLevel::SECOND {
+            // Other groups have offsets and transactions that name its records.
+            vec![Command::Rebuild(TimestampMs(self.plan.planned_at_ms.cast_signed()))]
         } else {
             vec![Command::Transactions(TransactionCommand::Restore)]
         };
         let commands = commands
             .into_iter()
             .map(|command| EntryPayload::Normal(Proposal::command(command.encode(self.plan.feature_level))));
-        let payloads = [EntryPayload::Membership(membership)].into_iter().chain(commands).zip(group.index + 1..);
+        let first_index = saved.map_or(0, |group| group.index + 1);
+        let payloads = [EntryPayload::Membership(membership)].into_iter().chain(commands).zip(first_index..);
         Ok(payloads.map(|(payload, index)| RaftEntry { log_id: raft_log_id(term, index), payload }).collect())
     }
 

@@ -37,14 +37,14 @@ fn restore(old: &Cluster, backup: &Backup, nodes: u64) -> Cluster {
     Cluster::restore(Layout { nodes, broker_groups: 5, ..LAYOUT }, &old.node(0).bucket_dir(), &backup.id)
 }
 
-/// Restores a partial backup onto one node, which takes `--accept-loss`.
-fn restore_partial(old: &Cluster, backup: &Backup) -> Cluster {
-    const ONE: Layout = Layout { nodes: 1, broker_groups: 5, ..LAYOUT };
+/// Restores a partial backup onto this many nodes, which takes `--accept-loss`.
+fn restore_partial(old: &Cluster, backup: &Backup, nodes: u64) -> Cluster {
+    let layout = || Layout { nodes, broker_groups: 5, ..LAYOUT };
     let bucket = old.node(0).bucket_dir();
-    let rejected = Cluster::plan_restore(ONE, &bucket, &[&backup.id]).err().expect("a loss");
+    let rejected = Cluster::plan_restore(layout(), &bucket, &[&backup.id]).err().expect("a loss");
     assert!(rejected.contains("is partial") && rejected.contains("--accept-loss"), "{rejected}");
-    let mut new = Cluster::plan_restore(ONE, &bucket, &[&backup.id, "--accept-loss"]).unwrap();
-    new.node_mut(0).start();
+    let mut new = Cluster::plan_restore(layout(), &bucket, &[&backup.id, "--accept-loss"]).unwrap();
+    (0..nodes).for_each(|id| new.node_mut(id).start());
     new.wait_ready();
     new
 }
@@ -54,7 +54,7 @@ fn node_file(node: &Node) -> serde_json::Value {
 }
 
 #[track_caller]
-fn fails_to_start(node: &mut Node, message: &str) {
+pub fn fails_to_start(node: &mut Node, message: &str) {
     node.start();
     assert!(!node.wait_for_end().success() && node.output().contains(message), "{}", node.output());
 }
@@ -185,11 +185,15 @@ fn a_backup_of_five_nodes_is_restored_onto_fewer() {
     lost.iter().for_each(|id| old.node_mut(*id).kill());
     let partial = old.node(survivor).back_up(&["--with-uncommitted"]);
     assert!(partial.warnings.concat().contains("broker group 1: MISSING"), "{partial:?}");
-    let new = restore_partial(&old, &partial);
+    let new = restore_partial(&old, &partial, 3);
     let mut offsets =
         topics.map(|topic| new.produce(topic, "after the restore")).map(|sent| (sent.error_code, sent.offset));
     offsets.sort_unstable();
     assert_eq!(offsets, [(0, 0), (0, 1), (0, 1)]);
+    for topic in topics {
+        let epoch = new.node(0).client().metadata(topic).expect("a response").topics[0].partitions[0].leader_epoch;
+        assert!(epoch > 1_000_000, "{topic} may have had leader epoch {epoch} before");
+    }
 }
 
 #[test]
@@ -210,19 +214,39 @@ fn the_other_groups_are_backed_up_while_one_has_no_quorum() {
         old.node(0).client().create_topic(topic, &[]);
         assert_eq!(old.produce(topic, &"v".repeat(500_000)).error_code, 0);
     }
+    // Both data groups coordinate some of these consumer groups.
+    let consume_one = |cluster: &Cluster| {
+        let kafka = format!("127.0.0.1:{}", cluster.node(0).ports.kafka);
+        let consume = |topic, group| {
+            let line =
+                format!("consume {topic} --bootstrap {kafka} --group {group}-{topic} --from-beginning --max-records 1");
+            succeeds(&Vec::from_iter(line.split(' ')))
+        };
+        std::thread::scope(|scope| {
+            let consumers = topics.map(|topic| ["g", "h"].map(|group| scope.spawn(move || consume(topic, group))));
+            consumers.into_iter().flatten().map(|consumer| consumer.join().expect("a record")).collect::<Vec<_>>()
+        })
+    };
+    consume_one(&old);
     let complete = old.node(survivor).back_up(&[]);
     succeeds(&command("backup schedule --every 1d --keep-count 1"));
-    let listed = || serde_json::from_str::<Vec<Backup>>(&succeeds(&command("backup list --output json"))).unwrap();
+    // The restored cluster inherits the schedule, and writes to the same bucket.
+    let listed = || {
+        let all: Vec<Backup> = serde_json::from_str(&succeeds(&command("backup list --output json"))).unwrap();
+        Vec::from_iter(all.into_iter().filter(|backup| backup.prefix == complete.prefix))
+    };
 
     lost.iter().for_each(|id| old.node_mut(*id).kill());
     let partial = old.node(survivor).back_up(&[]);
     assert_eq!(partial.missing_broker_groups, [1]);
     assert!(succeeds(&command("backup status")).contains("the newest backup is partial"));
     is_rejected(&[&command("backup restore --topic a --as copy")[..], &[&partial.id]].concat(), "--accept-loss");
-    let new = restore_partial(&old, &partial);
+    let new = restore_partial(&old, &partial, 1);
     let counts = topics.map(|topic| new.produce(topic, "after the restore").offset);
     assert!(counts.contains(&0) && counts.contains(&1), "{counts:?}");
-    assert_eq!(listed(), [complete, partial.clone()]);
+    topics.iter().for_each(|topic| assert_eq!(new.produce(topic, "later").error_code, 0));
+    assert!(!consume_one(&new).concat().contains("later"), "an offset of a lost record skips a new one");
+    assert_eq!(listed(), [complete.clone(), partial.clone()]);
     drop(new);
 
     lost.iter().for_each(|id| old.node_mut(*id).start());

@@ -94,15 +94,12 @@ pub fn plan_restore<'a>(
     })
 }
 
-/// A group that the backup lacks keeps its founders, so the nodes create it.
 fn new_topology(manifest: &Manifest, options: &RestoreOptions) -> Topology {
     let members = options.nodes.iter().map(|node| (node.id, node.member(uuid::Uuid::new_v4().to_string())));
     let factor = manifest.replication_factor.unwrap_or(options.replication_factor);
     let mut topology = initial_topology(members.collect(), manifest.broker_groups, factor);
     topology.feature_level = manifest.feature_level;
-    for group in &manifest.groups {
-        topology.groups.entry(group.broker_group).and_modify(Placement::complete);
-    }
+    topology.groups.values_mut().for_each(Placement::complete);
     topology
 }
 
