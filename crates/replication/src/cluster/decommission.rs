@@ -22,8 +22,13 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) fn stop_if_departed(shared: &Shared, peer: &proto::ProbeReply) {
     let own = shared.identity.get();
     if let Some(reason) = client::removal(&own, peer) {
+        let is_lost = peer.lost.contains(&own.incarnation.0);
+        // At its next start, it may reach only other lost nodes.
+        if is_lost && let Err(error) = shared.identity.fence(vec![own.incarnation.0]) {
+            tracing::warn!(%error, "failed to record the fence in node.json");
+        }
         // A lost node gets no time to redirect its clients, because it may have a quorum of its own.
-        shared.is_removed.store(!peer.lost.contains(&own.incarnation.0), Ordering::Release);
+        shared.is_removed.store(!is_lost, Ordering::Release);
         shared.fail(reason);
     } else if peer.superseded.contains(&own.incarnation.0) {
         rollback::stop(shared, NodeId(peer.node_id));

@@ -50,7 +50,8 @@ pub struct NodeFile {
     /// The node that remembered more than this directory holds. The next start sets its contents aside.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rollback_reported_by: Option<NodeId>,
-    /// The incarnations that an operator has declared lost. This node exchanges no vote or entry with them. Since level 2.
+    /// The incarnations that an operator has declared lost. This node exchanges no vote or entry with them.
+    /// A directory that lists itself does not start. Since level 2.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) fenced: BTreeSet<String>,
 }
@@ -133,6 +134,12 @@ pub enum IdentityError {
         /// The node that remembers more.
         witness: NodeId,
     },
+    /// The cluster has continued without it.
+    #[error(
+        "node {0} was declared lost by `duolog cluster recover`. Its data directory is fenced, and may hold records that the \
+         cluster lacks. To add the node again, start it with an empty data_dir"
+    )]
+    Fenced(NodeId),
     /// It cannot be read or written.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -176,7 +183,7 @@ impl Identity {
     /// Reads `node.json`, or writes a new one with a new incarnation into an empty directory.
     ///
     /// # Errors
-    /// The directory is another node's, another cluster's, rolled back, or cannot be used.
+    /// The directory is another node's, another cluster's, fenced, rolled back, or cannot be used.
     pub fn open(data_dir: &Path, cluster_name: &str, node_id: NodeId) -> Result<Self, IdentityError> {
         let path = data_dir.join("node.json");
         let file = match files::read_json::<NodeFile>(&path)? {
@@ -190,6 +197,9 @@ impl Identity {
                         found: file.cluster_name,
                         expected: cluster_name.to_owned(),
                     });
+                }
+                if file.fenced.contains(&file.incarnation.0) {
+                    return Err(IdentityError::Fenced(node_id));
                 }
                 if let Some(witness) = file.rollback_reported_by {
                     return Err(IdentityError::RolledBack { node: node_id, witness });

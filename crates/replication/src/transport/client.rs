@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{ConnectError, Request, Response, Status};
 
-use crate::model::identity::NodeFile;
+use crate::model::identity::{IdentityError, NodeFile};
 use crate::transport::codec::{self, proto};
 use crate::transport::connector::Connection;
 use crate::transport::tls::HANDSHAKE_TIMEOUT;
@@ -99,11 +99,7 @@ pub(crate) async fn within<T, A, F: Future<Output = Result<Response<A>, Status>>
 /// Returns the fatal error message if a peer reports this node as removed or lost.
 pub(crate) fn removal(own: &NodeFile, peer: &proto::ProbeReply) -> Option<String> {
     if peer.lost.contains(&own.incarnation.0) {
-        return Some(format!(
-            "node {} was declared lost by `duolog cluster recover` (reported by node {}). Its data directory is fenced, and may \
-             hold records that the cluster lacks. To add the node again, start it with an empty data_dir",
-            own.node_id, peer.node_id,
-        ));
+        return Some(IdentityError::Fenced(own.node_id).to_string());
     }
     peer.removed.contains(&own.incarnation.0).then(|| {
         format!(
