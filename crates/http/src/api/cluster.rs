@@ -12,6 +12,7 @@ use duolog_broker::{Call, CallResult};
 use duolog_replication::Member;
 use duolog_replication::admin::{GroupStatus, ReplicaStatus};
 use duolog_types::AclOperation::Describe;
+use duolog_types::topology::Departure;
 use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, NodeId, Protocol, TimestampMs};
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};
@@ -67,6 +68,14 @@ async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
     }
     let (known, partitions) = (node.broker.replication().members(), node.broker.partition_counts());
     let topology = node.broker.replication().topology();
+    let (count, factor) = (topology.replica_count(), topology.replication_factor as usize);
+    // Other small clusters are small on purpose.
+    if count < factor && topology.departed.values().any(|departure| *departure == Departure::Lost) {
+        let message = format!(
+            "nodes were lost, so each broker group has only {count} of {factor} replicas: add nodes, or lower the replication factor"
+        );
+        health.problems.push(Problem { status: HealthStatus::Healthy, message });
+    }
     // Every member has a replica of the system group.
     let mut replicas: BTreeMap<u64, Vec<&ReplicaStatus>> = BTreeMap::new();
     for replica in groups.iter().flat_map(|group| &group.replicas) {
