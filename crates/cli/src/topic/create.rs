@@ -24,7 +24,7 @@ pub struct CreateCommand {
     /// Number of partitions. Default: the cluster's default.
     #[arg(short, long, allow_negative_numbers = true)]
     partitions: Option<i32>,
-    /// Any number up to that of the nodes is accepted: every node stores every partition.
+    /// Any number up to that of the nodes is accepted. Partitions always have the cluster's replication factor.
     #[arg(short, long, visible_alias = "replicas", value_name = "N", allow_negative_numbers = true)]
     replication_factor: Option<i16>,
     /// Replication and flush mode: when records are acknowledged, and which failures they survive. Default: sync/sync.
