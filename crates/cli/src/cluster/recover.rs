@@ -87,10 +87,15 @@ async fn rebuild(RecoverCommand { common, lost, accept_loss, yes, .. }: RecoverC
 
 fn describe(plan: &Recovery) -> String {
     let nodes = plan.lost_nodes.iter().map(|id| match plan.emptied_nodes.contains(id) {
-        true => format!("node {id} has an empty disk: its former disk is fenced, and the node is refilled"),
-        false => format!("node {id} does not respond: its disk is fenced, and the node is removed"),
+        true => format!("node {id} has an empty disk: its former disk will be fenced, and the node refilled"),
+        false => format!("node {id} does not respond: its disk will be fenced, and the node removed"),
     });
-    Vec::from_iter(nodes.chain(plan.broker_groups.iter().map(describe_group))).join("\n")
+    let mut lines = Vec::from_iter(nodes.chain(plan.broker_groups.iter().map(describe_group)));
+    if plan.broker_groups.iter().any(|group| group.broker_group == 0) {
+        lines.push("The catalog has no quorum, so the groups may have further partitions.".to_owned());
+    }
+    lines.push("A backup may be newer than a survivor that was down: see `duolog backup list`.".to_owned());
+    lines.join("\n")
 }
 
 fn describe_group(LostQuorum { broker_group, survivor, partitions }: &LostQuorum) -> String {

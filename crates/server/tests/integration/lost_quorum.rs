@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use crate::backup::fails_to_start;
 use crate::common::{Cluster, Layout, duolog, wait_for};
 use crate::membership::{is_rejected, succeeds};
 
@@ -36,7 +37,7 @@ fn two_lost_disks_of_three_are_rebuilt_from_a_survivor_that_lags() {
 
     wait_for("both nodes run", LIMIT, || run(&cluster, &["cluster", "recover"]).1.contains("node 1 has an empty disk"));
     succeeds(&cluster, &["recover"], "known partitions: t [0]");
-    is_rejected(&cluster, &["recover", "--lost", "1", "--accept-loss", "--yes"], "nodes 2 do not respond");
+    is_rejected(&cluster, &["recover", "--lost", "1", "--accept-loss", "--yes"], "may have newer data: 2.");
     is_rejected(&cluster, &["recover", "--lost", "1,2", "--accept-loss"], "nothing was changed");
     succeeds(&cluster, &["recover", "--lost", "1,2", "--accept-loss", "--yes"], "rebuilt broker groups 0, 1");
     cluster.wait_ready();
@@ -44,9 +45,14 @@ fn two_lost_disks_of_three_are_rebuilt_from_a_survivor_that_lags() {
     assert!(epoch(&cluster) > old_epoch + 1_000);
     assert_eq!(cluster.fetch_all("t"), ["kept"]);
 
+    succeeds(&cluster, &["health"], "only 2 of 3 replicas");
+
+    fails_to_start(cluster.node_mut(2), "node 2 was declared lost");
+    // The directory remembers the fence.
+    [0, 1].into_iter().for_each(|id| cluster.node_mut(id).kill());
+    fails_to_start(cluster.node_mut(2), "node 2 was declared lost");
+    [0, 1].into_iter().for_each(|id| cluster.node_mut(id).start());
     let old = cluster.node_mut(2);
-    old.start();
-    assert!(!old.wait_for_end().success() && old.output().contains("node 2 was declared lost"), "{}", old.output());
     assert!(old.data().join("groups/1/log").exists(), "it has the only copy of a record");
     fs::remove_dir_all(old.data()).expect("the directory of a node that is down");
     old.start();

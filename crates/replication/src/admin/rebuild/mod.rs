@@ -94,7 +94,7 @@ impl Rebuild {
         }
         if !plan.lost.is_subset(&self.lost) {
             return Err(format!(
-                "nodes {} do not respond, and may have newer data: start them, or stop them for good and add them to --lost",
+                "these nodes do not respond, and may have newer data: {}. Start them, or stop them for good and add them to --lost",
                 list(plan.lost.difference(&self.lost))
             ));
         }
