@@ -102,7 +102,7 @@ fn describe_changes(backup: &BackupSummary, planned: &PlannedRestore, config: &N
     }
     notes.extend(
         [
-            "replicas are placed anew, and no node is drained or leaving",
+            "replicas are reassigned, and no node is drained or leaving",
             "the keys of node.toml, such as those in [broker], are not in a backup: the new config applies",
             "expiry is paused: check `duolog cluster expiry status`, and then run `duolog cluster expiry resume`",
         ]
