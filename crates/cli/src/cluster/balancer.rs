@@ -6,8 +6,8 @@ use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args, Subcommand};
 use duolog_admin_api::{AlterBalancer, Balance, CancelMoves, MoveBrokerGroup, NodeLoad};
 
-use super::CommonArgs;
 use super::moves::{self, StallArgs, WaitArgs};
+use super::{CommonArgs, PlainCommand};
 use crate::terminal::output::{Out, Table, list, or_dash, or_unknown, size};
 use crate::terminal::time::{format_duration, parse_duration};
 
@@ -37,12 +37,6 @@ A paused balancer replaces no lost node. It still refills a node that returns wi
     Set(SetCommand),
     /// Moves a broker group to chosen nodes.
     Move(MoveCommand),
-}
-
-#[derive(Debug, Args)]
-pub struct PlainCommand {
-    #[command(flatten)]
-    common: CommonArgs,
 }
 
 #[derive(Debug, Args)]

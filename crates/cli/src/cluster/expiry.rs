@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use duolog_admin_api::{AlterExpiry, Expiry, Overdue, OverdueKind};
 
-use super::CommonArgs;
+use super::{CommonArgs, PlainCommand};
 use crate::terminal::output::{Out, Table, warn};
 use crate::terminal::run::confirm;
 
@@ -20,12 +20,6 @@ pub enum ExpiryCommand {
     /// Ends the pause. What is overdue is then deleted.
     #[command(after_help = "Examples:\n  duolog cluster expiry resume")]
     Resume(ResumeCommand),
-}
-
-#[derive(Debug, Args)]
-pub struct PlainCommand {
-    #[command(flatten)]
-    common: CommonArgs,
 }
 
 #[derive(Debug, Args)]

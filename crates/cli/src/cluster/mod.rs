@@ -85,6 +85,12 @@ impl ClusterCommand {
     }
 }
 
+#[derive(Debug, Args)]
+pub struct PlainCommand {
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
 /// The options of every subcommand.
 #[derive(Debug, Args)]
 struct CommonArgs {
