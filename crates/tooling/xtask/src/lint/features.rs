@@ -37,7 +37,9 @@ fn compare(workspace: &str, shared: &str) -> Vec<String> {
     let differing =
         workspace.difference(&shared).filter(|(package, features)| !package.contains(" (/") || !features.is_empty());
     let differing = differing.map(|(package, features)| {
-        format!("the tests use {package} with the features [{features}]: add what is missing to crates/features")
+        format!(
+            "the tests use {package} with the features [{features}]: add what is missing to crates/tooling/features"
+        )
     });
     let leaked = SIMULATION_ONLY.iter().filter(|(name, feature)| {
         let mut versions = workspace.iter().filter(|(package, _)| package.split(' ').next() == Some(name));

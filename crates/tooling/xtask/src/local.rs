@@ -1,7 +1,7 @@
 //! `up` and `down`: the build of the server, followed by `duolog dev`.
 
 // A dependency on the crate would compile its libraries before xtask starts.
-#[path = "../../local-cluster/src/ports.rs"]
+#[path = "../../../local-cluster/src/ports.rs"]
 #[allow(dead_code)]
 mod ports;
 

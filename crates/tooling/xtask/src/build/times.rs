@@ -108,7 +108,7 @@ impl Sandbox {
         let mut command = build::command("bash");
         command.args(["-o", "pipefail", "-c", script]).current_dir(&checkout).env("SOURCE", build::root());
         command.env("CARGO_TARGET_DIR", checkout.join("target"));
-        command.env("RUSTC_WRAPPER", checkout.join("crates/xtask/src/build/timed-rustc.sh"));
+        command.env("RUSTC_WRAPPER", checkout.join("crates/tooling/xtask/src/build/timed-rustc.sh"));
         command.env("DUOLOG_RUSTC_TIMES", self.0.join("rustc-times"));
         let status = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).status()?;
         ensure!(status.success(), "`{script}` failed ({status}): see {}", log_path.display());

@@ -19,7 +19,7 @@ use clap::{Args, ValueEnum};
 
 use crate::build;
 
-/// The variable that names a target's seed directory. Must match `crates/fuzz/src/seeds.rs`.
+/// The variable that names a target's seed directory. Must match `crates/testing/fuzz/src/seeds.rs`.
 const SEEDS_VARIABLE: &str = "DUOLOG_FUZZ_SEEDS";
 /// Enough for several requests, batches or edits.
 const INPUT_BYTES_MAX: u32 = 4096;

@@ -36,7 +36,7 @@ const SIM_OPTIONS: [&str; 4] =
 /// The checkout that `cargo xtask` runs in. The binary may have been built in another one.
 pub fn root() -> PathBuf {
     let manifest = env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
-    Path::new(&manifest).ancestors().nth(2).expect("xtask is in crates/xtask of the repository").to_path_buf()
+    Path::new(&manifest).ancestors().nth(3).expect("xtask is in crates/tooling/xtask of the repository").to_path_buf()
 }
 
 /// `$CARGO_TARGET_DIR`, else `target` in the checkout.
@@ -179,7 +179,7 @@ pub fn compile(name: &str, profile: Profile) -> Result<PathBuf> {
 pub fn fuzz_targets() -> Result<PathBuf> {
     prepare()?;
     let mut command = cargo_command(&["build", "--workspace", "--features", "duolog-fuzz/libfuzzer"]);
-    command.env("RUSTC_WORKSPACE_WRAPPER", root().join("crates/fuzz/instrument.sh"));
+    command.env("RUSTC_WORKSPACE_WRAPPER", root().join("crates/testing/fuzz/instrument.sh"));
     command.args(["--bin", "fuzz_frame", "--bin", "fuzz_login", "--bin", "fuzz_remoting"]);
     command.args(["--bin", "fuzz_batch", "--bin", "fuzz_recovery"]);
     run(&mut command)?;

@@ -36,7 +36,7 @@ fn problems(Source { path, text }: &Source) -> Vec<String> {
         let found = FORBIDDEN.iter().filter(|forbidden| line.contains(*forbidden));
         problems.extend(found.map(|forbidden| format!("{}:{number}: {forbidden}", path.display())));
     }
-    if path.starts_with("crates/sim") && text.contains("test]") {
+    if path.starts_with("crates/testing/sim") && text.contains("test]") {
         problems
             .push(format!("{}: no command runs tests in the simulation: move the code to `checker`", path.display()));
     }
@@ -65,7 +65,7 @@ mod tests {
         for text in [format!("{}\n", FORBIDDEN[0]), format!("    {}]\n", FORBIDDEN[2])] {
             assert_eq!(problems(&Source { path: "a.rs".into(), text }).len(), 1);
         }
-        assert_eq!(problems(&Source { path: "crates/sim/a.rs".into(), text: "#[test]".into() }).len(), 1);
+        assert_eq!(problems(&Source { path: "crates/testing/sim/a.rs".into(), text: "#[test]".into() }).len(), 1);
         assert!(problems(&Source { path: "a.rs".into(), text: "fn main() {}\n".into() }).is_empty());
     }
 }
