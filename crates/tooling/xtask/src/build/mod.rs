@@ -28,10 +28,8 @@ pub const RELEASE_PACKAGES: [&str; 3] = ["--package=duolog-server", "--package=d
 /// `duolog-server/cloud` would select the feature of the dev-dependency that the server has on itself.
 pub const WITH_CLOUD: &str = "--features=cloud";
 pub const SIM: &str = "duolog-sim";
-pub const SIM_FEATURE: &str = "duolog-sim/simulation";
 /// Unoptimized seeds take longer than the optimization. A separate profile would compile the macros and build scripts again.
-const SIM_OPTIONS: [&str; 4] =
-    ["--features", SIM_FEATURE, "--config=profile.dev.opt-level=1", "--config=profile.dev.debug-assertions=false"];
+const SIM_OPTIONS: [&str; 2] = ["--config=profile.dev.opt-level=1", "--config=profile.dev.debug-assertions=false"];
 
 /// The checkout that `cargo xtask` runs in. The binary may have been built in another one.
 pub fn root() -> PathBuf {

@@ -1,5 +1,5 @@
-//! The cargo features of the quick build: they are equal for every selection, and lack those of the simulation.
-//! A release also lacks `test-util`, and has the cloud back ends.
+//! The cargo features of the quick build: they are equal for every selection.
+//! A release lacks the features for tests, and has the cloud back ends.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,8 @@ use anyhow::Result;
 
 use crate::build;
 
-/// A package and its feature that must not be in the server.
-const SIMULATION_ONLY: [(&str, &str); 2] = [("tokio", "test-util"), ("duolog-replication", "injected-bugs")];
+/// The features that a release must not have. That of tokio includes the test clock.
+const FOR_TESTS: [&str; 2] = ["test-util", "injected-bugs"];
 
 pub fn check() -> Result<Vec<String>> {
     let tree = |selection: &[&str]| {
@@ -27,8 +27,11 @@ pub fn check() -> Result<Vec<String>> {
 }
 
 fn test_code(release: &str) -> Vec<String> {
-    let packages = parse(release).into_iter().filter(|(_, features)| features.contains("test-util"));
-    packages.map(|(package, _)| format!("a release enables test-util of {package}: use a dev-dependency")).collect()
+    let enabled = parse(release).into_iter().filter_map(|(package, features)| {
+        let feature = features.split(',').find(|feature| FOR_TESTS.contains(feature))?;
+        Some(format!("a release enables {feature} of {package}: use a dev-dependency"))
+    });
+    enabled.collect()
 }
 
 fn compare(workspace: &str, shared: &str) -> Vec<String> {
@@ -41,11 +44,7 @@ fn compare(workspace: &str, shared: &str) -> Vec<String> {
             "the tests use {package} with the features [{features}]: add what is missing to crates/tooling/features"
         )
     });
-    let leaked = SIMULATION_ONLY.iter().filter(|(name, feature)| {
-        let mut versions = workspace.iter().filter(|(package, _)| package.split(' ').next() == Some(name));
-        versions.any(|(_, features)| features.split(',').any(|enabled| enabled == *feature))
-    });
-    differing.chain(leaked.map(|(name, feature)| format!("only the simulation may enable {name}/{feature}"))).collect()
+    differing.collect()
 }
 
 fn parse(tree: &str) -> BTreeSet<(&str, &str)> {
@@ -58,16 +57,17 @@ mod tests {
 
     #[test]
     fn test_code_in_a_release_is_found() {
-        assert_eq!(test_code("tokio v1|rt\nduolog-state v1 (/x)|test-util").len(), 1);
+        assert_eq!(
+            test_code("tokio v1|rt\nduolog-state v1 (/x)|test-util\nduolog-raft v1 (/x)|injected-bugs").len(),
+            2
+        );
     }
 
     #[test]
-    fn differing_and_leaked_features_are_found() {
-        for (workspace, shared, count) in [
-            ("xtask v1 (/x)|\ntokio v1|rt\ntokio v1|rt (*)", "tokio v1|rt", 0),
-            ("tokio v1|net,rt", "tokio v1|rt", 1),
-            ("tokio v1|rt,test-util", "tokio v1|rt,test-util", 1),
-        ] {
+    fn differing_features_are_found() {
+        for (workspace, shared, count) in
+            [("xtask v1 (/x)|\ntokio v1|rt\ntokio v1|rt (*)", "tokio v1|rt", 0), ("tokio v1|net,rt", "tokio v1|rt", 1)]
+        {
             assert_eq!(compare(workspace, shared).len(), count, "{workspace}");
         }
     }

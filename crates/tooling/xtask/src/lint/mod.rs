@@ -32,17 +32,7 @@ pub fn run() -> Result<()> {
     step("types and format of the console", console::lint)?;
     build::prepare()?;
     step("clippy", || {
-        build::cargo(&[
-            "clippy",
-            "--workspace",
-            "--all-targets",
-            "--features",
-            build::SIM_FEATURE,
-            build::WITH_CLOUD,
-            "--",
-            "-D",
-            "warnings",
-        ])
+        build::cargo(&["clippy", "--workspace", "--all-targets", build::WITH_CLOUD, "--", "-D", "warnings"])
     })?;
     step("generated docs", docs::check)
 }
