@@ -48,6 +48,8 @@ pub use node::exposure::{LedExposure, TopicDurability};
 pub use node::group_overview::{GroupOverview, GroupProgress, MemberOverview, RebalanceProtocol};
 pub use node::log_status::LogStatus;
 pub use node::ranges::{PartitionRange, Ranges};
+#[cfg(feature = "test-util")]
+pub use node::term_probe::TermProbe;
 pub use partition::PartitionService;
 pub use partition::read::boundary::Boundary;
 pub use partition::tiered::LOAD_WAIT;

@@ -1,4 +1,4 @@
-//! The queue locks of orderly consumers. One task per broker group owns its [`LockTable`].
+//! The queue locks of orderly consumers. One task per leader term owns its [`LockTable`].
 //!
 //! ```text
 //!  requests ──▶ decide ──▶ propose the new owners ──▶ applied ──▶ lease is valid ──▶ responses
@@ -19,10 +19,9 @@ use std::time::Duration;
 use duolog_coordinator::locks::{Decision, LOCKS_MAX, LOCKS_PER_PARTITION_MAX, LockTable};
 use duolog_record::group::GroupId;
 use duolog_record::light::lock_host;
-use duolog_replication::outcome;
 use duolog_state::command::{Command, LockChange};
 use duolog_state::reader;
-use duolog_types::{BrokerGroupId, Term, TopicPartition};
+use duolog_types::{BrokerGroupId, TopicPartition};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -30,43 +29,16 @@ use crate::api::ItemResult;
 use crate::clock::POLL_INTERVAL;
 use crate::error::BrokerError;
 use crate::partition::PartitionService;
-use crate::replica::{PARK_MAX, Replica};
+use crate::replica::PARK_MAX;
+use crate::replica::term::LeaderTerm;
+use crate::replica::term::locks::{LockRequest, Operation, REQUESTS_MAX};
 
-/// Maximum queued requests of a broker group, and maximum requests of a round.
-const REQUESTS_MAX: usize = 1_024;
 /// Maximum changes per log entry.
 const CHANGES_MAX: usize = 1_024;
 /// Bounds the age of a decision at its response. A lock lasts 30 s longer than its owner trusts it.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How often expired locks are removed.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
-
-#[derive(Debug, Clone, Copy)]
-enum Operation {
-    Lock,
-    Unlock,
-}
-
-/// A consumer's request to one broker group.
-pub(crate) struct Request {
-    operation: Operation,
-    group: GroupId,
-    owner: String,
-    partitions: Vec<TopicPartition>,
-    /// Gets the partitions that were granted. It is dropped if this node cannot decide.
-    reply: oneshot::Sender<Vec<TopicPartition>>,
-}
-
-/// The requests for the task of a replica.
-pub(crate) struct LockQueue(mpsc::Sender<Request>);
-
-impl LockQueue {
-    /// Returns the queue and its receiver, for [`run`].
-    pub(crate) fn new() -> (Self, mpsc::Receiver<Request>) {
-        let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
-        (Self(sender), receiver)
-    }
-}
 
 /// The service for queue locks.
 pub struct LockService {
@@ -116,10 +88,10 @@ impl LockService {
         let (mut granted, deadline) = (Vec::new(), Instant::now() + TIMEOUT);
         for (broker_group, partitions) in self.served(partitions).await? {
             let (reply, response) = oneshot::channel();
-            let request = Request { operation, group: group.clone(), owner: owner.clone(), partitions, reply };
+            let request = LockRequest { operation, group: group.clone(), owner: owner.clone(), partitions, reply };
             let replica = self.partitions.replicas.get(broker_group)?;
             let decided = async {
-                replica.state::<LockQueue>().0.send(request).await.ok()?;
+                replica.term()?.locks.send(request).await.ok()?;
                 response.await.ok()
             };
             match timeout_at(deadline, decided).await {
@@ -158,49 +130,26 @@ impl LockService {
     }
 }
 
-/// Runs until the replica stops.
-pub(crate) async fn run(replica: Arc<Replica>, mut requests: mpsc::Receiver<Request>) {
-    let mut serving = replica.subscribe_serving();
-    loop {
-        let term = *serving.borrow_and_update();
-        let Some(term) = term else {
-            // A request that is dropped fails with `NotLeader`.
-            tokio::select! {
-                biased;
-                changed = serving.changed() => if changed.is_err() { return },
-                request = requests.recv() => if request.is_none() { return },
-            }
-            continue;
-        };
-        let rows = reader::queue_locks(&*replica.tables());
-        let table = match rows {
-            Ok(rows) => LockTable::new(rows, replica.now_ms()),
-            Err(error) => {
-                return replica
-                    .fail(format!("the queue locks of broker group {} cannot be read: {error}", replica.id()));
-            }
-        };
-        let mut leader = Leader { replica: replica.clone(), term, table, has_logged_limit: false };
-        tokio::select! {
-            biased;
-            // The end of the term drops the table, and the requests of an unfinished round.
-            changed = serving.changed() => if changed.is_err() { return },
-            () = leader.serve(&mut requests) => return,
+/// The end of the term drops the table, and the requests of an unfinished round.
+pub(crate) async fn run(term: Arc<LeaderTerm>, mut requests: mpsc::Receiver<LockRequest>) {
+    let replica = &term.replica;
+    let table = match reader::queue_locks(&*replica.tables()) {
+        Ok(rows) => LockTable::new(rows, replica.now_ms()),
+        Err(error) => {
+            return replica.fail(format!("the queue locks of broker group {} cannot be read: {error}", replica.id()));
         }
-    }
+    };
+    Driver { term, table, has_logged_limit: false }.serve(&mut requests).await;
 }
 
-/// The leader of a broker group in one term.
-struct Leader {
-    replica: Arc<Replica>,
-    term: Term,
+struct Driver {
+    term: Arc<LeaderTerm>,
     table: LockTable,
     has_logged_limit: bool,
 }
 
-impl Leader {
-    /// Serves rounds until the replica stops.
-    async fn serve(&mut self, requests: &mut mpsc::Receiver<Request>) {
+impl Driver {
+    async fn serve(&mut self, requests: &mut mpsc::Receiver<LockRequest>) {
         let mut expire_at = Instant::now() + EXPIRY_INTERVAL;
         loop {
             let mut round = Vec::new();
@@ -214,14 +163,14 @@ impl Leader {
             round.retain(|request| !request.reply.is_closed());
             let granted: Vec<Vec<TopicPartition>> = round.iter().map(|request| self.decide(request)).collect();
             if Instant::now() >= expire_at {
-                self.table.expire(self.replica.now_ms());
+                self.table.expire(self.term.replica.now_ms());
                 expire_at = Instant::now() + EXPIRY_INTERVAL;
             }
             let changes = self.table.take_changes();
             for chunk in changes.chunks(CHANGES_MAX) {
                 self.replicate(chunk).await;
             }
-            if self.replica.group().lease_is_valid(self.term) {
+            if self.term.has_lease() {
                 for (request, granted) in round.into_iter().zip(granted) {
                     // The caller may have given up.
                     let _ = request.reply.send(granted);
@@ -231,9 +180,9 @@ impl Leader {
     }
 
     /// Returns the partitions that are granted.
-    fn decide(&mut self, request: &Request) -> Vec<TopicPartition> {
-        let Request { operation, group, owner, partitions, .. } = request;
-        let (mut granted, now_ms) = (Vec::new(), self.replica.now_ms());
+    fn decide(&mut self, request: &LockRequest) -> Vec<TopicPartition> {
+        let LockRequest { operation, group, owner, partitions, .. } = request;
+        let (mut granted, now_ms) = (Vec::new(), self.term.replica.now_ms());
         for &partition in partitions {
             match operation {
                 Operation::Unlock => self.table.unlock(partition, group, owner),
@@ -250,7 +199,7 @@ impl Leader {
     /// Logs once per term, because consumers repeat their requests.
     fn log_limit(&mut self, partition: TopicPartition, group: &GroupId) {
         if !std::mem::replace(&mut self.has_logged_limit, true) {
-            tracing::warn!(broker_group = %self.replica.id(), %partition, consumer_group = %group,
+            tracing::warn!(broker_group = %self.term.replica.id(), %partition, consumer_group = %group,
                 partition_limit = LOCKS_PER_PARTITION_MAX, broker_group_limit = LOCKS_MAX,
                 "rejected a queue lock because a limit is reached; stop unused orderly consumer groups");
         }
@@ -258,13 +207,8 @@ impl Leader {
 
     /// Proposes changes until they are applied. They are idempotent, and a repetition follows its original in the log.
     async fn replicate(&self, changes: &[LockChange]) {
-        let proposal = self.replica.group().proposal(&Command::Locks(changes.to_vec()));
-        loop {
-            if let Ok(receiver) = self.replica.group().propose_as(self.term, proposal.clone()).await
-                && matches!(receiver.await.map(outcome), Ok(Ok(_)))
-            {
-                return;
-            }
+        let command = Command::Locks(changes.to_vec());
+        while self.term.propose(&command).await.is_err() {
             sleep(POLL_INTERVAL).await;
         }
     }

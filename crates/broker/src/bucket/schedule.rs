@@ -21,9 +21,9 @@ const PARTIAL_BACKUPS_MAX: usize = 100;
 
 /// Runs until shutdown. A leader change does not interrupt a round.
 pub(super) async fn run(service: BucketService) {
-    let mut serving = service.replicas.system().subscribe_serving();
+    let mut term = service.replicas.system().subscribe_term();
     loop {
-        let leads = serving.borrow_and_update().is_some();
+        let leads = term.borrow_and_update().is_some();
         let result = if leads { service.follow_policy().await } else { Ok(()) };
         service.record(Chore::Schedule, result.as_ref().err());
         let is_active = result.is_ok() && service.state().is_ok_and(|state| state.policy != BackupPolicy::default());
@@ -31,7 +31,7 @@ pub(super) async fn run(service: BucketService) {
         let pause = if is_active { ROUND_INTERVAL } else { service.check_interval() };
         tokio::select! {
             biased;
-            changed = serving.changed() => if changed.is_err() { return },
+            changed = term.changed() => if changed.is_err() { return },
             () = service.local.policy_changed.notified() => {}
             () = sleep(pause), if leads => {}
         }

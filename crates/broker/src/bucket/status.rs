@@ -11,9 +11,7 @@ use tokio::time::Instant;
 use super::schedule::next_backup_at;
 use super::service::{BucketService, Chore, Verified};
 use crate::api::bucket::{BackupError, BucketStatus, Collection, Job};
-use crate::partition::read::failures::ReadFailures;
 use crate::replica::bucket::OTHER_WRITER;
-use crate::tiering::{LocalRetention, Uploads};
 
 impl BucketService {
     /// Gathers the status from the nodes that respond. It needs neither a quorum nor the bucket.
@@ -70,7 +68,7 @@ impl BucketService {
             format!("objects are missing from the bucket ({count}): see the log of node {node}, and run `duolog backup verify`")
         });
         // The broker groups of a node usually fail for the same reason.
-        let upload = self.replicas.all().find_map(|replica| replica.state::<Uploads>().failure());
+        let upload = self.replicas.terms().find_map(|term| term.uploads.failure());
         let upload = upload.map(|error| format!("the upload of tiered records failed on node {node}: {error}"));
         let retention = self.local_retention_failure();
         let retention = retention.map(|error| format!("local retention failed on node {node}: {error}"));
@@ -95,7 +93,7 @@ impl BucketService {
 
     /// The error of each partition whose reads keep failing on this node.
     pub(crate) fn unreadable_partitions(&self) -> Vec<String> {
-        self.replicas.all().flat_map(|replica| replica.state::<ReadFailures>().lasting(Instant::now())).collect()
+        self.replicas.all().flat_map(|replica| replica.read_failures.lasting(Instant::now())).collect()
     }
 
     /// The name of each chore, and whether its last attempt failed.
@@ -105,7 +103,7 @@ impl BucketService {
     }
 
     fn local_retention_failure(&self) -> Option<String> {
-        self.replicas.all().find_map(|replica| replica.state::<LocalRetention>().failure())
+        self.replicas.terms().find_map(|term| term.local_retention.failure())
     }
 
     /// `None` unless this node leads and has collected.

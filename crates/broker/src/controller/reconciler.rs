@@ -3,35 +3,32 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::{CommandResponse, ProposeError};
-use duolog_state::Response;
+use duolog_replication::ProposeError;
 use duolog_state::command::{CatalogCommand, Command, PartitionCommand};
 use duolog_state::rows::TopicRow;
-use duolog_state::{StateError, TableReader, reader};
-use duolog_types::{BrokerGroupId, FeatureLevel, Term, limits};
+use duolog_state::{Response, StateError, TableReader, reader};
+use duolog_types::{BrokerGroupId, FeatureLevel, limits};
 
 use crate::controller::batch::CommandBatch;
 use crate::controller::{Controller, lost_changes};
 use crate::metadata::image::MetadataImage;
 use crate::replica::Replica;
 use crate::replica::catalog_journal::CatalogDelta;
+use crate::replica::term::LeaderTerm;
 
 /// Fallback poll interval, in case a wakeup is lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The system group's leader initializes the catalog, once the topology names the data groups.
-pub(crate) async fn initialize_catalog(controller: Controller) {
-    let mut serving = controller.replicas.system().subscribe_serving();
+pub(crate) async fn initialize_catalog(controller: Controller, term: Arc<LeaderTerm>) {
     let mut topology = controller.replicas.cluster.watch_topology();
     while !controller.metadata.catalog().initialized {
         let data_groups: Vec<BrokerGroupId> = topology.borrow_and_update().data_groups().collect();
-        let serves = serving.borrow_and_update().is_some();
-        if serves && !data_groups.is_empty() {
-            propose_first_entry(&controller, data_groups).await;
+        if !data_groups.is_empty() {
+            propose_first_entry(&controller, &term, data_groups).await;
         }
         tokio::select! {
             biased;
-            Ok(()) = serving.changed() => {}
             Ok(()) = topology.changed() => {}
             // A proposal that was rejected for lack of a lease is retried in the same term.
             () = tokio::time::sleep(POLL_INTERVAL) => {}
@@ -39,16 +36,16 @@ pub(crate) async fn initialize_catalog(controller: Controller) {
     }
 }
 
-async fn propose_first_entry(controller: &Controller, data_groups: Vec<BrokerGroupId>) {
+async fn propose_first_entry(controller: &Controller, term: &LeaderTerm, data_groups: Vec<BrokerGroupId>) {
     let slots = (0..limits::COORDINATOR_SLOTS as usize).map(|slot| data_groups[slot % data_groups.len()]).collect();
     let command = Command::Catalog(CatalogCommand::InitCluster {
         cluster_id: controller.replicas.cluster.identity().get().cluster_id.unwrap_or_default(),
         data_groups,
         coordinator_slots: slots,
     });
-    match controller.replicas.system().group().propose(&command).await {
-        Ok((_, CommandResponse(Response::ClusterInitialized { .. }))) => tracing::info!("initialized the catalog"),
-        Ok((_, other)) => tracing::error!(response = %other, "the catalog rejected its first entry"),
+    match term.propose(&command).await {
+        Ok(Response::ClusterInitialized { .. }) => tracing::info!("initialized the catalog"),
+        Ok(other) => tracing::error!(response = %other, "the catalog rejected its first entry"),
         Err(error) => tracing::info!(%error, "the catalog is not initialized yet; retrying"),
     }
 }
@@ -99,9 +96,13 @@ fn missing(
 }
 
 /// Raises a group to the catalog's level, then proposes commands in order, and waits until they are applied.
-async fn propagate(group: &Replica, level: FeatureLevel, commands: Vec<PartitionCommand>) -> Result<(), ProposeError> {
-    if group.group().applied_level() < level {
-        group.group().propose(&Command::RaiseLevel(level)).await?;
+async fn propagate(
+    term: &LeaderTerm,
+    level: FeatureLevel,
+    commands: Vec<PartitionCommand>,
+) -> Result<(), ProposeError> {
+    if term.replica.group().applied_level() < level {
+        term.propose(&Command::RaiseLevel(level)).await?;
     }
     let mut commands = commands.into_iter().peekable();
     while commands.peek().is_some() {
@@ -111,52 +112,43 @@ async fn propagate(group: &Replica, level: FeatureLevel, commands: Vec<Partition
         {
             batch.push(command);
         }
-        group.group().propose(&batch.finish()).await?;
+        term.propose(&batch.finish()).await?;
     }
     Ok(())
 }
 
 /// Proposes catalog changes to a data group that this node leads. Idempotent by topic id and catalog version.
-pub(crate) async fn reconcile(controller: Controller, group: Arc<Replica>) {
+pub(crate) async fn reconcile(controller: Controller, term: Arc<LeaderTerm>) {
+    let group = &term.replica;
     let mut catalog = controller.metadata.subscribe_catalog();
-    let mut serving = group.subscribe_serving();
-    // The term and the image that the group is known to match; only this task changes the group's topics.
-    let mut complete: Option<(Term, Arc<MetadataImage>)> = None;
+    // The image that the group is known to match; only this task changes the group's topics.
+    let mut complete: Option<Arc<MetadataImage>> = None;
     loop {
         catalog.mark_unchanged();
-        let (term, image) = (*serving.borrow_and_update(), controller.metadata.catalog());
-        let before = complete.take().filter(|(known, _)| Some(*known) == term);
-        if let Some(term) = term {
-            let delta = before.and_then(|(_, before)| controller.metadata.delta(&before, &image));
-            // A rebuild of the catalog has no delta.
-            let is_repaired = delta.is_some() || lost_changes::repair(&controller, &group).await.is_ok();
-            let changes = {
-                let system = controller.replicas.system().tables();
-                reader::feature_level(&*system).and_then(|level| Ok((level, missing(&image, &*system, &group, delta)?)))
-            };
-            match changes {
-                Ok((level, commands)) => match propagate(&group, level, commands).await {
-                    Ok(()) => {
-                        controller.reconciled.raise(group.id(), image.version);
-                        complete = is_repaired.then_some((term, image));
-                    }
-                    Err(error) => {
-                        tracing::debug!(broker_group = %group.id(), %error, "failed to propagate a catalog change; retrying");
-                    }
-                },
-                Err(error) => {
-                    tracing::error!(broker_group = %group.id(), %error, "failed to read the broker group's topics")
+        let image = controller.metadata.catalog();
+        let delta = complete.take().and_then(|before| controller.metadata.delta(&before, &image));
+        // A rebuild of the catalog has no delta.
+        let is_repaired = delta.is_some() || lost_changes::repair(&controller, group).await.is_ok();
+        let changes = {
+            let system = controller.replicas.system().tables();
+            reader::feature_level(&*system).and_then(|level| Ok((level, missing(&image, &*system, group, delta)?)))
+        };
+        match changes {
+            Ok((level, commands)) => match propagate(&term, level, commands).await {
+                Ok(()) => {
+                    controller.reconciled.raise(group.id(), image.version);
+                    complete = is_repaired.then_some(image);
                 }
+                Err(error) => {
+                    tracing::debug!(broker_group = %group.id(), %error, "failed to propagate a catalog change; retrying");
+                }
+            },
+            Err(error) => {
+                tracing::error!(broker_group = %group.id(), %error, "failed to read the broker group's topics")
             }
         }
-        let woken = async {
-            tokio::select! {
-                changed = catalog.changed() => changed.is_ok(),
-                changed = serving.changed() => changed.is_ok(),
-            }
-        };
         // A timeout also triggers a check.
-        if let Ok(false) = tokio::time::timeout(POLL_INTERVAL, woken).await {
+        if let Ok(Err(_)) = tokio::time::timeout(POLL_INTERVAL, catalog.changed()).await {
             return;
         }
     }

@@ -25,6 +25,7 @@ use crate::deferred::{DeferredService, record};
 use crate::error::BrokerError;
 use crate::metadata::image::Topic;
 use crate::partition::append::append;
+use crate::replica::term::LeaderTerm;
 use crate::replica::{Replica, disk_read, outcome_unknown, storage};
 
 /// Maximum records per round.
@@ -48,14 +49,15 @@ struct Due {
     park_at: TimestampMs,
 }
 
-/// Runs until the broker group stops.
-pub(crate) async fn check(service: DeferredService, replica: Arc<Replica>) {
-    while replica.timers().in_doubt.wait_as_leader(&replica).await {
-        match Box::pin(run_round(&service, &replica)).await {
+/// Runs until the term ends.
+pub(crate) async fn check(service: DeferredService, term: Arc<LeaderTerm>) {
+    loop {
+        term.timers.in_doubt.wait_for_timer().await;
+        match Box::pin(run_round(&service, &term)).await {
             Ok(ROUND_RECORDS_MAX) => {}
             Ok(_) => sleep(PAUSE).await,
             Err(error) => {
-                tracing::debug!(broker_group = %replica.id(), %error, "failed to check prepared records");
+                tracing::debug!(broker_group = %term.replica.id(), %error, "failed to check prepared records");
                 // The next round writes the same checks again.
                 sleep(TIMEOUT).await;
             }
@@ -64,28 +66,28 @@ pub(crate) async fn check(service: DeferredService, replica: Arc<Replica>) {
 }
 
 /// Returns the number of records that it has handled.
-async fn run_round(service: &DeferredService, replica: &Replica) -> ItemResult<usize> {
-    let bound = replica.timers().in_doubt.bound();
-    let Some(now) = replica.clock().confirmed().filter(|now| bound <= *now) else { return Ok(0) };
-    let due = find_due(service, replica, now)?;
+async fn run_round(service: &DeferredService, term: &LeaderTerm) -> ItemResult<usize> {
+    let bound = term.timers.in_doubt.bound();
+    let Some(now) = term.replica.clock().confirmed().filter(|now| bound <= *now) else { return Ok(0) };
+    let due = find_due(service, term, now)?;
     if due.is_empty() {
         return Ok(0);
     }
-    let results = join_all(due.iter().map(|due| check_or_park(service, replica, due, now))).await;
+    let results = join_all(due.iter().map(|due| check_or_park(service, &term.replica, due, now))).await;
     if let Some((due, Err(error))) = due.iter().zip(&results).find(|(_, result)| result.is_err()) {
         tracing::warn!(topic = due.topic.row.name, %error, "failed to write a check; the record stays in doubt");
     }
     let outcomes = results.into_iter().map(|result| result.unwrap_or(CheckOutcome::Failed));
     let checks = due.iter().zip(outcomes).map(|(due, outcome)| (due.reschedule(outcome, now), outcome)).collect();
     let command = Command::Deferred(DeferredCommand::RecordChecks { checks });
-    match timeout(TIMEOUT, replica.group().propose(&command)).await {
+    match timeout(TIMEOUT, term.propose(&command)).await {
         Ok(Ok(_)) => Ok(due.len()),
         Ok(Err(_)) | Err(_) => Err(outcome_unknown()),
     }
 }
 
-fn find_due(service: &DeferredService, replica: &Replica, now: TimestampMs) -> ItemResult<Vec<Due>> {
-    let tables = replica.tables();
+fn find_due(service: &DeferredService, term: &LeaderTerm, now: TimestampMs) -> ItemResult<Vec<Due>> {
+    let tables = term.replica.tables();
     // Most timers are deleted before they are due, so a longer scan would traverse many tombstones.
     let read = |from| match reader::timers_from(&*tables, TimerKind::InDoubt, from, 1)? {
         first if first.iter().all(|timer| timer.time > now) => Ok(first),
@@ -93,7 +95,7 @@ fn find_due(service: &DeferredService, replica: &Replica, now: TimestampMs) -> I
     };
     let may_park = service.replicas.expiry_time().is_some();
     let (mut due, mut bytes) = (Vec::new(), 0);
-    for reader::Timer { time, partition, address } in replica.timers().in_doubt.scan(read).map_err(storage)? {
+    for reader::Timer { time, partition, address } in term.timers.in_doubt.scan(read).map_err(storage)? {
         if time > now || bytes > ROUND_BYTES_MAX {
             break;
         }

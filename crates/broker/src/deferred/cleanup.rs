@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::CommandResponse;
 use duolog_state::command::{Command, DeferredCommand};
 use duolog_state::keys::TimerKind;
 use duolog_state::{Response, StateError, reader};
@@ -11,24 +10,23 @@ use duolog_types::TimestampMs;
 
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
+use crate::replica::term::LeaderTerm;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Runs until the broker group stops.
-pub(crate) async fn clean_up(replicas: Arc<ReplicaManager>, replica: Arc<Replica>) {
-    let mut tick = tokio::time::interval(SCAN_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+/// Runs until the term ends.
+pub(crate) async fn clean_up(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>) {
+    let mut tick = term.ticks(SCAN_INTERVAL);
     let mut ids_from = TimestampMs(i64::MIN);
     loop {
         tick.tick().await;
         // One command deletes a limited number.
-        while replica.subscribe_serving().borrow().is_some() {
-            let Some(now) = replicas.expiry_time() else { break };
-            match next_command(&replica, now, &mut ids_from) {
-                Ok(Some(command)) if propose(&replica, command.clone()).await => {}
+        while let Some(now) = replicas.expiry_time() {
+            match next_command(&term.replica, now, &mut ids_from) {
+                Ok(Some(command)) if propose(&term, command.clone()).await => {}
                 Ok(_) => break,
                 Err(error) => {
-                    tracing::error!(broker_group = %replica.id(), %error, "failed to scan for expired half and delayed messages");
+                    tracing::error!(broker_group = %term.replica.id(), %error, "failed to scan for expired half and delayed messages");
                     break;
                 }
             }
@@ -53,12 +51,12 @@ fn next_command(
 }
 
 /// Returns whether anything was deleted.
-async fn propose(replica: &Replica, command: DeferredCommand) -> bool {
+async fn propose(term: &LeaderTerm, command: DeferredCommand) -> bool {
     let command = Command::Deferred(command);
-    match replica.group().propose(&command).await {
-        Ok((_, CommandResponse(response))) => response == Response::Ok,
+    match term.propose(&command).await {
+        Ok(response) => response == Response::Ok,
         Err(error) => {
-            tracing::debug!(broker_group = %replica.id(), %error, "failed to delete expired half and delayed messages");
+            tracing::debug!(broker_group = %term.replica.id(), %error, "failed to delete expired half and delayed messages");
             false
         }
     }

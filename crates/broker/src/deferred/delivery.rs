@@ -13,7 +13,7 @@ use duolog_state::StateError;
 use duolog_state::keys::TimerKind;
 use duolog_state::reader::{self, Timer};
 use duolog_state::tables::TableReader;
-use duolog_types::{Term, TimestampMs};
+use duolog_types::TimestampMs;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::Instant;
@@ -22,6 +22,7 @@ use super::end_transaction::{locate, submit_end};
 use crate::api::ItemResult;
 use crate::api::messages::DeferredHandle;
 use crate::deferred::DeferredService;
+use crate::replica::term::LeaderTerm;
 use crate::replica::{Replica, Sequenced, storage};
 
 /// Maximum submitted references that are not yet applied.
@@ -37,34 +38,28 @@ const SLEEP_MAX_MS: i64 = 1_000;
 /// Sleep while no message is waiting. A new timer ends it.
 const IDLE_SLEEP: Duration = Duration::from_secs(30);
 
-/// Runs until the broker group stops.
-pub(crate) async fn deliver(service: DeferredService, replica: Arc<Replica>) {
-    let mut serving = replica.subscribe_serving();
+/// Runs until the term ends.
+pub(crate) async fn deliver(service: DeferredService, term: Arc<LeaderTerm>) {
     let mut task = Task {
-        service: service.clone(),
-        replica: replica.clone(),
-        term: None,
+        service,
+        term: term.clone(),
         submitted: BTreeSet::new(),
         quiet_until: Instant::now(),
         ends: FuturesUnordered::new(),
     };
     loop {
-        task.follow(*serving.borrow_and_update());
         let sleep = task.poll_due();
         tokio::select! {
-            changed = serving.changed() => if changed.is_err() { return },
             Some(address) = task.ends.next(), if !task.ends.is_empty() => task.ended(address),
-            () = replica.timers().earlier(), if task.term.is_some() => {}
-            () = tokio::time::sleep(sleep), if task.term.is_some() => {}
+            () = term.timers.earlier() => {}
+            () = tokio::time::sleep(sleep) => {}
         }
     }
 }
 
 struct Task {
     service: DeferredService,
-    replica: Arc<Replica>,
-    /// The term in which this node leads.
-    term: Option<Term>,
+    term: Arc<LeaderTerm>,
     submitted: BTreeSet<Address>,
     quiet_until: Instant,
     /// One future per submitted message; ready when its reference is applied or a retry is due.
@@ -72,14 +67,6 @@ struct Task {
 }
 
 impl Task {
-    fn follow(&mut self, term: Option<Term>) {
-        if term != self.term {
-            self.term = term;
-            self.submitted.clear();
-            self.ends = FuturesUnordered::new();
-        }
-    }
-
     /// Removes a finished delivery and all others that are ready.
     fn ended(&mut self, address: Address) {
         self.submitted.remove(&address);
@@ -90,31 +77,28 @@ impl Task {
 
     /// Submits the due messages and returns the time to sleep.
     fn poll_due(&mut self) -> Duration {
-        if self.term.is_none() {
-            return Duration::ZERO;
-        }
         let started_at = Instant::now();
         if started_at < self.quiet_until {
             return self.quiet_until - started_at;
         }
-        let Some(now) = self.replica.clock().confirmed() else { return RETRY_AFTER };
-        self.replica.timers().wake_up();
+        let Some(now) = self.term.replica.clock().confirmed() else { return RETRY_AFTER };
+        self.term.timers.wake_up();
         let before = self.submitted.len();
         match self.submit_due(now) {
             Ok(next) => {
                 if self.submitted.len() > before {
                     self.quiet_until = started_at + LINGER;
                 }
-                self.replica.timers().fall_asleep(next);
+                self.term.timers.fall_asleep(next);
                 if next == TimestampMs(i64::MAX) {
                     return IDLE_SLEEP;
                 }
-                let sleep_ms = next.0.saturating_sub(self.replica.clock().now().0).clamp(1, SLEEP_MAX_MS);
+                let sleep_ms = next.0.saturating_sub(self.term.replica.clock().now().0).clamp(1, SLEEP_MAX_MS);
                 let quiet = self.quiet_until.saturating_duration_since(Instant::now());
                 Duration::from_millis(sleep_ms.unsigned_abs()).max(quiet)
             }
             Err(error) => {
-                tracing::error!(broker_group = %self.replica.id(), %error, "failed to scan for delayed messages");
+                tracing::error!(broker_group = %self.term.replica.id(), %error, "failed to scan for delayed messages");
                 RETRY_AFTER
             }
         }
@@ -122,10 +106,10 @@ impl Task {
 
     /// Returns the time of the first message that is not yet due.
     fn submit_due(&mut self, now: TimestampMs) -> ItemResult<TimestampMs> {
-        let tables = self.replica.tables();
+        let tables = self.term.replica.tables();
         // The timers of submitted messages come first.
         let read = |from| due(&*tables, from, now, self.submitted.len() + PAGE);
-        let timers = self.replica.timers().deliveries.scan(read).map_err(storage)?;
+        let timers = self.term.timers.deliveries.scan(read).map_err(storage)?;
         for timer in timers {
             if timer.time > now {
                 return Ok(timer.time);
@@ -141,13 +125,13 @@ impl Task {
     fn submit(&mut self, timer: &Timer) -> ItemResult<()> {
         let (partition, address) = (timer.partition, timer.address);
         // The message was just recalled.
-        let Some(row) = reader::deferred(&*self.replica.tables(), partition, address).map_err(storage)? else {
+        let Some(row) = reader::deferred(&*self.term.replica.tables(), partition, address).map_err(storage)? else {
             return Ok(());
         };
         let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
         let response = locate(&self.service, &handle)
-            .and_then(|location| submit_end(&self.replica, &location, &handle, DeferredEnd::Deliver));
-        let replica = self.replica.clone();
+            .and_then(|location| submit_end(&self.term.replica, &location, &handle, DeferredEnd::Deliver));
+        let replica = self.term.replica.clone();
         self.submitted.insert(address);
         self.ends.push(Box::pin(async move {
             let sequenced = match response {

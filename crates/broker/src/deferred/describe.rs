@@ -127,8 +127,7 @@ impl DeferredService {
     ) -> ItemResult<Vec<T>> {
         let topic_id = self.topic_id(topic)?;
         let mut shown = Vec::new();
-        let led: Vec<_> =
-            self.replicas.all().filter(|replica| replica.subscribe_serving().borrow().is_some()).collect();
+        let led: Vec<_> = self.replicas.all().filter(|replica| replica.serves()).collect();
         for (kinds, replica) in LISTED_KINDS.iter().flat_map(|kinds| led.iter().map(move |replica| (kinds, replica))) {
             let remaining = limit - shown.len();
             let locations = match topic_id {
@@ -154,7 +153,7 @@ impl DeferredService {
     pub fn delayed<T>(&self, topic: Option<&str>, limit: usize, show: impl Fn(Delayed) -> T) -> ItemResult<Vec<T>> {
         let topic_id = self.topic_id(topic)?;
         let mut due = Vec::new();
-        for replica in self.replicas.all().filter(|replica| replica.subscribe_serving().borrow().is_some()) {
+        for replica in self.replicas.all().filter(|replica| replica.serves()) {
             due.extend(next_due(&replica, topic_id, limit)?.into_iter().map(|timer| (replica.clone(), timer)));
         }
         due.sort_by_key(|(_, timer)| timer.time);
@@ -199,7 +198,7 @@ impl DeferredService {
     pub fn transaction(&self, handle: DeferredHandle) -> ItemResult<Option<Transaction>> {
         let location = super::end_transaction::locate(self, &handle)?;
         let replica = self.replicas.get(location.group)?;
-        if replica.subscribe_serving().borrow().is_none() {
+        if !replica.serves() {
             return Err(replica.not_leader());
         }
         let found = self.transaction_at(&replica, handle.partition, handle.address())?;

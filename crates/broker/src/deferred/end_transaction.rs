@@ -130,7 +130,7 @@ pub(super) fn submit_end(
 
 /// A message may be acknowledged before it is applied, but can be resolved only afterwards.
 pub(super) async fn wait_applied(replica: &Arc<Replica>, handle: &DeferredHandle, deadline: Instant) -> ItemResult<()> {
-    let term = replica.served_term(Instant::now() + PARK_MAX).await?;
+    let term = replica.served_term(Instant::now() + PARK_MAX).await?.number;
     let mut applied = replica.group().applied();
     let is_applied = |index: LogIndex| applied.borrow().is_some_and(|mark| mark.index >= index.0);
     if is_applied(handle.index) {

@@ -18,7 +18,6 @@ mod describe;
 mod end_transaction;
 mod publication;
 mod send;
-mod timers;
 mod transaction_check;
 
 use std::sync::Arc;
@@ -41,7 +40,6 @@ pub(crate) use delivery::deliver;
 pub use describe::{Delayed, Transaction, TransactionState};
 pub(crate) use publication::publish;
 pub(crate) use send::{Origin, send_one};
-pub(crate) use timers::Timers;
 
 /// Maximum decompressed size of a record.
 const RECORD_BYTES_MAX: usize = 64 << 20;
@@ -52,12 +50,6 @@ pub struct DeferredService {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) partitions: PartitionService,
-}
-
-impl Replica {
-    fn timers(&self) -> &Timers {
-        self.state()
-    }
 }
 
 /// The record of a deferred batch.

@@ -13,44 +13,46 @@ use super::delivery::applied;
 use super::end_transaction::END_BYTES;
 use crate::api::ItemResult;
 use crate::partition::produce::{PendingResponse, submit};
-use crate::replica::{Replica, storage};
+use crate::replica::storage;
+use crate::replica::term::LeaderTerm;
 
 /// Maximum records per round. That is more verdicts than fit into one entry.
 const ROUND_RECORDS_MAX: usize = 8_192;
 /// Backoff after a failed round.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// Runs until the broker group stops.
-pub(crate) async fn publish(replica: Arc<Replica>) {
-    while replica.timers().publications.wait_as_leader(&replica).await {
-        if let Err(error) = run_round(&replica).await {
-            tracing::debug!(broker_group = %replica.id(), %error, "failed to publish committed records");
+/// Runs until the term ends.
+pub(crate) async fn publish(term: Arc<LeaderTerm>) {
+    loop {
+        term.timers.publications.wait_for_timer().await;
+        if let Err(error) = run_round(&term).await {
+            tracing::debug!(broker_group = %term.replica.id(), %error, "failed to publish committed records");
             tokio::time::sleep(RETRY_AFTER).await;
         }
     }
 }
 
-async fn run_round(replica: &Replica) -> ItemResult<()> {
+async fn run_round(term: &LeaderTerm) -> ItemResult<()> {
     let mut last = None;
-    for response in submit_committed(replica)? {
-        last = Some(response.await.map_err(|_| replica.not_leader())??);
+    for response in submit_committed(term)? {
+        last = Some(response.await.map_err(|_| term.replica.not_leader())??);
     }
     if let Some(last) = last {
         // Until then, the next scan would find the same records.
-        applied(replica, last).await;
+        applied(&term.replica, last).await;
     }
     Ok(())
 }
 
-fn submit_committed(replica: &Replica) -> ItemResult<Vec<PendingResponse>> {
-    let (tables, now) = (replica.tables(), replica.clock().now());
+fn submit_committed(term: &LeaderTerm) -> ItemResult<Vec<PendingResponse>> {
+    let (tables, now) = (term.replica.tables(), term.replica.clock().now());
     let read = |from| reader::timers_from(&*tables, TimerKind::Publication, from, ROUND_RECORDS_MAX);
     let (mut items, mut predecessors) = (Vec::new(), BTreeMap::new());
-    for reader::Timer { partition, address, .. } in replica.timers().publications.scan(read).map_err(storage)? {
+    for reader::Timer { partition, address, .. } in term.timers.publications.scan(read).map_err(storage)? {
         // Its topic was just deleted.
         let Some(row) = reader::deferred(&*tables, partition, address).map_err(storage)? else { continue };
         items.push(EndItem {
-            waiter: replica.inbox().waiter(),
+            waiter: term.replica.inbox().waiter(),
             partition,
             address,
             term: row.term,
@@ -64,5 +66,5 @@ fn submit_committed(replica: &Replica) -> ItemResult<Vec<PendingResponse>> {
         });
     }
     // The rows are read first, so that the items arrive together and share an entry.
-    items.into_iter().map(|item| submit(replica, item.into(), END_BYTES)).collect()
+    items.into_iter().map(|item| submit(&term.replica, item.into(), END_BYTES)).collect()
 }

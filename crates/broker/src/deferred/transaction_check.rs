@@ -15,15 +15,14 @@ use std::time::Duration;
 
 use duolog_coordinator::sequencer::DeferredEnd;
 use duolog_record::Record;
-use duolog_replication::CommandResponse;
 use duolog_state::command::{CheckBack, Command, DeferredCommand};
 use duolog_state::keys::TimerKind;
 use duolog_state::rows::{DeferredRow, DeferredState};
 use duolog_state::{Response, reader};
 use duolog_types::{BrokerGroupId, TimestampMs};
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::end_transaction::{end_deferred, locate};
 use super::record;
@@ -32,7 +31,8 @@ use crate::api::messages::{DeferredHandle, TransactionCheck};
 use crate::api::properties::store_time;
 use crate::deferred::DeferredService;
 use crate::error::BrokerError;
-use crate::replica::{Replica, disk_read, storage};
+use crate::replica::term::LeaderTerm;
+use crate::replica::{PARK_MAX, Replica, disk_read, storage};
 
 /// Interval between two checks of a message.
 const CHECK_INTERVAL_MS: i64 = 30_000;
@@ -78,13 +78,13 @@ impl DeferredService {
     /// returned again after 10 s, or 30 s after a [recorded check](Self::record_checks).
     pub async fn due_checks(&self) -> Vec<TransactionCheck> {
         // Concurrently, so that a broker group without a quorum does not block the others.
-        let scan_group = |replica: Arc<Replica>| async move {
-            of_group(self, &replica).await.unwrap_or_else(|error| {
-                tracing::debug!(broker_group = %replica.id(), %error, "failed to scan for half messages");
+        let scan_group = |term: Arc<LeaderTerm>| async move {
+            of_group(self, &term).await.unwrap_or_else(|error| {
+                tracing::debug!(broker_group = %term.replica.id(), %error, "failed to scan for half messages");
                 Vec::new()
             })
         };
-        join_all(self.replicas.all().map(scan_group)).await.into_iter().flatten().collect()
+        join_all(self.replicas.terms().map(scan_group)).await.into_iter().flatten().collect()
     }
 
     /// Records checks that were sent to producers, each with its previous check count. A message with too many checks
@@ -99,7 +99,10 @@ impl DeferredService {
             }
         }
         for (group, due) in by_group {
-            let counted = async { count(&*self.replicas.get(group)?, due).await };
+            let counted = async {
+                let term = self.replicas.get(group)?.served_term(Instant::now() + PARK_MAX).await?;
+                count(&term, due).await
+            };
             if let Err(error) = counted.await {
                 tracing::debug!(broker_group = %group, %error, "failed to record transaction checks");
             }
@@ -107,26 +110,33 @@ impl DeferredService {
     }
 }
 
+/// Waits until this node leads the broker group, and a half message may exist in it.
 async fn wait_in_group(replica: Arc<Replica>) {
-    replica.timers().check_backs.wait_as_leader(&replica).await;
+    let mut terms = replica.subscribe_term();
+    loop {
+        let term = terms.borrow_and_update().clone();
+        let timer = OptionFuture::from(term.as_ref().map(|term| term.timers.check_backs.wait_for_timer()));
+        tokio::select! {
+            biased;
+            _ = terms.changed() => {}
+            Some(()) = timer => return,
+        }
+    }
 }
 
-async fn of_group(service: &DeferredService, replica: &Arc<Replica>) -> ItemResult<Vec<TransactionCheck>> {
-    if replica.subscribe_serving().borrow().is_none() {
-        return Ok(Vec::new());
-    }
-    let Some(now) = replica.clock().confirmed() else { return Ok(Vec::new()) };
+async fn of_group(service: &DeferredService, term: &LeaderTerm) -> ItemResult<Vec<TransactionCheck>> {
+    let Some(now) = term.replica.clock().confirmed() else { return Ok(Vec::new()) };
     let (overdue, mut due): (Vec<Due>, Vec<Due>) =
-        due(replica, now)?.into_iter().partition(|due| due.checks >= CHECKS_MAX);
+        due(term, now)?.into_iter().partition(|due| due.checks >= CHECKS_MAX);
     join_all(overdue.iter().map(|due| give_up(service, due))).await;
     let claim = |due: &Due| check(due.handle, due.checks, now, CLAIM_MS);
     let claims: Vec<CheckBack> = due.iter().map(claim).collect();
-    let claimed = propose(replica, claims, |due| DeferredCommand::Claim { due }).await?;
+    let claimed = propose(term, claims, |due| DeferredCommand::Claim { due }).await?;
     let mut numbers = 0_u32..;
     due.retain(|_| numbers.next().is_some_and(|number| claimed.binary_search(&number).is_ok()));
     let (mut due_checks, mut too_old, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
     for due in due {
-        match disk_read::cold(|| record(replica, due.handle, &due.row)).await {
+        match disk_read::cold(|| record(&term.replica, due.handle, &due.row)).await {
             Ok(record) if service.replicas.expiry_time().is_some_and(|now| is_too_old(&record, now)) => {
                 too_old.push(due)
             }
@@ -141,7 +151,7 @@ async fn of_group(service: &DeferredService, replica: &Arc<Replica>) -> ItemResu
     }
     join_all(too_old.iter().map(|due| give_up(service, due))).await;
     // Unreadable messages cannot be checked, but counting them makes them expire.
-    count(replica, unreadable).await?;
+    count(term, unreadable).await?;
     Ok(due_checks)
 }
 
@@ -150,10 +160,10 @@ pub(super) fn is_too_old(record: &Record, now: TimestampMs) -> bool {
 }
 
 /// Due half messages, oldest first, up to the limits of one scan.
-fn due(replica: &Replica, now: TimestampMs) -> ItemResult<Vec<Due>> {
-    let tables = replica.tables();
+fn due(term: &LeaderTerm, now: TimestampMs) -> ItemResult<Vec<Due>> {
+    let tables = term.replica.tables();
     let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, SCAN_MESSAGES_MAX);
-    let timers = replica.timers().check_backs.scan(read).map_err(storage)?;
+    let timers = term.timers.check_backs.scan(read).map_err(storage)?;
     let mut due = Vec::new();
     let mut bytes = 0;
     for timer in timers.into_iter().take_while(|timer| timer.time <= now) {
@@ -185,13 +195,13 @@ fn check(handle: DeferredHandle, checks: u32, now: TimestampMs, again_in_ms: i64
     CheckBack { partition: handle.partition, address: handle.address(), checks, next }
 }
 
-async fn count(replica: &Replica, due: Vec<CheckBack>) -> ItemResult<()> {
-    propose(replica, due, |due| DeferredCommand::CheckBack { due }).await.map(drop)
+async fn count(term: &LeaderTerm, due: Vec<CheckBack>) -> ItemResult<()> {
+    propose(term, due, |due| DeferredCommand::CheckBack { due }).await.map(drop)
 }
 
 /// Returns the positions in `due` that were updated.
 async fn propose(
-    replica: &Replica,
+    term: &LeaderTerm,
     due: Vec<CheckBack>,
     command: impl FnOnce(Vec<CheckBack>) -> DeferredCommand,
 ) -> ItemResult<Vec<u32>> {
@@ -200,13 +210,13 @@ async fn propose(
     }
     let next = due.iter().map(|check| check.next).min();
     let command = Command::Deferred(command(due));
-    let proposed = timeout(PROPOSE_TIMEOUT, replica.group().propose(&command)).await;
+    let proposed = timeout(PROPOSE_TIMEOUT, term.propose(&command)).await;
     // The clock may have been set back since the last scan.
-    next.into_iter().for_each(|next| replica.timers().check_backs.lower_to(next));
+    next.into_iter().for_each(|next| term.timers.check_backs.lower_to(next));
     let proposed = proposed.map_err(|_| BrokerError::RequestTimedOut("no quorum in time".to_owned()))?;
     match proposed.map_err(|error| BrokerError::RequestTimedOut(error.to_string()))? {
-        (_, CommandResponse(Response::CheckBacks { counted })) => Ok(counted),
-        (_, other) => Err(BrokerError::Storage(format!("unexpected response from the broker group: {other}"))),
+        Response::CheckBacks { counted } => Ok(counted),
+        other => Err(BrokerError::Storage(format!("unexpected response from the broker group: {other}"))),
     }
 }
 

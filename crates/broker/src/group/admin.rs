@@ -31,7 +31,7 @@ impl GroupCoordinator {
     /// The consumer groups of a data group; `None` if another node coordinates them.
     pub(crate) async fn list_groups_of(&self, id: BrokerGroupId) -> ItemResult<Option<Vec<GroupListing>>> {
         let Some(coordinator) = self.replicas.local(id).map(Coordinator::of) else { return Ok(None) };
-        if !coordinator.replica.lists_as_coordinator().await? {
+        if coordinator.replica.listing_term().await?.is_none() {
             return Ok(None);
         }
         coordinator.inspect(|machine| Some(machine.list().collect::<Vec<_>>())).await

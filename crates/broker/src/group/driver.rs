@@ -12,11 +12,12 @@ use duolog_coordinator::groups::{
     Event, GroupCommand, GroupConfig, GroupMachine, GroupProposal, Output, ProposalFailure, ProposalId, Reply,
     ReplyBody, RequestId,
 };
-use duolog_record::group::{GroupRecord, GroupState, OffsetCommit};
-use duolog_replication::{CommandResponse, ProposeError, outcome};
-use duolog_state::command::{self, Command, TransactionCommand};
+use duolog_record::consumer_group::ShareReset;
+use duolog_record::group::{GroupId, GroupRecord, GroupState, OffsetCommit};
+use duolog_replication::ProposeError;
+use duolog_state::command::{Command, GroupCommand, TransactionCommand};
 use duolog_state::{Response, StateError, TableReader, reader};
-use duolog_types::{BrokerGroupId, Term, TimestampMs};
+use duolog_types::{BrokerGroupId, TimestampMs};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, FuturesUnordered};
@@ -27,8 +28,9 @@ use super::catalog::{catalog, preferred_hosts, topics_changed};
 use super::share_reset;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::MetadataImage;
-use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
+use crate::replica::term::LeaderTerm;
+use crate::replica::term::groups::GroupRequest;
 
 /// Maximum proposals in flight; further requests wait in the queue.
 const PROPOSALS_MAX: usize = 4_096;
@@ -40,17 +42,6 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
 const LEARN_INTERVAL: Duration = Duration::from_secs(2);
 /// When to wake up if the machine has no deadline.
 const NO_DEADLINE: Duration = Duration::from_secs(3_600);
-
-/// A request to the machine.
-pub(crate) enum GroupRequest {
-    /// An event that gets a response.
-    Submit { event: Box<dyn FnOnce(RequestId) -> Event + Send>, reply: oneshot::Sender<ReplyBody> },
-    /// Inspects the machine between two events, and may emit an event atomically.
-    Inspector(Inspector),
-}
-
-/// A closure that inspects a machine.
-pub(super) type Inspector = Box<dyn FnOnce(&GroupMachine) -> Option<Event> + Send>;
 
 /// How a proposal ended.
 struct Outcome {
@@ -80,7 +71,7 @@ impl Clock {
 }
 
 struct Driver {
-    replica: Arc<Replica>,
+    term: Arc<LeaderTerm>,
     replicas: Arc<ReplicaManager>,
     metadata: Arc<MetadataCache>,
     /// The source of the machine's catalog; `None` if the machine needs a new one.
@@ -90,10 +81,7 @@ struct Driver {
     clock: Clock,
     /// As of the last scan for groups.
     had_lease: bool,
-    config: GroupConfig,
     machine: GroupMachine,
-    /// The machine's term, while it leads.
-    term: Option<Term>,
     deadline_ms: Option<u64>,
     waiting: HashMap<RequestId, oneshot::Sender<ReplyBody>>,
     next_request: u64,
@@ -102,28 +90,24 @@ struct Driver {
     pushes: FuturesUnordered<BoxFuture<'static, Event>>,
 }
 
-/// Runs until the replica stops.
-pub(super) async fn run(
-    replica: Arc<Replica>,
+pub(crate) async fn run(
+    term: Arc<LeaderTerm>,
     replicas: Arc<ReplicaManager>,
     metadata: Arc<MetadataCache>,
     config: GroupConfig,
     mut requests: mpsc::Receiver<GroupRequest>,
 ) {
-    let mut serving = replica.subscribe_serving();
     let mut ticks = tokio::time::interval(LEARN_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut driver = Driver {
-        replica,
+        machine: GroupMachine::new(config).in_term(term.number),
+        term,
         replicas,
         metadata,
         image: None,
         hosts: BTreeMap::new(),
         clock: Clock::default(),
         had_lease: true,
-        machine: GroupMachine::new(config.clone()),
-        config,
-        term: None,
         deadline_ms: None,
         waiting: HashMap::new(),
         next_request: 0,
@@ -134,8 +118,9 @@ pub(super) async fn run(
     // Later requests wait, so that a flood cannot starve the tick.
     let mut before_tick: Option<usize> = None;
     loop {
-        let term = *serving.borrow_and_update();
-        driver.follow(term).await;
+        if !driver.machine.leads() {
+            driver.lead().await;
+        }
         if before_tick == Some(0) {
             before_tick = None;
             driver.on(Event::Tick).await;
@@ -143,7 +128,6 @@ pub(super) async fn run(
         let deadline = driver.deadline();
         tokio::select! {
             biased;
-            changed = serving.changed() => if changed.is_err() { return },
             Some(outcome) = driver.outcomes.next(), if !driver.outcomes.is_empty() => driver.on_outcome(outcome).await,
             Some(pushed) = driver.pushes.next(), if !driver.pushes.is_empty() => driver.on(pushed).await,
             () = tokio::time::sleep_until(deadline), if before_tick.is_none() => {
@@ -159,47 +143,43 @@ pub(super) async fn run(
             request = requests.recv(), if driver.outcomes.len() < PROPOSALS_MAX => {
                 let Some(request) = request else { return };
                 before_tick = before_tick.map(|waiting| waiting.saturating_sub(1));
-                // A request may arrive before the term change that its sender waited for.
-                let term = *serving.borrow_and_update();
-                driver.follow(term).await;
                 driver.submit(request).await;
             }
         }
     }
 }
 
+/// The end of the term cancels the task. The machine then rejects its pending requests.
+impl Drop for Driver {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            let output = self.machine.on(Event::Resign, self.clock.now_ms);
+            self.respond(output.replies);
+        }
+    }
+}
+
 impl Driver {
-    async fn follow(&mut self, serving: Option<Term>) {
-        if serving == self.term {
-            return;
-        }
-        if self.term.is_some() {
-            self.on(Event::Resign).await;
-            // All pending requests have received a response.
-            self.outcomes.clear();
-            self.pushes.clear();
-            self.term = None;
-        }
-        let Some(term) = serving else { return };
-        self.machine = GroupMachine::new(self.config.clone()).in_term(term);
-        match load(&*self.replica.tables()) {
+    async fn lead(&mut self) {
+        let term = self.term.number;
+        match load(&*self.term.replica.tables()) {
             Ok(commands) => {
-                tracing::info!(broker_group = %self.replica.id(), %term, consumer_groups = commands.len(), "became coordinator");
+                tracing::info!(broker_group = %self.term.replica.id(), %term, consumer_groups = commands.len(), "became coordinator");
                 commands.iter().for_each(|command| self.machine.replay(command));
-                self.term = Some(term);
-                self.image = None;
                 self.update_catalog().await;
                 self.on(Event::Lead).await;
             }
             // Retried at the next wakeup. Until then the machine rejects requests as a non-leader.
-            Err(error) => tracing::error!(broker_group = %self.replica.id(), %error, "failed to load consumer groups"),
+            Err(error) => {
+                tracing::error!(broker_group = %self.term.replica.id(), %error, "failed to load consumer groups")
+            }
         }
     }
 
-    /// Gives a leading machine the current catalog, if it has another.
+    /// Gives the machine the current catalog, if it has another.
     async fn update_catalog(&mut self) {
         let image = self.metadata.catalog();
-        if self.term.is_none() || self.image.as_ref().is_some_and(|known| known.version == image.version) {
+        if self.image.as_ref().is_some_and(|known| known.version == image.version) {
             return;
         }
         let before = self.image.replace(image.clone());
@@ -212,7 +192,7 @@ impl Driver {
 
     /// Preferred leaders change with the topology, which is not part of the image.
     fn check_hosts(&mut self) {
-        if self.term.is_some() && self.hosts != preferred_hosts(&self.replicas) {
+        if self.hosts != preferred_hosts(&self.replicas) {
             self.image = None;
         }
     }
@@ -220,25 +200,20 @@ impl Driver {
     /// Fails pending requests with `NotCoordinator` while the clock is paused, so that clients find the new
     /// coordinator. Tolerates a brief loss of the lease.
     fn reject_without_lease(&mut self) {
-        let has_lease = self.has_lease();
+        let has_lease = self.term.has_lease();
         if !has_lease && !self.had_lease {
             self.waiting.clear();
         }
         self.had_lease = has_lease;
     }
 
-    /// Also true on a follower, so that its clock keeps running.
-    fn has_lease(&self) -> bool {
-        self.term.is_none_or(|term| self.replica.group().lease_is_valid(term))
-    }
-
     /// Discovers RocketMQ groups, which commit offsets without going through the machine.
     fn learn(&mut self) {
-        let committing = self.replica.take_committing();
-        if self.term.is_none() {
+        let committing = self.term.groups.take_committing();
+        if !self.machine.leads() {
             return;
         }
-        let tables = self.replica.tables();
+        let tables = self.term.replica.tables();
         for group in committing {
             match reader::has_offsets(&*tables, &group) {
                 Ok(true) => self.machine.learn(group),
@@ -250,8 +225,8 @@ impl Driver {
     }
 
     fn now_ms(&mut self) -> u64 {
-        let has_lease = self.has_lease();
-        self.clock.advance(self.replica.now_ms(), has_lease)
+        let has_lease = self.term.has_lease();
+        self.clock.advance(self.term.replica.now_ms(), has_lease)
     }
 
     fn deadline(&mut self) -> Instant {
@@ -286,7 +261,7 @@ impl Driver {
                 self.machine.replay(&outcome.command);
                 if let GroupCommand::Group(GroupRecord::Tombstone(group)) = &outcome.command {
                     // A share group may have hidden a RocketMQ group with its id.
-                    self.replica.note_committing(group);
+                    self.term.groups.note_committing(group);
                 }
                 self.on(Event::Committed { proposal }).await;
             }
@@ -298,12 +273,7 @@ impl Driver {
         let now_ms = self.now_ms();
         let Output { proposals, replies, share_resets, next_deadline_ms } = self.machine.on(event, now_ms);
         self.deadline_ms = next_deadline_ms;
-        for Reply { to, body } in replies {
-            if let Some(reply) = self.waiting.remove(&to) {
-                // The connection may be closed.
-                let _ = reply.send(body);
-            }
-        }
+        self.respond(replies);
         for (group, reset) in share_resets {
             self.pushes.push(Box::pin(share_reset::push(self.replicas.clone(), self.metadata.clone(), group, reset)));
         }
@@ -312,33 +282,38 @@ impl Driver {
         }
     }
 
+    fn respond(&mut self, replies: Vec<Reply>) {
+        for Reply { to, body } in replies {
+            if let Some(reply) = self.waiting.remove(&to) {
+                // The connection may be closed.
+                let _ = reply.send(body);
+            }
+        }
+    }
+
     /// Submits a proposal to Raft, after all earlier ones.
     async fn propose(&mut self, GroupProposal { id, command }: GroupProposal) {
-        let term = self.term.expect("the machine proposes only while it leads");
-        let proposal = self.replica.group().proposal(&entry(command.clone(), self.replica.clock().now()));
+        let proposal = self.term.replica.group().proposal(&entry(command.clone(), self.term.replica.clock().now()));
         if proposal.body.len() > COMMAND_BYTES_MAX {
             let result = Err(ProposalFailure::TooLarge);
             self.outcomes.push_back(Box::pin(std::future::ready(Outcome { id, command, result })));
             return;
         }
-        let proposed = self.replica.group().propose_as(term, proposal).await;
-        let bugs = self.replica.group().injected_bugs();
+        let submitted = self.term.submit(proposal).await;
+        let bugs = self.term.replica.group().injected_bugs();
         let is_early = (bugs.offset_commits() && matches!(command, GroupCommand::Offsets(_)))
             || (bugs.assignments() && matches!(command, GroupCommand::ConsumerGroup(_)));
         self.outcomes.push_back(Box::pin(async move {
-            let result = match proposed {
-                Ok(_) if is_early => Ok(()),
-                Ok(receiver) => match tokio::time::timeout(PROPOSAL_TIMEOUT, receiver).await {
-                    Ok(Ok(result)) => match (outcome(result), &command) {
-                        (Ok((_, CommandResponse(Response::Unchanged))), GroupCommand::PendingOffsets { .. }) => {
-                            Err(ProposalFailure::TransactionEnded)
-                        }
-                        (Ok(_), _) => Ok(()),
-                        (Err(error), _) => Err(failure(&error)),
-                    },
-                    Ok(Err(_)) | Err(_) => Err(ProposalFailure::Unknown),
-                },
-                Err(error) => Err(failure(&error)),
+            if is_early {
+                return Outcome { id, command, result: Ok(()) };
+            }
+            let result = match (tokio::time::timeout(PROPOSAL_TIMEOUT, submitted.applied()).await, &command) {
+                (Ok(Ok(Response::Unchanged)), GroupCommand::PendingOffsets { .. }) => {
+                    Err(ProposalFailure::TransactionEnded)
+                }
+                (Ok(Ok(_)), _) => Ok(()),
+                (Ok(Err(ProposeError::NotLeader { .. })), _) => Err(ProposalFailure::NotLeader),
+                (Ok(Err(ProposeError::Unknown(_))) | Err(_), _) => Err(ProposalFailure::Unknown),
             };
             Outcome { id, command, result }
         }));
@@ -369,13 +344,6 @@ fn entry(command: GroupCommand, now: TimestampMs) -> Command {
         GroupCommand::DeleteOffsets { group, partitions } => command::GroupCommand::DeleteOffsets { group, partitions },
         GroupCommand::ExpireOffsets { group, offsets } => command::GroupCommand::ExpireOffsets { group, seen: offsets },
     })
-}
-
-fn failure(error: &ProposeError) -> ProposalFailure {
-    match error {
-        ProposeError::NotLeader { .. } => ProposalFailure::NotLeader,
-        ProposeError::Unknown(_) => ProposalFailure::Unknown,
-    }
 }
 
 #[cfg(test)]

@@ -3,32 +3,22 @@
 //!
 //! A coordinator without a replica of the partition asks its leader once per ended epoch, and at a group's first commit.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use duolog_coordinator::groups::PartitionCommit;
 use duolog_record::group::GroupId;
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{BrokerGroupId, LeaderEpoch, Offset, TopicPartition};
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{Coordinator, GroupCoordinator};
+use super::GroupCoordinator;
 use crate::api::ItemResult;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
+use crate::replica::term::LeaderTerm;
+use crate::replica::term::groups::EpochBound;
 use crate::replica::{PARK_MAX, storage};
-
-/// Cache capacity. A full cache is cleared.
-const BOUNDS_MAX: usize = 100_000;
-
-/// Where the applied records of an epoch and of all earlier ones end.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct EpochBound {
-    end: Offset,
-    /// Whether a record of a later epoch is at `end`.
-    has_successor: bool,
-}
 
 impl EpochBound {
     pub(super) fn read(
@@ -53,28 +43,10 @@ pub(super) fn is_stale(offset: Offset, epoch: LeaderEpoch, bound: Option<EpochBo
     bound.filter(|bound| offset <= bound.end || bound.has_successor).map(|bound| offset > bound.end)
 }
 
-/// The bounds that leaders have reported.
-#[derive(Default)]
-pub(super) struct EpochBounds(Mutex<HashMap<(TopicPartition, LeaderEpoch), EpochBound>>);
-
-impl EpochBounds {
-    fn get(&self, partition: TopicPartition, epoch: LeaderEpoch) -> Option<EpochBound> {
-        self.0.lock().get(&(partition, epoch)).copied()
-    }
-
-    fn insert(&self, partition: TopicPartition, epoch: LeaderEpoch, bound: EpochBound) {
-        let mut bounds = self.0.lock();
-        if bounds.len() >= BOUNDS_MAX {
-            bounds.clear();
-        }
-        bounds.insert((partition, epoch), bound);
-    }
-}
-
 /// Marks the commits whose epoch the partition's log proves wrong. Without proof, an epoch is trusted.
 pub(super) async fn mark_stale(
     service: &GroupCoordinator,
-    coordinator: &Coordinator,
+    term: &LeaderTerm,
     group: &GroupId,
     commits: &mut [(BrokerGroupId, PartitionCommit)],
 ) {
@@ -84,13 +56,13 @@ pub(super) async fn mark_stale(
         let local = service.replicas.voter(*host);
         let bound = match &local {
             Some(replica) => EpochBound::read(&*replica.tables(), partition, epoch).ok(),
-            None => coordinator.epoch_bounds.get(partition, epoch),
+            None => term.groups.epoch_bounds.get(partition, epoch),
         };
         if let Some(is_stale) = is_stale(commit.offset, epoch, bound) {
             commit.is_epoch_stale = is_stale;
             continue;
         }
-        let previous = reader::committed_offset(&*coordinator.replica.tables(), group, partition).ok().flatten();
+        let previous = reader::committed_offset(&*term.replica.tables(), group, partition).ok().flatten();
         let is_first = previous.is_none_or(|previous| previous.is_epoch_stale);
         if is_first || (local.is_none() && epoch < service.replicas.cluster.leader_of(*host).0.leader_epoch()) {
             undecided.entry(*host).or_default().push((epoch, commit));
@@ -98,7 +70,7 @@ pub(super) async fn mark_stale(
     }
     let mut checks = Vec::new();
     for (host, commits) in undecided {
-        checks.push(mark_at_leader(service, coordinator, host, commits));
+        checks.push(mark_at_leader(service, term, host, commits));
     }
     join_all(checks).await;
 }
@@ -107,14 +79,14 @@ type Undecided<'a> = (LeaderEpoch, &'a mut PartitionCommit);
 
 async fn mark_at_leader(
     service: &GroupCoordinator,
-    coordinator: &Coordinator,
+    term: &LeaderTerm,
     host: BrokerGroupId,
     commits: Vec<Undecided<'_>>,
 ) {
     let query = FindBounds(commits.iter().map(|(epoch, commit)| (commit.partition, commit.offset, *epoch)).collect());
     let Ok((current, bounds)) = ask(&service.replicas, host, query, Instant::now() + PARK_MAX).await else { return };
     for ((epoch, commit), bound) in commits.into_iter().zip(bounds) {
-        coordinator.epoch_bounds.insert(commit.partition, epoch, bound);
+        term.groups.epoch_bounds.insert(commit.partition, epoch, bound);
         // A recreated topic has the epochs of the deleted one, and a consumer may commit its old position to it. An offset
         // beyond the end of the current epoch was never in this log.
         commit.is_epoch_stale = is_stale(commit.offset, epoch, Some(bound)).unwrap_or(epoch == current);
@@ -130,7 +102,7 @@ impl LeaderQuery for FindBounds {
     type Response = (LeaderEpoch, Vec<EpochBound>);
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
-        let (current, mut bounds, mut is_applied) = (leader.term.leader_epoch(), Vec::new(), false);
+        let (current, mut bounds, mut is_applied) = (leader.term.number.leader_epoch(), Vec::new(), false);
         for (partition, offset, epoch) in self.0 {
             let read = || EpochBound::read(&*leader.replica.tables(), partition, epoch).map_err(storage);
             let mut bound = read()?;

@@ -12,7 +12,7 @@ mod admin;
 mod calls;
 mod catalog;
 mod consumer;
-mod driver;
+pub(crate) mod driver;
 mod epoch_check;
 mod offset_commit;
 mod offset_expiry;
@@ -25,35 +25,29 @@ mod share_reset;
 pub(crate) mod stored_offsets;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use duolog_coordinator::groups::{
-    Event, GroupConfig, GroupMachine, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, ReplyBody, RequestId,
-    SyncReply, SyncRequest,
+    Event, GroupMachine, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, ReplyBody, RequestId, SyncReply,
+    SyncRequest,
 };
 use duolog_record::group::GroupId;
 use duolog_types::BrokerGroupId;
-use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
-pub(crate) use offset_commit::commit;
-pub(crate) use offset_expiry::{expire, overdue_offsets};
-pub(crate) use offset_truncation::resume_offset;
-pub(crate) use resets::{holder_of, holders_of, redirect_of};
-
-pub(crate) use self::driver::GroupRequest;
-use self::epoch_check::EpochBounds;
-use self::offset_truncation::CheckedOffsets;
 use crate::api::{ItemResult, JoinError, TopicRef};
 use crate::error::BrokerError;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::PartitionLocation;
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
-use crate::replica::service_shard::ServiceShard;
+use crate::replica::term::groups::GroupRequest;
 
-/// Capacity of a driver's request queue.
-const REQUESTS_MAX: usize = 4_096;
+pub(crate) use offset_commit::commit;
+pub(crate) use offset_expiry::{expire, overdue_offsets};
+pub(crate) use offset_truncation::resume_offset;
+pub(crate) use resets::{holder_of, holders_of, redirect_of};
+
 /// How long a request waits for the partitions of a share group.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(12);
 
@@ -67,37 +61,25 @@ pub struct GroupCoordinator {
     pub(crate) reset_cache: Arc<reset_cache::ResetCache>,
 }
 
-/// The coordinator of the consumer groups that hash to one broker group. Active only on its leader.
-pub(crate) type Coordinator = ServiceShard<CoordinatorState>;
-
-/// What a [`Coordinator`] keeps in its replica.
-pub(crate) struct CoordinatorState {
-    requests: mpsc::Sender<GroupRequest>,
-    checked: CheckedOffsets,
-    epoch_bounds: EpochBounds,
-    truncated_offsets: AtomicU64,
-}
-
-impl CoordinatorState {
-    /// Returns the state and the queue of its driver.
-    pub(crate) fn new() -> (Self, mpsc::Receiver<GroupRequest>) {
-        let (requests, queue) = mpsc::channel(REQUESTS_MAX);
-        let (checked, epoch_bounds) = Default::default();
-        (Self { requests, checked, epoch_bounds, truncated_offsets: AtomicU64::new(0) }, queue)
-    }
+/// The way to the driver of the consumer groups that hash to one broker group. Each request goes to the current term.
+pub(crate) struct Coordinator {
+    replica: Arc<Replica>,
 }
 
 impl Coordinator {
-    /// The number of committed offsets that this node has truncated since it started.
-    pub(crate) fn truncated_offsets(&self) -> u64 {
-        self.truncated_offsets.load(Ordering::Relaxed)
+    pub(crate) fn of(replica: Arc<Replica>) -> Self {
+        Self { replica }
+    }
+
+    /// The caller must not hold the term while it waits: a request that races with its end is dropped only with the channel.
+    async fn send(&self, request: GroupRequest) -> ItemResult<()> {
+        let term = self.replica.coordinator_term().await?;
+        term.groups.requests.send(request).await.map_err(|_| BrokerError::NotCoordinator)
     }
 
     async fn send_event(&self, event: impl FnOnce(RequestId) -> Event + Send + 'static) -> ItemResult<ReplyBody> {
-        self.replica.coordinator_term().await?;
         let (reply, response) = oneshot::channel();
-        let request = GroupRequest::Submit { event: Box::new(event), reply };
-        self.requests.send(request).await.map_err(|_| BrokerError::NotCoordinator)?;
+        self.send(GroupRequest::Submit { event: Box::new(event), reply }).await?;
         response.await.map_err(|_| BrokerError::NotCoordinator)
     }
 
@@ -113,20 +95,14 @@ impl Coordinator {
         &self,
         inspect: impl FnOnce(&GroupMachine) -> T + Send + 'static,
     ) -> ItemResult<T> {
-        self.replica.coordinator_term().await?;
         let (reply, response) = oneshot::channel();
-        self.step(move |machine| {
+        let inspector = move |machine: &GroupMachine| {
             // Dropping the sender makes the caller return `NotCoordinator`.
             let _ = if machine.leads() { reply.send(inspect(machine)) } else { Ok(()) };
             None
-        })
-        .await?;
+        };
+        self.send(GroupRequest::Inspector(Box::new(inspector))).await?;
         response.await.map_err(|_| BrokerError::NotCoordinator)
-    }
-
-    /// Inspects the machine between two events and atomically applies the returned event.
-    async fn step(&self, step: impl FnOnce(&GroupMachine) -> Option<Event> + Send + 'static) -> ItemResult<()> {
-        self.requests.send(GroupRequest::Inspector(Box::new(step))).await.map_err(|_| BrokerError::NotCoordinator)
     }
 }
 
@@ -152,17 +128,6 @@ pub(crate) fn locate(service: &GroupCoordinator, topic: &TopicRef, partition: i3
 }
 
 impl GroupCoordinator {
-    /// Starts the driver of a replica on the current runtime.
-    pub(crate) fn start_driver(
-        &self,
-        replica: &Arc<Replica>,
-        config: GroupConfig,
-        queue: mpsc::Receiver<GroupRequest>,
-    ) {
-        let driver = driver::run(replica.clone(), self.replicas.clone(), self.metadata.clone(), config, queue);
-        replica.group().tasks().spawn("group-coordinator", Some(replica.id()), driver);
-    }
-
     /// Joins a classic group. The broker chooses the request's `uuid`. Returns when the next generation begins, which
     /// may take minutes, so the memory permit `permit` is released once the coordinator accepts the request.
     pub async fn join_group(

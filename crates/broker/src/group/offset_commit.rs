@@ -63,7 +63,8 @@ async fn commit_known(
         return Ok(Results::new());
     }
     let mut commits: Vec<_> = commits.into_values().collect();
-    epoch_check::mark_stale(service, &coordinator, &request.group, &mut commits).await;
+    epoch_check::mark_stale(service, &*coordinator.replica.coordinator_term().await?, &request.group, &mut commits)
+        .await;
     let request = OffsetCommitRequest {
         group: request.group,
         member_id: request.member_id,

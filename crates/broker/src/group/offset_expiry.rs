@@ -17,6 +17,8 @@ use crate::api::ItemResult;
 use crate::group::GroupCoordinator;
 use crate::metadata::image::MetadataImage;
 use crate::replica::storage;
+use crate::replica::term::LeaderTerm;
+use crate::replica::term::groups::GroupRequest;
 
 /// A scan reads all committed offsets. The pause after it is this many times as long, so that a series of topic
 /// deletions shares a few scans.
@@ -34,10 +36,9 @@ struct ScanContext {
     is_periodic: bool,
 }
 
-/// Runs until the replica stops.
-pub(crate) async fn expire(service: GroupCoordinator, coordinator: Coordinator, interval: Duration, retention_ms: i64) {
-    let mut tick = tokio::time::interval(interval);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+/// Runs until the term ends.
+pub(crate) async fn expire(service: GroupCoordinator, term: Arc<LeaderTerm>, interval: Duration, retention_ms: i64) {
+    let mut tick = term.ticks(interval);
     let mut changed = service.metadata.subscribe_catalog();
     let mut known = service.metadata.catalog();
     loop {
@@ -59,17 +60,16 @@ pub(crate) async fn expire(service: GroupCoordinator, coordinator: Coordinator, 
                 false
             }
         };
-        if coordinator.replica.subscribe_serving().borrow().is_some() {
-            let started = tokio::time::Instant::now();
-            scan(&service, &coordinator, retention_ms, is_periodic).await;
-            if !is_periodic {
-                tokio::time::sleep((started.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX)).await;
-            }
+        let started = tokio::time::Instant::now();
+        scan(&service, &term, retention_ms, is_periodic).await;
+        if !is_periodic {
+            tokio::time::sleep((started.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX)).await;
         }
     }
 }
 
-async fn scan(service: &GroupCoordinator, coordinator: &Coordinator, retention_ms: i64, is_periodic: bool) {
+async fn scan(service: &GroupCoordinator, term: &LeaderTerm, retention_ms: i64, is_periodic: bool) {
+    let coordinator = &Coordinator::of(term.replica.clone());
     // The new coordinator runs its own scan.
     let Ok(groups) = list(coordinator).await else { return };
     // Without an expiry time no offset is old, but those of deleted topics still go.
@@ -84,7 +84,7 @@ async fn scan(service: &GroupCoordinator, coordinator: &Coordinator, retention_m
                 None
             }
         };
-        if coordinator.step(step).await.is_err() {
+        if term.groups.requests.send(GroupRequest::Inspector(Box::new(step))).await.is_err() {
             return;
         }
     }

@@ -44,9 +44,8 @@ impl GroupCoordinator {
         requested: Option<Vec<(TopicRef, i32)>>,
     ) -> BoxFuture<'_, ItemResult<Vec<GroupOffset>>> {
         Box::pin(async move {
-            let coordinator = coordinator(self, &group)?;
-            let term = coordinator.replica.coordinator_term().await?;
-            let tables = coordinator.replica.tables();
+            let term = coordinator(self, &group)?.replica.coordinator_term().await?;
+            let tables = term.replica.tables();
             let all = requested.is_none();
             let requested = match requested {
                 Some(requested) => requested,
@@ -88,7 +87,7 @@ impl GroupCoordinator {
             if is_short || responses.iter().any(|(_, committed)| committed.is_none()) {
                 check_catalog(self, &*tables, &group)?;
             }
-            offset_truncation::check(self, &coordinator, term, &group, &mut found).await?;
+            offset_truncation::check(self, &term, &group, &mut found).await?;
             let filled = responses.into_iter().map(|(response, index)| GroupOffset {
                 committed: index.map(|index| found[index].committed.clone()),
                 ..response

@@ -6,64 +6,29 @@
 //! epoch counts as one of the lost epochs if it is older than a rebuild of the partition's broker group. Every other
 //! offset is returned as it was committed, also one beyond the log end. The consumer then gets OFFSET_OUT_OF_RANGE, as in Kafka.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::Ordering;
+use std::collections::BTreeMap;
 
 use duolog_record::group::{CommittedOffset, GroupId};
-use duolog_replication::outcome;
+use duolog_replication::ProposeError;
 use duolog_state::command::{Command, GroupCommand, OffsetTruncation};
 use duolog_state::rows::TopicRow;
 use duolog_state::{Response, StateError, TableReader, reader};
 use duolog_types::{BrokerGroupId, LeaderEpoch, Offset, Term, TopicPartition};
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::Coordinator;
 use super::offset_fetch::HostedOffset;
 use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::group::GroupCoordinator;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
+use crate::replica::term::LeaderTerm;
 use crate::replica::{PARK_MAX, Replica, storage};
-
-/// Cache capacity. A full cache is cleared, and offsets are checked again on demand.
-const CHECKED_MAX: usize = 100_000;
-
-/// The partition term in which each committed offset was validated. Cleared when the coordinator's term changes.
-#[derive(Default)]
-pub(super) struct CheckedOffsets(Mutex<Checked>);
-
-#[derive(Default)]
-struct Checked {
-    term: Term,
-    of: HashMap<GroupId, HashMap<TopicPartition, Term>>,
-    count: usize,
-}
-
-impl CheckedOffsets {
-    fn contains(&self, term: Term, group: &GroupId, partition: TopicPartition, partition_term: Term) -> bool {
-        let checked = self.0.lock();
-        checked.term == term && checked.of.get(group).and_then(|of| of.get(&partition)) == Some(&partition_term)
-    }
-
-    fn insert(&self, term: Term, group: &GroupId, partition: TopicPartition, partition_term: Term) {
-        let mut checked = self.0.lock();
-        if checked.term < term || (checked.term == term && checked.count >= CHECKED_MAX) {
-            *checked = Checked { term, ..Checked::default() };
-        }
-        if checked.term == term {
-            let known = checked.of.entry(group.clone()).or_default().insert(partition, partition_term);
-            checked.count += usize::from(known.is_none());
-        }
-    }
-}
 
 /// Validates unchecked offsets and replaces those that get truncated.
 pub(super) async fn check(
     service: &GroupCoordinator,
-    coordinator: &Coordinator,
-    term: Term,
+    term: &LeaderTerm,
     group: &GroupId,
     found: &mut [HostedOffset],
 ) -> ItemResult<()> {
@@ -82,7 +47,7 @@ pub(super) async fn check(
                 (term, ended_epoch(&offset.committed, term.leader_epoch()).is_some())
             }
         };
-        if may_be_lost || !coordinator.checked.contains(term, group, offset.partition, partition_term) {
+        if may_be_lost || !term.groups.checked.contains(group, offset.partition, partition_term) {
             by_host.entry(offset.host).or_default().push(offset);
         }
     }
@@ -101,9 +66,9 @@ pub(super) async fn check(
                     to,
                     to_leader_epoch,
                 };
-                offset.committed = truncate_offset(coordinator, term, truncation).await?;
+                offset.committed = truncate_offset(term, truncation).await?;
             }
-            coordinator.checked.insert(term, group, offset.partition, partition_term);
+            term.groups.checked.insert(group, offset.partition, partition_term);
         }
     }
     Ok(())
@@ -121,9 +86,9 @@ impl LeaderQuery for FindLosses {
         let (tables, mut losses) = (leader.replica.tables(), Vec::new());
         for (partition, committed) in self.0 {
             check_hosted(&*tables, partition)?;
-            losses.push(beyond_end(&*tables, partition, &committed, leader.term).map_err(storage)?);
+            losses.push(beyond_end(&*tables, partition, &committed, leader.term.number).map_err(storage)?);
         }
-        Ok((leader.term, losses))
+        Ok((leader.term.number, losses))
     }
 }
 
@@ -196,21 +161,16 @@ fn compare(
 }
 
 /// Proposes the truncation and returns the resulting offset, which a concurrent commit may have changed.
-async fn truncate_offset(
-    coordinator: &Coordinator,
-    term: Term,
-    truncation: OffsetTruncation,
-) -> ItemResult<CommittedOffset> {
+async fn truncate_offset(term: &LeaderTerm, truncation: OffsetTruncation) -> ItemResult<CommittedOffset> {
     let (group, partition) = (truncation.group.clone(), truncation.partition);
-    let proposal = coordinator.replica.group().proposal(&Command::Groups(GroupCommand::TruncateOffset(truncation)));
-    let unknown = || BrokerError::CoordinatorNotAvailable;
-    let proposed = coordinator.replica.group().propose_as(term, proposal).await.map_err(|_| unknown())?;
-    let (_, response) = outcome(proposed.await.map_err(|_| unknown())?).map_err(|_| BrokerError::NotCoordinator)?;
-    if response.0 == Response::Ok {
-        coordinator.truncated_offsets.fetch_add(1, Ordering::Relaxed);
+    match term.propose(&Command::Groups(GroupCommand::TruncateOffset(truncation))).await {
+        Ok(Response::Ok) => _ = term.replica.counters.truncated_offsets.inc(),
+        Ok(_) => {}
+        Err(ProposeError::NotLeader { .. }) => return Err(BrokerError::NotCoordinator),
+        Err(ProposeError::Unknown(_)) => return Err(BrokerError::CoordinatorNotAvailable),
     }
-    let tables = coordinator.replica.tables();
-    reader::committed_offset(&*tables, &group, partition).map_err(storage)?.ok_or_else(unknown)
+    let tables = term.replica.tables();
+    reader::committed_offset(&*tables, &group, partition).map_err(storage)?.ok_or(BrokerError::CoordinatorNotAvailable)
 }
 
 #[cfg(test)]
@@ -226,7 +186,8 @@ mod tests {
     use duolog_types::{Durability, FeatureLevel, LogIndex, TimestampMs, TopicConfig, TopicId};
 
     use super::*;
-    use crate::group::epoch_check::{EpochBound, is_stale};
+    use crate::group::epoch_check::is_stale;
+    use crate::replica::term::groups::{CheckedOffsets, EpochBound};
 
     const TP: TopicPartition = TopicPartition { topic: TopicId([3; 16]), partition: 0 };
 
@@ -334,18 +295,12 @@ mod tests {
     }
 
     #[test]
-    fn check_is_valid_per_partition_and_coordinator_term() {
+    fn check_is_valid_per_group_and_partition_term() {
         let checked = CheckedOffsets::default();
         let (group, other) = (GroupId("g".into()), GroupId("h".into()));
-        checked.insert(Term(2), &group, TP, Term(7));
-        assert!(checked.contains(Term(2), &group, TP, Term(7)));
-        assert!(!checked.contains(Term(2), &group, TP, Term(8)));
-        assert!(!checked.contains(Term(3), &group, TP, Term(7)));
-        assert!(!checked.contains(Term(2), &other, TP, Term(7)));
-        checked.insert(Term(3), &other, TP, Term(7));
-        assert!(!checked.contains(Term(3), &group, TP, Term(7)));
-        // A late response from an earlier term changes nothing.
-        checked.insert(Term(2), &group, TP, Term(7));
-        assert!(checked.contains(Term(3), &other, TP, Term(7)));
+        checked.insert(&group, TP, Term(7));
+        assert!(checked.contains(&group, TP, Term(7)));
+        assert!(!checked.contains(&group, TP, Term(8)));
+        assert!(!checked.contains(&other, TP, Term(7)));
     }
 }

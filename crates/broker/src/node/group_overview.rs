@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{ConsumerGroupDescription, GroupDescription, GroupStatus, ItemResult, Phase};
 use crate::node::broker::Broker;
-use crate::pop::committed::MARK;
 use crate::replica::storage;
+use crate::replica::term::published::MARK;
 
 /// The protocol type of Kafka's consumers. Groups of other types encode assignments differently.
 const CONSUMER: &str = "consumer";

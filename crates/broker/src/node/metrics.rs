@@ -16,16 +16,13 @@ use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
 use crate::activity::Traffic;
-use crate::group::Coordinator;
 use crate::metadata::image::{MetadataImage, Topic};
 use crate::node::broker::Broker;
 use crate::node::lag;
 use crate::partition::share_state;
 use crate::prometheus;
 use crate::replica::Replica;
-use crate::tiering::{LocalRetention, Uploads};
-use crate::transaction::shard::Shard;
-use crate::transaction::shard::TransactionStats;
+use crate::replica::counters::Counters;
 
 /// Byte limit for all lag lines. Any offset commit creates a group, and group names may be long.
 const LAG_BYTES_MAX: usize = 8 << 20;
@@ -45,7 +42,9 @@ const OF_GROUPS: &[OfGroup] = &[
         u64::from(!replica.group().is_voter())
     }),
     OfGroup("broker_group_term", Gauge, "The newest known Raft term.", |replica| replica.leadership().term.0),
-    OfGroup("broker_group_elections_won", Counter, "Times this node became the leader.", Replica::elections_won),
+    OfGroup("broker_group_elections_won", Counter, "Times this node became the leader.", |replica| {
+        replica.counters.elections_won.get()
+    }),
     OfGroup(
         "broker_group_log_corrupt",
         Gauge,
@@ -82,22 +81,30 @@ const OF_GROUPS: &[OfGroup] = &[
     OfGroup("broker_group_cleaner_blocked", Gauge, "1 if the last pass failed to clean a file.", |replica| {
         u64::from(cleaner(replica).problem.is_some())
     }),
-    OfGroup("broker_group_batches_ahead", Counter, "Batches accepted despite a sequence gap.", Replica::ahead),
-    OfGroup("broker_group_oversized_records", Counter, "Records too large for RocketMQ.", Replica::unreadable),
-    OfGroup("broker_group_producers_expired", Counter, "Idle producers expired.", Replica::expired_producers),
+    OfGroup("broker_group_batches_ahead", Counter, "Batches accepted despite a sequence gap.", |replica| {
+        replica.counters.batches_ahead.get()
+    }),
+    OfGroup("broker_group_oversized_records", Counter, "Records too large for RocketMQ.", |replica| {
+        replica.counters.oversized_records.get()
+    }),
+    OfGroup("broker_group_producers_expired", Counter, "Idle producers expired.", |replica| {
+        replica.counters.expired_producers.get()
+    }),
     OfGroup("broker_group_compaction_passes", Counter, "Completed passes of compaction.", |replica| {
-        replica.compaction_counts().passes.load(Ordering::Relaxed)
+        replica.counters.compaction.passes.get()
     }),
     OfGroup("broker_group_compaction_read_bytes", Counter, "Bytes that compaction read.", |replica| {
-        replica.compaction_counts().read_bytes.load(Ordering::Relaxed)
+        replica.counters.compaction.read_bytes.get()
     }),
     OfGroup("broker_group_compaction_removed_bytes", Counter, "Bytes that compaction removed.", |replica| {
-        replica.compaction_counts().removed_bytes.load(Ordering::Relaxed)
+        replica.counters.compaction.removed_bytes.get()
     }),
     OfGroup("broker_group_compaction_skipped_batches", Counter, "Batches too large to compact.", |replica| {
-        replica.compaction_counts().skipped_batches.load(Ordering::Relaxed)
+        replica.counters.compaction.skipped_batches.get()
     }),
-    OfGroup("group_offsets_expired", Counter, "Committed offsets that expired.", Replica::expired_offsets),
+    OfGroup("group_offsets_expired", Counter, "Committed offsets that expired.", |replica| {
+        replica.counters.expired_offsets.get()
+    }),
 ];
 
 /// The name, help text and value of a gauge with one series per broker group whose value is known.
@@ -117,12 +124,12 @@ const IF_KNOWN: &[IfKnown] = &[
         (replica.group().voter_count() > 0).then(|| u64::from(replica.group().is_out_of_sync()))
     }),
     IfKnown("broker_group_light_queues", "Leader only: lite topics and light message queues.", |replica| {
-        replica.serves().then(|| replica.light_queue_count.load(Ordering::Relaxed))
+        Some(replica.term()?.light_queue_count.load(Ordering::Relaxed))
     }),
     IfKnown(
         "tiered_upload_lag_seconds",
         "Leader only: how long due records have waited for their upload.",
-        |replica| replica.serves().then(|| replica.state::<Uploads>().lag().as_secs()),
+        |replica| Some(replica.term()?.uploads.lag().as_secs()),
     ),
     IfKnown("broker_group_log_file_bytes", "Size of the log files.", |replica| Some(measured(replica)?.file_bytes)),
     IfKnown("broker_group_log_live_bytes", "Size of the live batches.", |replica| Some(measured(replica)?.live_bytes)),
@@ -317,7 +324,7 @@ impl Broker {
             family(encoder, name, kind, help, [(Labels::new(), value)])?;
         }
         let repaired = self.0.replicas.all().map(|replica| {
-            let count = replica.state::<LocalRetention>().repaired_objects.load(Ordering::Relaxed);
+            let count = replica.counters.repaired_objects.get();
             (vec![("broker_group", replica.id().to_string())], count)
         });
         family(encoder, "tiered_repaired_objects", Counter, "Lost objects that were uploaded again.", repaired)?;
@@ -415,7 +422,7 @@ impl Broker {
         let help = "Leader only: the first log index that has not reached the watermark in this term.";
         family(encoder, "broker_group_watermark_next_index", Gauge, help, watermarks)?;
         let truncated =
-            replicas.all().map(|replica| (of_group(replica.id()), Coordinator::of(replica).truncated_offsets()));
+            replicas.all().map(|replica| (of_group(replica.id()), replica.counters.truncated_offsets.get()));
         family(encoder, "group_offsets_pulled_back", Counter, "Committed offsets truncated after a loss.", truncated)
     }
 
@@ -445,25 +452,28 @@ impl Broker {
     }
 
     fn encode_transactions(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let shards = self.0.replicas.all().filter(|replica| !replica.id().is_system()).map(Shard::of);
-        let stats: Vec<_> = shards.map(|shard| (shard.replica.id(), *shard.stats.lock())).collect();
+        let replicas: Vec<_> = self.0.replicas.all().filter(|replica| !replica.id().is_system()).collect();
         // Only the coordinator knows the open transactions.
-        let coordinated =
-            stats.iter().filter(|(group, _)| self.0.replicas.get(*group).is_ok_and(|replica| replica.serves()));
-        let of =
-            |value: fn(&TransactionStats) -> u64| stats.iter().map(move |(group, of)| (of_group(*group), value(of)));
+        let stats: Vec<_> = replicas
+            .iter()
+            .filter_map(|replica| Some((replica.id(), *replica.term()?.transactions.stats.lock())))
+            .collect();
+        let of = |value: fn(&Counters) -> u64| {
+            replicas.iter().map(move |replica| (of_group(replica.id()), value(&replica.counters)))
+        };
+        let (commits, aborts) = (of(|of| of.transaction_commits.get()), of(|of| of.transaction_aborts.get()));
         family(
             encoder,
             "kafka_transactions_open",
             Gauge,
             "Kafka transactions that are not complete.",
-            coordinated.clone().map(|(group, of)| (of_group(*group), of.open)),
+            stats.iter().map(|(group, of)| (of_group(*group), of.open)),
         )?;
-        family(encoder, "kafka_transaction_commits", Counter, "Committed Kafka transactions.", of(|of| of.commits))?;
-        family(encoder, "kafka_transaction_aborts", Counter, "Aborted Kafka transactions.", of(|of| of.aborts))?;
+        family(encoder, "kafka_transaction_commits", Counter, "Committed Kafka transactions.", commits)?;
+        family(encoder, "kafka_transaction_aborts", Counter, "Aborted Kafka transactions.", aborts)?;
         let help = "Age of the oldest Kafka transaction that is not complete.";
         let mut metric = encoder.encode_descriptor("kafka_transaction_oldest_age_seconds", help, None, Gauge)?;
-        for (group, of) in coordinated {
+        for (group, of) in &stats {
             let age_ms = of.oldest.map_or(0, |started| non_negative(self.clock().now().0.saturating_sub(started.0)));
             let labels = of_group(*group);
             metric.encode_family(&labels)?.encode_gauge(&Duration::from_millis(age_ms).as_secs_f64())?;

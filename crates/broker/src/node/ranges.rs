@@ -190,10 +190,7 @@ impl Broker {
 
     /// The data groups, and whether this node leads each under a valid lease. It does not wait for a new leader's barrier.
     pub(super) fn served_data_groups(&self) -> BTreeMap<BrokerGroupId, bool> {
-        let is_served = |replica: &Replica| {
-            let term = *replica.subscribe_serving().borrow();
-            term.is_some_and(|term| replica.group().lease_is_valid(term))
-        };
+        let is_served = |replica: &Replica| replica.term().is_some_and(|term| term.has_lease());
         let data = self.0.replicas.cluster.group_ids().into_iter().filter(|id| !id.is_system());
         data.map(|id| (id, self.0.replicas.local(id).is_some_and(|replica| is_served(&replica)))).collect()
     }

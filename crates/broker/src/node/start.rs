@@ -12,9 +12,9 @@ use tokio::sync::mpsc;
 
 use crate::bucket::BucketService;
 use crate::config::Settings;
+use crate::controller::Controller;
 use crate::controller::access::create_bootstrap_user;
 use crate::controller::hosting::WaitReconciled;
-use crate::controller::{Controller, reconciler};
 use crate::deferred::DeferredService;
 use crate::group::GroupCoordinator;
 use crate::locks::LockService;
@@ -51,7 +51,7 @@ impl Parts {
     fn new(settings: &Settings, options: &ClusterOptions, store: impl StateStore) -> (Self, PrepareReplica) {
         let lite = Arc::new(LiteSubscriptions::default());
         let run_cache = Arc::new(RunCache::new(settings.bucket_cache_bytes));
-        let (prepare, opened) = prepare(options.node_id, store, lite.clone(), run_cache.clone());
+        let (prepare, opened) = prepare(options.node_id, store, lite.clone());
         (Self { data_dir: options.data_dir.clone(), lite, run_cache, opened }, prepare)
     }
 }
@@ -161,11 +161,12 @@ impl Broker {
             remote_offsets: Default::default(),
             history: Arc::default(),
         };
-        recovered.into_iter().for_each(|open| open.start(&services));
-        let Services { settings, replicas, metadata, controller, pop, .. } = &services;
+        let broker = Self(Arc::new(ThreadSafe::new(services)));
+        recovered.into_iter().for_each(|open| open.start(&broker));
+        let Services { settings, replicas, metadata, controller, pop, .. } = &**broker.0;
         let tasks = replicas.cluster.tasks();
         tasks.spawn("metadata-loader", None, loader::load_metadata(metadata.clone()));
-        tasks.spawn("catalog-bootstrap", None, reconciler::initialize_catalog(controller.clone()));
+        tasks.spawn("subscription-expiry", None, pop.clone().expire_subscriptions());
         tasks.spawn("liveness", None, liveness::watch(metadata.clone()));
         tasks.spawn("run-loader", None, tiered::loader::run(run_cache, replicas.clone()));
         tasks.spawn("trace-writer", None, trace::run(pop.clone(), trace_events));
@@ -178,11 +179,10 @@ impl Broker {
         if let Some(user) = settings.bootstrap_user.clone() {
             tasks.spawn("bootstrap-user", None, create_bootstrap_user(controller.clone(), user));
         }
-        let broker = Self(Arc::new(ThreadSafe::new(services)));
-        let services = broker.0.clone();
+        let starter = broker.clone();
         broker.replication().tasks().spawn("replica-starter", None, async move {
             while let Some(open) = opened.recv().await {
-                open.start(&services);
+                open.start(&starter);
             }
         });
         broker.bucket().start();

@@ -4,12 +4,11 @@
 
 use std::hash::RandomState;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use duolog_coordinator::compaction::{Compaction, Plan};
 use duolog_record::RecordBatch;
-use duolog_replication::{CommandResponse, DiskState};
+use duolog_replication::DiskState;
 use duolog_state::command::{Command, Rewrite};
 use duolog_state::rows::TopicRow;
 use duolog_state::{Response, StateError, reader};
@@ -18,6 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::error::BrokerError;
 use crate::replica::manager::ReplicaManager;
+use crate::replica::term::LeaderTerm;
 use crate::replica::{Replica, disk_read, read};
 
 /// The size of the key map. It holds 1.25 million keys.
@@ -98,22 +98,22 @@ async fn compact(
     let Some(now) = replica.clock().confirmed() else { return Ok(()) };
     let plan = disk_read::cold(|| Plan::of(&*replica.tables(), partition, stable_end, now)).await?;
     let Some(plan) = plan.filter(|_| may_rewrite()) else { return Ok(()) };
-    let mut compaction = Compaction::new(plan, term, KEY_MAP_BYTES, RandomState::new());
+    let mut compaction = Compaction::new(plan, term.number, KEY_MAP_BYTES, RandomState::new());
     let read = |batch: &reader::Batch| -> Result<RecordBatch, Stopped> {
         Ok(read::read(replica, read::BatchRef::of_row(partition, batch))?)
     };
-    let counts = replica.compaction_counts();
-    while may_rewrite() && replica.served_term(Instant::now()).await? == term {
+    let counts = &replica.counters.compaction;
+    while may_rewrite() && replica.served_term(Instant::now()).await?.number == term.number {
         let started_at = Instant::now();
         let Some(now) = replica.clock().confirmed() else { break };
         let step = disk_read::cold(|| compaction.step(&*replica.tables(), now, read)).await?;
-        counts.read_bytes.fetch_add(step.read_bytes, Ordering::Relaxed);
-        counts.skipped_batches.fetch_add(step.skipped_batches, Ordering::Relaxed);
+        counts.read_bytes.inc_by(step.read_bytes);
+        counts.skipped_batches.inc_by(step.skipped_batches);
         if let Some(rewrite) = step.rewrite {
             let completes_pass = rewrite.progress.is_some();
-            propose(replica, rewrite).await?;
-            counts.removed_bytes.fetch_add(step.removed_bytes, Ordering::Relaxed);
-            counts.passes.fetch_add(u64::from(completes_pass), Ordering::Relaxed);
+            propose(&term, rewrite).await?;
+            counts.removed_bytes.inc_by(step.removed_bytes);
+            counts.passes.inc_by(u64::from(completes_pass));
         }
         tokio::time::sleep_until(
             started_at + Duration::from_secs_f64(step.read_bytes as f64 / bytes_per_second as f64),
@@ -126,11 +126,11 @@ async fn compact(
     Ok(())
 }
 
-async fn propose(replica: &Replica, rewrite: Rewrite) -> Result<(), Stopped> {
-    match tokio::time::timeout(PROPOSAL_TIMEOUT, replica.group().propose(&Command::Rewrite(rewrite))).await {
-        Ok(Ok((_, CommandResponse(Response::Ok)))) => Ok(()),
-        Ok(Ok((_, CommandResponse(response)))) => Err(Stopped::NotApplied(response)),
-        Ok(Err(_)) => Err(replica.not_leader().into()),
+async fn propose(term: &LeaderTerm, rewrite: Rewrite) -> Result<(), Stopped> {
+    match tokio::time::timeout(PROPOSAL_TIMEOUT, term.propose(&Command::Rewrite(rewrite))).await {
+        Ok(Ok(Response::Ok)) => Ok(()),
+        Ok(Ok(response)) => Err(Stopped::NotApplied(response)),
+        Ok(Err(_)) => Err(term.replica.not_leader().into()),
         Err(_) => Err(BrokerError::RequestTimedOut("a rewrite was not committed".to_owned()).into()),
     }
 }

@@ -74,8 +74,9 @@ impl PartitionService {
 }
 
 async fn advance(reader: &PartitionReader, offset: Offset, late_max: usize, timeout: Duration) -> ItemResult<Offset> {
+    let term = reader.replica.term().ok_or_else(|| reader.replica.not_leader())?;
     // All records below the high watermark precede this command in the log, so apply does not clamp the offset.
-    let advanced = log_start::advance(&reader.replica, reader.partition, log_start::Start::Log, offset, late_max);
+    let advanced = log_start::advance(&term, reader.partition, log_start::Start::Log, offset, late_max);
     let timeout = timeout.max(crate::clock::TIMEOUT_MIN);
     match tokio::time::timeout(timeout, advanced).await {
         Ok(Ok(Response::LogStart { offset })) => Ok(offset),

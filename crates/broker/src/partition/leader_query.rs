@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_replication::{Backoff, Call, CallOptions, CallResult};
-use duolog_types::{BrokerGroupId, Term};
+use duolog_types::BrokerGroupId;
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,7 @@ use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::partition::PartitionService;
 use crate::replica::manager::ReplicaManager;
+use crate::replica::term::LeaderTerm;
 use crate::replica::{PARK_MAX, Replica};
 
 /// Longer than the deadline of any caller.
@@ -34,14 +35,14 @@ pub(crate) trait LeaderQuery: Clone + Serialize + DeserializeOwned + Send + Sync
 pub(crate) struct Leader<'a> {
     pub(crate) partitions: &'a PartitionService,
     pub(crate) replica: Arc<Replica>,
-    pub(crate) term: Term,
+    pub(crate) term: Arc<LeaderTerm>,
 }
 
 impl Leader<'_> {
     /// Waits until the current log is applied. Batches are acknowledged and visible before that.
     pub(crate) async fn apply_log(&self) -> ItemResult<()> {
         let term = self.partitions.replicas.catch_up(&self.replica, Instant::now() + ATTEMPT_TIMEOUT).await;
-        let is_same_term = term == Some(self.term) && self.replica.leadership().term == self.term;
+        let is_same_term = term == Some(self.term.number) && self.replica.leadership().term == self.term.number;
         if is_same_term { Ok(()) } else { Err(self.replica.not_leader()) }
     }
 }
@@ -92,7 +93,7 @@ impl<Q: LeaderQuery> Call for AtLeader<Q> {
     async fn serve(self, partitions: &PartitionService) -> CallResult<Self> {
         let replica = partitions.replicas.get(self.0)?;
         let term = replica.served_term(Instant::now() + PARK_MAX).await?;
-        if !replica.group().lease_is_valid(term) {
+        if !term.has_lease() {
             return Err(replica.not_leader());
         }
         let leader = Leader { partitions, replica, term };

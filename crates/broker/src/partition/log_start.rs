@@ -3,15 +3,21 @@
 //! A replica visits delivered deferred messages and compacted batches one by one as the local start passes them, which
 //! blocks apply.
 
-use duolog_replication::{CommandResponse, ProposeError};
+use std::time::Duration;
+
+use duolog_replication::ProposeError;
 use duolog_state::command::{Command, PartitionCommand, TierCommand};
 use duolog_state::{Response, StateError, TableReader, reader};
 use duolog_types::{Offset, TopicPartition};
+use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 
-use crate::replica::Replica;
+use crate::replica::term::LeaderTerm;
 
 /// Maximum deferred messages, and compacted batches, per step.
 pub(crate) const LATE_MAX: usize = 5_000;
+/// After this time, the remaining work is left to the next check.
+const ADVANCE_TIMEOUT: Duration = Duration::from_secs(60);
+const ADVANCED_AT_ONCE: usize = 256;
 
 /// The start that is advanced.
 #[derive(Debug, Clone, Copy)]
@@ -25,21 +31,21 @@ pub(crate) enum Start {
 /// Advances a start past at most `late_max` deferred messages and compacted batches per step. Returns the
 /// last response.
 pub(crate) async fn advance(
-    replica: &Replica,
+    term: &LeaderTerm,
     partition: TopicPartition,
     start: Start,
     offset: Offset,
     late_max: usize,
 ) -> Result<Response, ProposeError> {
     loop {
-        let step = step_end(&*replica.tables(), partition, late_max);
+        let step = step_end(&*term.replica.tables(), partition, late_max);
         let step = step.map_err(|error| ProposeError::Unknown(error.to_string()))?;
         let to = step.map_or(offset, |step| step.min(offset));
         let command = match start {
             Start::Log => Command::Partitions(PartitionCommand::AdvanceLogStart { partition, offset: to }),
             Start::Local => Command::Tier(TierCommand::AdvanceLocalStart { partition, offset: to }),
         };
-        let (_, CommandResponse(response)) = replica.group().propose(&command).await?;
+        let response = term.propose(&command).await?;
         if to == offset || !matches!(response, Response::LogStart { .. } | Response::Ok) {
             return Ok(response);
         }
@@ -58,4 +64,23 @@ fn step_end(
     };
     let batches = reader::scan_batches(tables, partition, row.log_start, late_max + 1)?;
     Ok(reference.into_iter().chain(batches.get(late_max).map(|batch| batch.base_offset)).min())
+}
+
+/// Bounded by a timeout, because a proposal waits for ever without a quorum. Returns whether it has finished.
+pub(crate) async fn advance_all(term: &LeaderTerm, start: Start, starts: Vec<(TopicPartition, Offset)>) -> bool {
+    // Advances that are applied together cost little more than one.
+    let late_max = LATE_MAX / starts.len().clamp(1, ADVANCED_AT_ONCE);
+    let advanced = stream::iter(starts).map(Ok).try_for_each_concurrent(ADVANCED_AT_ONCE, |(partition, offset)| {
+        advance(term, partition, start, offset, late_max).map_ok(drop)
+    });
+    match tokio::time::timeout(ADVANCE_TIMEOUT, advanced).await {
+        Ok(Ok(())) => return true,
+        Ok(Err(error)) => {
+            tracing::debug!(broker_group = %term.replica.id(), %error, "failed to advance a log start offset");
+        }
+        Err(_) => {
+            tracing::warn!(broker_group = %term.replica.id(), "timed out advancing log start offsets: no quorum, or much to delete");
+        }
+    }
+    false
 }

@@ -6,7 +6,6 @@
 //! retries a batch. An expired producer may resume with any sequence. A producer with an open transaction never expires.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use duolog_types::{Offset, ProducerId, TimestampMs, TopicPartition};
 
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
+use crate::replica::term::LeaderTerm;
 
 /// Maximum producers per command.
 const PRODUCERS_PER_COMMAND: usize = 1_000;
@@ -26,25 +26,23 @@ const PRODUCERS_PER_COMMAND: usize = 1_000;
 /// offset).
 type Idle = BTreeMap<TopicPartition, Vec<(ProducerId, (Offset, i32))>>;
 
-/// Runs until the replica stops.
-pub(crate) async fn run(replicas: Arc<ReplicaManager>, replica: Arc<Replica>, interval: Duration, expiration_ms: i64) {
-    let mut tick = tokio::time::interval(interval);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+/// Runs until the term ends.
+pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, interval: Duration, expiration_ms: i64) {
+    let mut tick = term.ticks(interval);
     let mut before = Idle::new();
     loop {
         tick.tick().await;
-        if replica.subscribe_serving().borrow().is_none() {
-            continue;
-        }
         let Some(now) = replicas.expiry_time() else { continue };
-        let group = replica.clone();
-        let scan = move || idle(&group, now, expiration_ms).map_err(io::Error::other);
+        let group = term.replica.clone();
+        let scan = move || Ok(idle(&group, now, expiration_ms)?);
         match blocking(scan).await {
             Ok(idle) => {
-                propose(&replica, commands(&idle, &before)).await;
+                propose(&term, commands(&idle, &before)).await;
                 before = idle;
             }
-            Err(error) => tracing::error!(broker_group = %replica.id(), %error, "failed to scan for idle producers"),
+            Err(error) => {
+                tracing::error!(broker_group = %term.replica.id(), %error, "failed to scan for idle producers")
+            }
         }
     }
 }
@@ -87,10 +85,10 @@ fn expired(
     (now.0.saturating_sub(timestamp.0) >= expiration_ms).then_some((id, (offset, row.last_sequence())))
 }
 
-async fn propose(replica: &Replica, commands: Vec<Command>) {
+async fn propose(term: &LeaderTerm, commands: Vec<Command>) {
     for command in commands {
-        if let Err(error) = replica.group().propose(&command).await {
-            tracing::debug!(broker_group = %replica.id(), %error, "failed to expire idle producers");
+        if let Err(error) = term.propose(&command).await {
+            tracing::debug!(broker_group = %term.replica.id(), %error, "failed to expire idle producers");
             return;
         }
     }

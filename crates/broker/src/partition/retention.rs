@@ -2,37 +2,24 @@
 //!
 //! They are replicated, which deletes rows. The log cleaner of each replica then frees the disk.
 
-use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use duolog_replication::blocking;
 use duolog_state::rows::TopicRow;
 use duolog_state::{StateError, reader};
 use duolog_types::{Offset, TimestampMs, TopicPartition};
-use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 
 use crate::partition::log_start::{self, Start};
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
+use crate::replica::term::LeaderTerm;
 
-/// After this time, the remaining work is left to the next check.
-const ADVANCE_TIMEOUT: Duration = Duration::from_secs(60);
-const ADVANCED_AT_ONCE: usize = 256;
-
-/// Periodically applies retention to one broker group.
-pub(crate) async fn run(replicas: Arc<ReplicaManager>, replica: Arc<Replica>, interval: Duration) {
-    let mut tick = tokio::time::interval(interval);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        tick.tick().await;
-        if replica.subscribe_serving().borrow().is_some() {
-            let (group, expiry_time) = (replica.clone(), replicas.expiry_time());
-            match blocking(move || overdue(&group, expiry_time).map_err(io::Error::other)).await {
-                Ok(starts) => _ = advance(&replica, Start::Log, starts).await,
-                Err(error) => tracing::error!(broker_group = %replica.id(), %error, "failed to check retention"),
-            }
-        }
+/// Applies retention to one broker group.
+pub(crate) async fn check(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>) {
+    let (replica, expiry_time) = (term.replica.clone(), replicas.expiry_time());
+    match blocking(move || Ok(overdue(&replica, expiry_time)?)).await {
+        Ok(starts) => _ = log_start::advance_all(&term, Start::Log, starts).await,
+        Err(error) => tracing::error!(broker_group = %term.replica.id(), %error, "failed to check retention"),
     }
 }
 
@@ -71,23 +58,4 @@ fn overdue(replica: &Replica, expiry_time: Option<TimestampMs>) -> Result<Vec<(T
         }
     }
     Ok(starts)
-}
-
-/// Bounded by a timeout, because a proposal waits for ever without a quorum. Returns whether it has finished.
-pub(crate) async fn advance(replica: &Replica, start: Start, starts: Vec<(TopicPartition, Offset)>) -> bool {
-    // Advances that are applied together cost little more than one.
-    let late_max = log_start::LATE_MAX / starts.len().clamp(1, ADVANCED_AT_ONCE);
-    let advanced = stream::iter(starts).map(Ok).try_for_each_concurrent(ADVANCED_AT_ONCE, |(partition, offset)| {
-        log_start::advance(replica, partition, start, offset, late_max).map_ok(drop)
-    });
-    match tokio::time::timeout(ADVANCE_TIMEOUT, advanced).await {
-        Ok(Ok(())) => return true,
-        Ok(Err(error)) => {
-            tracing::debug!(broker_group = %replica.id(), %error, "failed to advance a log start offset");
-        }
-        Err(_) => {
-            tracing::warn!(broker_group = %replica.id(), "timed out advancing log start offsets: no quorum, or much to delete");
-        }
-    }
-    false
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use duolog_coordinator::pop::PopQueue;
+use duolog_coordinator::pop::{PopQueue, QueueKind};
 use duolog_record::group::GroupId;
 use duolog_state::reader;
 use duolog_types::{Offset, Term, TopicPartition};
@@ -18,6 +18,9 @@ use crate::metadata::cache::MetadataCache;
 use crate::partition::PartitionService;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::replica::manager::ReplicaManager;
+use crate::replica::term::LeaderTerm;
+use crate::replica::term::published::PublishedOffset;
+use crate::replica::term::queues::QueueHandle;
 use crate::replica::{Replica, disk_read, storage};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -74,16 +77,29 @@ async fn ask_hosts<T: Clone, Q: LeaderQuery<Response = Vec<T>>>(
 
 /// The progress of all share groups in a broker group, if this node leads it. It blocks on the tables.
 pub(crate) fn led(replica: &Replica) -> Vec<(GroupId, TopicPartition, ShareProgress)> {
-    let Some(term) = *replica.subscribe_serving().borrow() else { return Vec::new() };
+    let Some(term) = replica.term() else { return Vec::new() };
     let with_progress = |(group, partition)| {
-        let progress = progress(replica, term, &group, partition).ok()??;
+        let progress = progress(replica, term.number, &group, partition).ok()??;
         Some((group, partition, progress))
     };
     reader::share_queues(&*replica.tables()).unwrap_or_default().into_iter().filter_map(with_progress).collect()
 }
 
+/// The name under which the members wait for records. A RocketMQ group cannot have it, so none takes their wakeups.
+pub(crate) fn poll_name(group: &GroupId) -> GroupId {
+    GroupId(["share\0", &group.0].concat())
+}
+
+/// The queue of a share group in a term. It is loaded on first use.
+pub(crate) fn open(term: &LeaderTerm, group: &GroupId, partition: TopicPartition) -> ItemResult<QueueHandle> {
+    term.queues.queue(QueueKind::Share, group, partition, || {
+        let now = term.replica.clock().now();
+        Ok((load(&term.replica, term.number, group, partition)?, PublishedOffset::nothing(now, None, now), None))
+    })
+}
+
 /// Loads the queue of a share group from the applied state.
-pub(crate) fn load(replica: &Replica, term: Term, group: &GroupId, partition: TopicPartition) -> ItemResult<PopQueue> {
+fn load(replica: &Replica, term: Term, group: &GroupId, partition: TopicPartition) -> ItemResult<PopQueue> {
     if i16::try_from(group.0.len()).is_err() {
         return Err(BrokerError::InvalidRequest(format!("a group id may have at most {} bytes", i16::MAX)));
     }
@@ -113,8 +129,9 @@ impl LeaderQuery for DescribeShares {
     type Response = Vec<Option<ShareProgress>>;
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
-        let read =
-            || self.1.iter().map(|partition| progress(&leader.replica, leader.term, &self.0, *partition)).collect();
+        let read = || {
+            self.1.iter().map(|partition| progress(&leader.replica, leader.term.number, &self.0, *partition)).collect()
+        };
         disk_read::cold(read).await
     }
 }
@@ -151,12 +168,20 @@ impl LeaderQuery for ResetShares {
     type Response = Vec<()>;
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
-        (leader.replica.state::<ResetQueues>().0)(&leader.replica, leader.term, &self).await?;
+        let (Leader { replica, term, .. }, mut commits) = (leader, Vec::new());
+        for &(partition, start) in &self.starts {
+            // Apply would skip the update of a partition that this broker group has not created yet.
+            replica.ends(partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
+            let handle = open(term, &self.group, partition)?;
+            let mut queue = handle.lock().await;
+            let update =
+                queue.pop.reset_share(self.state_epoch, start.filter(|start| start.0 >= 0), replica.clock().now());
+            commits.push(term.update_queue(&queue, update));
+            replica.purgatory().wake_one(partition, &poll_name(&self.group));
+        }
+        for commit in commits {
+            commit.wait().await?;
+        }
         Ok(vec![(); self.starts.len()])
     }
 }
-
-/// How a leader applies a reset. The pop service provides it, because its queues are above the group coordinator, which resets them.
-pub(crate) struct ResetQueues(
-    pub(crate) for<'a> fn(&'a Replica, Term, &'a ResetShares) -> BoxFuture<'a, ItemResult<()>>,
-);

@@ -1,6 +1,7 @@
 //! Acknowledgements and changes of the invisible time.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use duolog_coordinator::pop::{ConnectionId, PopQueue, Renewal};
 use duolog_record::group::GroupId;
@@ -8,13 +9,14 @@ use duolog_state::command::PopUpdate;
 use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition};
 use tokio::time::Instant;
 
-use super::queues::{Queue, QueueHandle};
 use super::trace::TraceKind;
 use super::{bad_receipt, start_position};
 use crate::api::ItemResult;
 use crate::api::messages::{Consumer, ReceiptHandle};
 use crate::partition::read::reader::PartitionReader;
 use crate::pop::PopService;
+use crate::replica::term::LeaderTerm;
+use crate::replica::term::queues::{Queue, QueueHandle};
 use crate::replica::{PARK_MAX, Replica};
 
 /// A live consumer keeps its messages for this long after its last heartbeat.
@@ -139,24 +141,24 @@ pub(super) async fn acknowledge_partition(
     partition: TopicPartition,
     receipts: &[ReceiptHandle],
 ) -> ItemResult<Vec<bool>> {
-    let LedQueue { reader: PartitionReader { replica, .. }, handle } = led(service, group, partition).await?;
+    let LedQueue { reader: PartitionReader { replica, .. }, term, handle } = led(service, group, partition).await?;
     let receipts: Vec<_> = receipts.iter().map(|receipt| (receipt.delivery, receipt.offset)).collect();
     let mut queue = handle.lock().await;
     let has_orders = queue.pop.has_orders();
     let lite_orders = queue.pop.lite_orders(&receipts);
     let (mut validity, update) = queue.pop.acknowledge(&receipts);
     let acknowledged = receipts.iter().zip(&validity).filter(|(_, is_valid)| **is_valid);
-    replica.pop_queues().record_acked(&queue, acknowledged.map(|(receipt, _)| *receipt));
+    term.queues.record_acked(&queue, acknowledged.map(|(receipt, _)| *receipt));
     for (is_valid, receipt) in validity.iter_mut().zip(&receipts) {
-        *is_valid = *is_valid || replica.pop_queues().was_acked(*receipt);
+        *is_valid = *is_valid || term.queues.was_acked(*receipt);
     }
     if !validity.contains(&true) {
         return Ok(validity);
     }
     // The update of a repeated acknowledgement is empty. It waits for the first acknowledgement, which may still be in flight.
-    let applied = replica.pop_queues().submit(&queue, update);
+    let applied = term.update_queue(&queue, update);
     drop(queue);
-    applied.await.map_err(|_| replica.not_leader())??;
+    applied.wait().await?;
     if has_orders {
         // Later messages may have waited for it.
         replica.purgatory().wake_one(partition, group);
@@ -199,12 +201,13 @@ async fn move_to_new_delivery(
     receipt: ReceiptHandle,
     change: impl FnOnce(&mut Queue, (DeliveryId, Offset), DeliveryId) -> Option<PopUpdate>,
 ) -> ItemResult<ReceiptHandle> {
-    let LedQueue { reader: PartitionReader { replica, .. }, handle } = led(service, group, receipt.partition).await?;
+    let LedQueue { reader: PartitionReader { replica, .. }, term, handle } =
+        led(service, group, receipt.partition).await?;
     let delivery = DeliveryId(rand::random());
     let mut queue = handle.lock().await;
     if !queue.pop.is_out(receipt.delivery, receipt.offset) {
         // A renewal may race with the acknowledgement of its message and is then a no-op.
-        let was_acked = replica.pop_queues().was_acked((receipt.delivery, receipt.offset));
+        let was_acked = term.queues.was_acked((receipt.delivery, receipt.offset));
         drop(queue);
         let is_done =
             was_acked && acknowledge_partition(service, group, receipt.partition, &[receipt]).await? == [true];
@@ -212,9 +215,9 @@ async fn move_to_new_delivery(
     }
     let lite_orders = queue.pop.lite_orders(&[(receipt.delivery, receipt.offset)]);
     let update = change(&mut queue, (receipt.delivery, receipt.offset), delivery);
-    let applied = replica.pop_queues().submit(&queue, update.ok_or_else(bad_receipt)?);
+    let applied = term.update_queue(&queue, update.ok_or_else(bad_receipt)?);
     drop(queue);
-    applied.await.map_err(|_| replica.not_leader())??;
+    applied.wait().await?;
     // Wake a waiting poll to pick up the new due time.
     replica.purgatory().wake_one(receipt.partition, group);
     service.lite.wake_subscribers(receipt.partition.topic, group, &lite_orders);
@@ -223,19 +226,18 @@ async fn move_to_new_delivery(
 
 /// Updates all queues that this node leads. Ignores updates that fail to commit.
 async fn change_all(service: &PopService, change: impl Fn(&mut PopQueue, &Replica) -> PopUpdate) {
-    for replica in service.replicas.all() {
-        let Some(term) = *replica.subscribe_serving().borrow() else { continue };
+    for term in service.replicas.terms() {
         let mut in_flight = Vec::new();
-        for handle in replica.pop_queues().all(term) {
+        for handle in term.queues.all() {
             let mut queue = handle.lock().await;
-            let update = change(&mut queue.pop, &replica);
+            let update = change(&mut queue.pop, &term.replica);
             if !update.is_empty() {
-                in_flight.push(replica.pop_queues().submit(&queue, update));
+                in_flight.push(term.update_queue(&queue, update));
             }
         }
         for applied in in_flight {
             // A failed renewal is retried by the next heartbeat; a failed release only delays redelivery.
-            let _ = applied.await;
+            let _ = applied.wait().await;
         }
     }
 }
@@ -243,12 +245,13 @@ async fn change_all(service: &PopService, change: impl Fn(&mut PopQueue, &Replic
 /// A queue of a partition that this node leads.
 pub(super) struct LedQueue {
     pub(super) reader: PartitionReader,
+    pub(super) term: Arc<LeaderTerm>,
     pub(super) handle: QueueHandle,
 }
 
 pub(super) async fn led(service: &PopService, group: &GroupId, partition: TopicPartition) -> ItemResult<LedQueue> {
     let reader = service.partitions.reader_by_id(partition)?;
-    let term = reader.check_leader().await?.term;
-    let handle = start_position::queue(service, &reader, term, group, Instant::now() + PARK_MAX).await?;
-    Ok(LedQueue { reader, handle })
+    let term = reader.leader_term().await?;
+    let handle = start_position::queue(service, &reader, &term, group, Instant::now() + PARK_MAX).await?;
+    Ok(LedQueue { reader, term, handle })
 }

@@ -36,7 +36,7 @@ impl PopService {
     /// `InvalidReceipt`.
     pub async fn dead_letter(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<()> {
         let group = &self.metadata.group_of(&consumer);
-        let LedQueue { reader, handle } = led(self, group, receipt.partition).await?;
+        let LedQueue { reader, handle, .. } = led(self, group, receipt.partition).await?;
         if !handle.lock().await.pop.is_out(receipt.delivery, receipt.offset) {
             return Err(bad_receipt());
         }

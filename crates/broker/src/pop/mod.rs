@@ -10,18 +10,15 @@
 //!
 //! This file holds the service. Each other file imports only those listed before it:
 //!
-//! 1. State: `acked`, `committed`, `queues`, `proposer`, `start_position`, `lite`.
+//! 1. State: `proposer`, `start_position`, `lite`.
 //! 2. Outcomes of a delivery: `trace`, `ack`, `dead_letters`, `share_letters`, `retries`, `undelivered`.
 //! 3. Consumption: `receive`, `offset_sync`, `share`.
 
 mod ack;
-mod acked;
-pub(crate) mod committed;
 mod dead_letters;
 mod lite;
-mod offset_sync;
+pub(crate) mod offset_sync;
 mod proposer;
-mod queues;
 mod receive;
 pub(crate) mod retries;
 pub(crate) mod share;
@@ -31,21 +28,21 @@ pub(crate) mod trace;
 mod undelivered;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use duolog_types::TimestampMs;
+use tokio::time::Instant;
 
 use crate::config::Settings;
 use crate::controller::Controller;
 use crate::error::BrokerError;
 use crate::metadata::cache::MetadataCache;
 use crate::partition::PartitionService;
-use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
 
 pub(crate) use lite::{FindLightCommits, LiteSubscriptions, overdue_lite_topics, trim_light_queues};
-pub(crate) use offset_sync::{idle_consumers, publish};
+pub(crate) use offset_sync::idle_consumers;
 pub(crate) use proposer::run as propose;
-pub(crate) use queues::{PopQueues, Submitted};
 pub(crate) use start_position::FindStarts;
 
 /// The service that delivers single messages to consumer groups.
@@ -61,13 +58,15 @@ pub struct PopService {
     pub(crate) settings: Arc<Settings>,
 }
 
-impl Replica {
-    fn pop_queues(&self) -> &PopQueues {
-        self.state()
-    }
-}
-
 impl PopService {
+    /// Ends the subscriptions of silent lite consumers. Every node has them all, so this is a task of the node.
+    pub(crate) async fn expire_subscriptions(self) {
+        loop {
+            tokio::time::sleep(Duration::from_millis(self.settings.consumer_offset_interval_ms.max(1))).await;
+            self.lite.expire(Instant::now());
+        }
+    }
+
     /// The cluster time in `ms` milliseconds.
     fn after(&self, ms: u64) -> TimestampMs {
         TimestampMs(self.replicas.clock().now().0.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX)))

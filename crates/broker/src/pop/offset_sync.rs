@@ -21,18 +21,19 @@ use duolog_state::{Response, reader};
 use duolog_types::{BrokerGroupId, FlushPolicy, Offset, TimestampMs, TopicPartition};
 use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use super::ack::{LedQueue, led};
-use super::committed::{PublishedOffset, own_commit};
 use super::lite;
-use super::queues::{Queue, QueueHandle};
 use crate::api::ItemResult;
 use crate::group::resume_offset;
 use crate::group::stored_offsets::{ReadOffsets, StoredOffset};
 use crate::metadata::consumers;
 use crate::partition::leader_query::ask;
 use crate::pop::PopService;
+use crate::replica::term::LeaderTerm;
+use crate::replica::term::published::{PublishedOffset, own_commit};
+use crate::replica::term::queues::{Queue, QueueHandle};
 use crate::replica::{PARK_MAX, Replica, storage};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -43,13 +44,11 @@ const SEEK_INTERVAL: Duration = Duration::from_millis(200);
 /// An active group refreshes its offsets at least this often, and at least four times per retention period.
 const ALIVE_MS: i64 = 3_600_000;
 /// Interval of the scan for expired consumers of broadcasting groups.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
+pub(crate) const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Runs until the replica stops.
-pub(crate) async fn publish(service: PopService, replica: Arc<Replica>, reset_applied: Arc<Notify>) {
-    let mut tick = interval(Duration::from_millis(service.settings.consumer_offset_interval_ms.max(1)));
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut expiry = Instant::now() + EXPIRY_INTERVAL;
+/// Runs until the term ends.
+pub(crate) async fn publish(service: PopService, term: Arc<LeaderTerm>, reset_applied: Arc<Notify>) {
+    let mut tick = term.ticks(Duration::from_millis(service.settings.consumer_offset_interval_ms));
     let mut reset = pin!(reset_applied.notified());
     loop {
         tokio::select! {
@@ -57,14 +56,12 @@ pub(crate) async fn publish(service: PopService, replica: Arc<Replica>, reset_ap
             () = &mut reset => reset.set(reset_applied.notified()),
             _ = tick.tick() => {}
         }
-        service.lite.expire(Instant::now());
-        let Some(term) = *replica.subscribe_serving().borrow() else { continue };
         let mut commits: BTreeMap<GroupId, Vec<Published>> = BTreeMap::new();
         let mut is_seeking = false;
-        for (handle, stored) in with_stored_offsets(&service, replica.pop_queues().all(term)).await {
+        for (handle, stored) in with_stored_offsets(&service, term.queues.all()).await {
             let mut queue = handle.lock().await;
             let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
-            match sync_queue(&service, &replica, &mut queue, stored) {
+            match sync_queue(&service, &term, &mut queue, stored) {
                 Ok(Some((seen, offset))) => {
                     drop(queue);
                     commits.entry(group).or_default().push(Published { partition, seen, offset, handle });
@@ -80,12 +77,6 @@ pub(crate) async fn publish(service: PopService, replica: Arc<Replica>, reset_ap
         }
         if is_seeking {
             tick.reset_after(SEEK_INTERVAL.min(tick.period()));
-        }
-        if Instant::now() >= expiry {
-            expiry = Instant::now() + EXPIRY_INTERVAL;
-            if let Err(error) = expire_idle(&service, &replica).await {
-                tracing::error!(broker_group = %replica.id(), %error, "failed to scan for idle consumers");
-            }
         }
     }
 }
@@ -129,13 +120,13 @@ struct Published {
 /// Seeks to an external commit. Returns the committed offset and the progress if there is progress to publish.
 fn sync_queue(
     service: &PopService,
-    replica: &Replica,
+    term: &LeaderTerm,
     queue: &mut Queue,
     StoredOffset { committed: seen, has_members }: StoredOffset,
 ) -> ItemResult<Option<(Option<CommittedOffset>, Offset)>> {
     // Keep an external commit until the seek completes. If the seek fails, the reloaded queue follows the commit again.
     if let Some(response) = &mut queue.seeking {
-        if !matches!(response.try_recv(), Ok(Ok(()))) {
+        if response.try_recv().is_err() {
             return Ok(None);
         }
         queue.seeking = None;
@@ -144,14 +135,14 @@ fn sync_queue(
     if has_members {
         return Ok(None);
     }
-    let now = replica.clock().now();
+    let now = term.replica.clock().now();
     // A fast clock may have been corrected.
     queue.published.since = queue.published.since.min(now);
     if let Some(sought) = seen.as_ref().filter(|found| queue.published.is_new_commit(found)) {
         tracing::info!(consumer_group = %group, %partition, offset = %sought.offset, "resetting a consumer group to an externally committed offset");
-        let update = queue.pop.seek(resume_offset(replica, partition, sought)?, now);
+        let update = queue.pop.seek(resume_offset(&term.replica, partition, sought)?, now);
         queue.published = PublishedOffset::nothing(queue.published.since, Some(sought), now);
-        queue.seeking = Some(submit(service, replica, queue, update));
+        queue.seeking = Some(submit(service, term, queue, update));
         queue.is_used = false;
         return Ok(None);
     }
@@ -159,13 +150,13 @@ fn sync_queue(
     if !queue.is_used && seen.as_ref().is_some_and(|found| found.redirects().is_some()) {
         return Ok(None);
     }
-    let progress = lite::progress(service, replica, queue, seen.as_ref())?.unwrap_or_else(|| queue.pop.progress());
+    let progress = lite::progress(service, term, queue, seen.as_ref())?.unwrap_or_else(|| queue.pop.progress());
     let alive_ms = ALIVE_MS.min(i64::try_from(service.settings.offsets_retention_ms / 4).unwrap_or(ALIVE_MS));
     if queue.is_used && now.0 - queue.published.alive.0 >= alive_ms {
         queue.is_used = false;
         queue.published.alive = now;
         let update = queue.pop.touch(now);
-        drop(submit(service, replica, queue, update));
+        drop(submit(service, term, queue, update));
         // Commit again, so that the offset does not expire while the group waits for messages.
         return Ok(Some((seen, progress)));
     }
@@ -175,20 +166,15 @@ fn sync_queue(
     if queue.pop.has_moved() {
         // Published progress must not regress under the next leader.
         let update = queue.pop.touch(now);
-        drop(submit(service, replica, queue, update));
+        drop(submit(service, term, queue, update));
     }
     Ok(Some((seen, progress)))
 }
 
 /// On failure the queue is reloaded and scanned again.
-fn submit(
-    service: &PopService,
-    replica: &Replica,
-    queue: &Queue,
-    update: PopUpdate,
-) -> oneshot::Receiver<ItemResult<()>> {
-    let response = replica.pop_queues().submit(queue, update);
-    replica.purgatory().wake_one(queue.pop.partition(), queue.pop.group());
+fn submit(service: &PopService, term: &LeaderTerm, queue: &Queue, update: PopUpdate) -> oneshot::Receiver<()> {
+    let response = term.queues.submit(queue, update);
+    term.replica.purgatory().wake_one(queue.pop.partition(), queue.pop.group());
     service.lite.wake_group(queue.pop.partition().topic, queue.pop.group());
     response
 }
@@ -229,8 +215,8 @@ impl PopService {
             for partition in replica.hosted_partitions() {
                 let cursor = reader::pop_cursor(&*replica.tables(), partition, group).map_err(storage)?;
                 if cursor.is_some() {
-                    let handle = led(self, group, partition).await?.handle;
-                    replica.pop_queues().delete(&mut *handle.lock().await).await?;
+                    let LedQueue { term, handle, .. } = led(self, group, partition).await?;
+                    term.delete_queue(&mut *handle.lock().await).await?;
                 }
             }
             Ok(())
@@ -263,12 +249,19 @@ pub(crate) fn idle_consumers(
     Ok(idle)
 }
 
-async fn expire_idle(service: &PopService, replica: &Replica) -> ItemResult<()> {
+/// Deletes the queues of the [`idle_consumers`].
+pub(crate) async fn expire_idle(service: PopService, term: Arc<LeaderTerm>) {
+    if let Err(error) = delete_idle(&service, &term.replica).await {
+        tracing::error!(broker_group = %term.replica.id(), %error, "failed to scan for idle consumers");
+    }
+}
+
+async fn delete_idle(service: &PopService, replica: &Replica) -> ItemResult<()> {
     let Some(now) = service.replicas.expiry_time() else { return Ok(()) };
     for (group, partition) in idle_consumers(service, replica, now)? {
         tracing::info!(consumer_group = %group, %partition, "expiring an idle consumer of a broadcasting group");
-        let LedQueue { reader, handle } = led(service, &group, partition).await?;
-        reader.replica.pop_queues().delete(&mut *handle.lock().await).await?;
+        let LedQueue { term, handle, .. } = led(service, &group, partition).await?;
+        term.delete_queue(&mut *handle.lock().await).await?;
     }
     Ok(())
 }

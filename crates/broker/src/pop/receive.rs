@@ -4,7 +4,6 @@ mod lite_scan;
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -12,14 +11,12 @@ use duolog_coordinator::pop::{Acquisition, NewDelivery, Offer, QUEUE_ORDER, Take
 use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_types::{ConsumptionOrder, DeliveryId, MessageType, Offset, TimestampMs, TopicConfig, TopicPartition};
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::lite::Binding;
-use super::queues::{Queue, QueueHandle};
+use super::lite::{self, Binding};
 use super::trace::TraceKind;
 use super::undelivered::Undelivered;
-use super::{dead_letters, lite, start_position};
+use super::{dead_letters, start_position};
 use crate::activity::Volume;
 use crate::api::ItemResult;
 use crate::api::lite::LITE_TOPIC_HEADER;
@@ -32,7 +29,8 @@ use crate::partition::read::reader::{EndOffsets, LongPoll, MISS_WAIT, PartitionR
 use crate::partition::read::records::{self, DECOMPRESSED_BYTES_MAX, RecordScan};
 use crate::partition::tiered::{Miss, ReadError, ReadResult};
 use crate::pop::PopService;
-use crate::replica::{PARK_MAX, Replica};
+use crate::replica::PARK_MAX;
+use crate::replica::term::queues::{Commit, Queue, QueueHandle};
 
 /// Maximum messages per response.
 const COUNT_MAX: usize = 1_024;
@@ -160,7 +158,12 @@ fn led_partitions(service: &PopService, request: &Receive) -> ItemResult<Vec<Par
         if at.topic.access(partition).rocketmq.may_read {
             is_readable = true;
             let led = service.replicas.local(at.group).filter(|replica| replica.leadership().is_self);
-            readers.extend(led.map(|replica| PartitionReader { topic: at.topic, partition: at.partition, replica }));
+            readers.extend(led.map(|replica| PartitionReader {
+                topic: at.topic,
+                partition: at.partition,
+                replica,
+                run_cache: service.partitions.run_cache.clone(),
+            }));
         }
     }
     if !is_readable {
@@ -198,7 +201,7 @@ fn poll_order(mut readers: Vec<PartitionReader>) -> Vec<PartitionReader> {
 fn retried_first(readers: &mut [PartitionReader], group: &GroupId, attempt_id: &str) {
     // The key is cached, because another request may lock a queue during the sort.
     readers.sort_by_cached_key(|PartitionReader { replica, partition, .. }| {
-        let queue = replica.pop_queues().find(replica.leadership().term, group, *partition);
+        let queue = replica.term().and_then(|term| term.queues.find(group, *partition));
         let has_delivery =
             |queue: QueueHandle| queue.try_lock().is_ok_and(|queue| queue.delivery_of_attempt(attempt_id).is_some());
         !queue.is_some_and(has_delivery)
@@ -235,8 +238,7 @@ struct PopResult {
 
 /// A delivery that was submitted to the proposer.
 struct ProposedDelivery {
-    replica: Arc<Replica>,
-    applied: oneshot::Receiver<ItemResult<()>>,
+    applied: Commit,
     messages: Vec<DeliveredMessage>,
     /// Messages that move to the dead-letter topic.
     exhausted: Vec<(ReceiptHandle, Record)>,
@@ -265,8 +267,8 @@ impl PopResult {
 
     /// Moves the messages of each proposed delivery to `delivered`, or adds its error to `failed`.
     async fn wait_for_commits(&mut self, service: &PopService, group: &GroupId, failed: &mut Vec<BrokerError>) {
-        for ProposedDelivery { replica, applied, messages, exhausted } in std::mem::take(&mut self.proposed) {
-            if let Err(error) = applied.await.unwrap_or_else(|_| Err(replica.not_leader())) {
+        for ProposedDelivery { applied, messages, exhausted } in std::mem::take(&mut self.proposed) {
+            if let Err(error) = applied.wait().await {
                 failed.push(error);
                 continue;
             }
@@ -288,19 +290,19 @@ async fn pop_partition(
 ) -> ItemResult<()> {
     let PopRequest { group, request, .. } = *pop_request;
     let (replica, partition) = (&reader.replica, reader.partition);
-    let term = reader.check_leader().await?.term;
-    let handle = start_position::queue(service, reader, term, group, popped.parked_until).await?;
+    let term = reader.leader_term().await?;
+    let handle = start_position::queue(service, reader, &term, group, popped.parked_until).await?;
     let mut queue = handle.lock().await;
     queue.is_used = true;
     let subscriber = if pop_request.binding == Binding::Subscribed {
-        let epoch = lite::enter(replica, &mut queue).await?;
+        let epoch = lite::enter(&term, &mut queue).await?;
         Some(lite::Subscriber { group, client_id: &request.consumer.client_id, partition, epoch })
     } else {
-        lite::leave(service, reader, &mut queue, popped.parked_until).await?;
+        lite::leave(service, &term, reader, &mut queue, popped.parked_until).await?;
         None
     };
     // Read under the lock: the previous holder may have acquired and released messages that are newer than this poll.
-    let EndOffsets { high_watermark, last_stable_offset: stable_end, .. } = reader.leader_offsets(term)?;
+    let EndOffsets { high_watermark, last_stable_offset: stable_end, .. } = reader.leader_offsets(term.number)?;
     if let Some(again) = previous_delivery(&queue, request) {
         let first = queue.pop.delivery(again).iter().map(|message| message.offset).min().unwrap_or(stable_end);
         let read = || read_again(reader, &queue, stable_end, again);
@@ -311,12 +313,12 @@ async fn pop_partition(
             record_connection(&mut queue, delivery, request);
             queue.remove_attempt(again);
             queue.remember(request.attempt_id.clone().unwrap_or_default(), delivery);
-            let applied = replica.pop_queues().submit(&queue, update);
+            let applied = term.update_queue(&queue, update);
             drop(queue);
             undelivered.extend_again(messages.iter().map(|message| message.receipt), request.invisible_ms);
             popped.held_bytes += messages.iter().map(|message| records::size_bytes(&message.record)).sum::<usize>();
-            let (replica, exhausted) = (replica.clone(), Vec::new());
-            popped.proposed.push(ProposedDelivery { replica, applied, messages, exhausted });
+            let exhausted = Vec::new();
+            popped.proposed.push(ProposedDelivery { applied, messages, exhausted });
             return Ok(());
         }
     }
@@ -370,7 +372,7 @@ async fn pop_partition(
         queue.remember(attempt_id, delivery);
     }
     record_connection(&mut queue, delivery, request);
-    let applied = replica.pop_queues().submit(&queue, update);
+    let applied = term.update_queue(&queue, update);
     drop(queue);
     if is_full {
         // There may be more than this request takes.
@@ -387,7 +389,7 @@ async fn pop_partition(
         Some(DeliveredMessage { partition, record, attempt: taken.attempt, receipt, lite_offset: None })
     });
     let messages = messages.collect();
-    popped.proposed.push(ProposedDelivery { replica: replica.clone(), applied, messages, exhausted });
+    popped.proposed.push(ProposedDelivery { applied, messages, exhausted });
     Ok(())
 }
 

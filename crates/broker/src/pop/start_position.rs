@@ -10,13 +10,11 @@ use duolog_coordinator::pop::{PopQueue, PopUpdate, QueueKind};
 use duolog_record::group::GroupId;
 use duolog_state::command::{Command, GroupCommand, Progress};
 use duolog_state::reader;
-use duolog_types::{ConsumptionStart, FlushPolicy, Offset, Term, TopicId, TopicPartition};
+use duolog_types::{ConsumptionStart, FlushPolicy, Offset, TopicId, TopicPartition};
 use futures_util::future::{BoxFuture, try_join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::committed::{PublishedOffset, is_foreign, own_commit};
-use super::queues::QueueHandle;
 use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::group::resume_offset;
@@ -27,6 +25,9 @@ use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::partition::read::boundary::Boundary;
 use crate::partition::read::reader::PartitionReader;
 use crate::pop::PopService;
+use crate::replica::term::LeaderTerm;
+use crate::replica::term::published::{PublishedOffset, is_foreign, own_commit};
+use crate::replica::term::queues::QueueHandle;
 use crate::replica::{PARK_MAX, disk_read, storage};
 
 /// How long the load of a queue with a cursor waits for the coordinator.
@@ -36,11 +37,11 @@ const COORDINATOR_WAIT: Duration = Duration::from_millis(500);
 pub(super) async fn queue(
     service: &PopService,
     reader: &PartitionReader,
-    term: Term,
+    term: &LeaderTerm,
     group: &GroupId,
     deadline: Instant,
 ) -> ItemResult<QueueHandle> {
-    if let Some(queue) = reader.replica.pop_queues().find(term, group, reader.partition) {
+    if let Some(queue) = term.queues.find(group, reader.partition) {
         return Ok(queue);
     }
     // Boxed, because this large future would otherwise be part of every request.
@@ -51,7 +52,7 @@ pub(super) async fn queue(
 async fn open(
     service: &PopService,
     reader: &PartitionReader,
-    term: Term,
+    term: &LeaderTerm,
     group: &GroupId,
     deadline: Instant,
 ) -> ItemResult<QueueHandle> {
@@ -78,7 +79,7 @@ async fn open(
         read(deadline.min(Instant::now() + COORDINATOR_WAIT)).await.unwrap_or_default().pop().unwrap_or_default()
     };
     let load = || load(reader, group, stored);
-    disk_read::cold(|| replica.pop_queues().queue(replica, term, QueueKind::Pop, group, partition, load)).await
+    disk_read::cold(|| term.queues.queue(QueueKind::Pop, group, partition, load)).await
 }
 
 impl PopService {

@@ -18,6 +18,7 @@ use crate::api::ItemResult;
 use crate::clock::POLL_INTERVAL;
 use crate::error::BrokerError;
 use crate::replica::Replica;
+use crate::replica::term::LeaderTerm;
 
 pub(crate) struct ReplicaManager {
     pub(crate) node_id: NodeId,
@@ -27,6 +28,8 @@ pub(crate) struct ReplicaManager {
     pub(super) confirmed_marker: Mutex<Option<(ObjectRef, Instant)>>,
     /// Nothing is deleted below this bucket epoch, because the last check has found another writer. Otherwise 0.
     pub(crate) stop_epoch: AtomicU64,
+    /// Uploads take turns, so that a node has one object in memory at a time.
+    pub(crate) upload_turn: tokio::sync::Mutex<()>,
     system: Arc<Replica>,
     by_group: watch::Sender<BTreeMap<BrokerGroupId, Arc<Replica>>>,
 }
@@ -52,6 +55,7 @@ impl ReplicaManager {
             cluster,
             confirmed_marker: Mutex::default(),
             stop_epoch: AtomicU64::new(0),
+            upload_turn: tokio::sync::Mutex::default(),
             system,
             by_group: watch::Sender::default(),
         }
@@ -79,6 +83,11 @@ impl ReplicaManager {
     /// The replicas that this node has now, learners included.
     pub(crate) fn all(&self) -> std::vec::IntoIter<Arc<Replica>> {
         Vec::from_iter(self.by_group.borrow().values().cloned()).into_iter()
+    }
+
+    /// The terms that this node serves now.
+    pub(crate) fn terms(&self) -> std::vec::IntoIter<Arc<LeaderTerm>> {
+        Vec::from_iter(self.all().filter_map(|replica| replica.term())).into_iter()
     }
 
     /// This node's replica of a broker group, if it has one.

@@ -3,6 +3,7 @@
 pub(crate) mod append_hook;
 pub(crate) mod bucket;
 pub(crate) mod catalog_journal;
+pub(crate) mod counters;
 pub(crate) mod disk_read;
 mod expiry;
 pub(crate) mod inbox;
@@ -12,23 +13,19 @@ pub(crate) mod manager;
 pub(crate) mod open_transactions;
 pub(crate) mod purgatory;
 pub(crate) mod read;
+pub(crate) mod read_failures;
 pub(crate) mod scrubber;
 pub(crate) mod sequencer;
-pub(crate) mod service_shard;
 pub(crate) mod store;
+pub(crate) mod term;
 
-use std::any::Any;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use duolog_record::entry::Deferred;
-use duolog_record::group::GroupId;
 use duolog_record::light::LightQueue;
 use duolog_replication::{ClusterClock, Leadership, RaftGroup, ThreadSafe};
-use duolog_state::keys::TimerKind;
 use duolog_state::rows::TopicRow;
 use duolog_state::run::EntryValidator;
 use duolog_state::{StateEvent, reader};
@@ -39,13 +36,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::api::{AckLease, ItemResult};
 use crate::error::BrokerError;
 use crate::replica::catalog_journal::CatalogJournal;
+use crate::replica::counters::Counters;
 use crate::replica::inbox::Inbox;
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::log_starts::LogStarts;
 use crate::replica::open_transactions::OpenTransactions;
 use crate::replica::purgatory::FetchPurgatory;
+use crate::replica::read_failures::ReadFailures;
 use crate::replica::sequencer::SequencerEvent;
 use crate::replica::store::{StateReader, StateSink};
+use crate::replica::term::{LeaderTerm, StartTasks};
 
 /// Longest time that a request waits for a leader that is about to serve.
 pub(crate) const PARK_MAX: Duration = Duration::from_millis(1_500);
@@ -72,20 +72,12 @@ pub(crate) struct Waiter {
     pub(crate) sequenced: Sequenced,
 }
 
-/// State that a service keeps per replica. Listeners are registered before recovery and are called synchronously, so they must not block.
-pub(crate) trait ReplicaListener: Send + Sync {
-    /// This node is about to serve a new term as leader.
-    fn term_started(&self) {}
-    /// This node has stopped serving as leader.
-    fn term_ended(&self) {}
+/// The node's subscriptions to light queues, which outlive terms. They are called synchronously, so they must not block.
+pub(crate) trait LightQueueListener: Send + Sync {
+    /// A leader term of this node has begun or ended.
+    fn term_changed(&self);
     /// A message with this offset in its partition was added to a light queue.
-    fn light_message_added(&self, _: &LightQueue, _: Offset) {}
-    /// A half or delayed message was applied.
-    fn deferred_stored(&self, _: Deferred) {}
-    /// A prepared record got a new timer.
-    fn timer_set(&self, _: TimerKind, _: TimestampMs) {}
-    /// The deletion of these partitions was applied.
-    fn partitions_deleted(&self, _: &BTreeSet<TopicPartition>) {}
+    fn light_message_added(&self, queue: &LightQueue, offset: Offset);
 }
 
 /// A broker group on this node.
@@ -95,11 +87,11 @@ pub(crate) struct Replica {
     started: Instant,
     tables: RwLock<Option<Arc<dyn StateReader>>>,
     group: ThreadSafe<OnceLock<Arc<RaftGroup>>>,
+    /// It begins and ends with `term`. It has its own lock, which is all that an append takes.
     leader: Mutex<Option<LeaderLog<Waiter>>>,
     purgatory: FetchPurgatory,
     log_starts: LogStarts,
-    /// The term that this node serves: it is the leader and has applied all earlier terms.
-    serving: watch::Sender<Option<Term>>,
+    term: watch::Sender<Option<Arc<LeaderTerm>>>,
     /// Change notifications of the applied state, by kind.
     catalog_changed: watch::Sender<u64>,
     topics_changed: watch::Sender<u64>,
@@ -107,38 +99,15 @@ pub(crate) struct Replica {
     inbox: Inbox,
     sequencer_events: mpsc::UnboundedSender<SequencerEvent>,
     validator: Mutex<EntryValidator>,
-    listeners: Vec<Arc<dyn ReplicaListener>>,
-    /// See [`Replica::state`]. None of them may hold the replica, or it would never be freed.
-    service_states: Vec<Arc<dyn Any + Send + Sync>>,
-    /// Terms in which this node became the leader since startup.
-    elections_won: AtomicU64,
+    listener: Arc<dyn LightQueueListener>,
+    pub(crate) counters: Counters,
+    pub(crate) read_failures: ReadFailures,
     /// The last entry that was logged as having a corrupt batch.
     logged_corrupt: Mutex<Option<LogIndex>>,
-    /// Batches accepted ahead of the replicated sequence since startup.
-    ahead: AtomicU64,
-    /// Oversized records skipped since startup.
-    unreadable: AtomicU64,
-    /// Committed offsets and idle producers that expired while this node was the leader.
-    expired_offsets: AtomicU64,
-    expired_producers: AtomicU64,
-    compaction_counts: CompactionCounts,
-    /// The light queues that the last retention check of this node found.
-    pub(crate) light_queue_count: AtomicU64,
     /// The newest catalog version of a topic that this broker group hosts.
     topics_version: AtomicU64,
-    /// Consumer groups that have committed offsets since the coordinator last checked.
-    committing: Mutex<HashSet<GroupId>>,
     /// Whether the last probes found too few voters with free disk space for a quorum.
     quorum_lacks_disk: AtomicBool,
-}
-
-/// What compaction has done in a broker group while this node was its leader.
-#[derive(Debug, Default)]
-pub(crate) struct CompactionCounts {
-    pub(crate) passes: AtomicU64,
-    pub(crate) read_bytes: AtomicU64,
-    pub(crate) removed_bytes: AtomicU64,
-    pub(crate) skipped_batches: AtomicU64,
 }
 
 impl Replica {
@@ -146,8 +115,7 @@ impl Replica {
     pub(crate) fn new(
         id: BrokerGroupId,
         node_id: NodeId,
-        listeners: Vec<Arc<dyn ReplicaListener>>,
-        service_states: Vec<Arc<dyn Any + Send + Sync>>,
+        listener: Arc<dyn LightQueueListener>,
     ) -> (Arc<Self>, mpsc::UnboundedReceiver<SequencerEvent>) {
         let (sequencer_events, events) = mpsc::unbounded_channel();
         let replica = Arc::new(Self {
@@ -159,25 +127,18 @@ impl Replica {
             leader: Mutex::new(None),
             purgatory: FetchPurgatory::default(),
             log_starts: LogStarts::default(),
-            serving: watch::channel(None).0,
+            term: watch::channel(None).0,
             catalog_changed: watch::channel(0).0,
             topics_changed: watch::channel(0).0,
             catalog_journal: Mutex::default(),
             inbox: Inbox::default(),
             sequencer_events,
             validator: Mutex::new(EntryValidator::default()),
-            listeners,
-            service_states,
-            elections_won: AtomicU64::new(0),
+            listener,
+            counters: Counters::default(),
+            read_failures: ReadFailures::default(),
             logged_corrupt: Mutex::new(None),
-            ahead: AtomicU64::new(0),
-            unreadable: AtomicU64::new(0),
-            expired_offsets: AtomicU64::new(0),
-            expired_producers: AtomicU64::new(0),
-            compaction_counts: CompactionCounts::default(),
-            light_queue_count: AtomicU64::new(0),
             topics_version: AtomicU64::new(0),
-            committing: Mutex::default(),
             quorum_lacks_disk: AtomicBool::new(false),
         });
         (replica, events)
@@ -190,14 +151,6 @@ impl Replica {
 
     pub(crate) fn id(&self) -> BrokerGroupId {
         self.id
-    }
-
-    /// The volatile state that a service keeps for this replica. It is found by its type, because the services are above this module.
-    pub(crate) fn state<T: Any>(&self) -> &T {
-        self.service_states
-            .iter()
-            .find_map(|state| state.downcast_ref())
-            .expect("every service adds its state to a new replica")
     }
 
     /// Milliseconds of a clock that only this runtime uses.
@@ -227,8 +180,15 @@ impl Replica {
         &self.leader
     }
 
-    pub(crate) fn subscribe_serving(&self) -> watch::Receiver<Option<Term>> {
-        self.serving.subscribe()
+    /// The term that this node serves now.
+    pub(crate) fn term(&self) -> Option<Arc<LeaderTerm>> {
+        let term = self.term.borrow().clone();
+        term.filter(|term| self.leads(term.number))
+    }
+
+    /// Watches the start and the end of terms, for a task of the node.
+    pub(crate) fn subscribe_term(&self) -> watch::Receiver<Option<Arc<LeaderTerm>>> {
+        self.term.subscribe()
     }
 
     pub(crate) fn subscribe_catalog(&self) -> watch::Receiver<u64> {
@@ -253,7 +213,7 @@ impl Replica {
     }
 
     /// Starts serving a term, once all earlier terms are applied. A later run of the same term is a no-op.
-    pub(crate) fn begin_term(&self, term: Term) {
+    fn begin_term(self: &Arc<Self>, term: Term, start_tasks: &StartTasks) {
         let mut leader = self.leader.lock();
         if leader.as_ref().is_some_and(|log| log.term() == term) {
             return;
@@ -266,17 +226,22 @@ impl Replica {
         }
         *leader = Some(log);
         drop(leader);
-        self.listeners.iter().for_each(|listener| listener.term_started());
-        self.serving.send_replace(Some(term));
+        let (term, receivers) = LeaderTerm::new(self.clone(), term);
+        // Apply must see the term before its tasks read the state, or they could miss a timer.
+        self.term.send_replace(Some(term.clone()));
+        start_tasks(&term, receivers);
+        self.listener.term_changed();
         self.purgatory.wake_all();
     }
 
     /// Ends the term. All waiters get a retriable "outcome unknown", never a definite failure.
-    pub(crate) fn end_term(&self) {
-        self.serving.send_replace(None);
+    fn end_term(&self) {
+        if let Some(term) = self.term.send_replace(None) {
+            term.stop();
+        }
         let ended = self.leader.lock().take();
         if let Some(log) = ended {
-            self.listeners.iter().for_each(|listener| listener.term_ended());
+            self.listener.term_changed();
             for waiter in log.end() {
                 // The connection may be closed.
                 let _ = waiter.reply.send(Err(outcome_unknown()));
@@ -298,31 +263,33 @@ impl Replica {
 
     /// Whether this node serves the present term.
     pub(crate) fn serves(&self) -> bool {
-        self.serving_term().is_some()
+        let number = self.term.borrow().as_ref().map(|term| term.number);
+        number.is_some_and(|number| self.leads(number))
     }
 
-    fn serving_term(&self) -> Option<Term> {
+    /// Raft knows of a new leader shortly before the term is stopped.
+    pub(crate) fn leads(&self, term: Term) -> bool {
         let leadership = self.leadership();
-        (leadership.is_self && *self.serving.borrow() == Some(leadership.term)).then_some(leadership.term)
+        leadership.is_self && leadership.term == term
     }
 
     /// Waits until this node serves a term and returns it. Parked requests resume in any order.
     ///
     /// # Errors
     /// `NotLeader` if this node is not the leader or the deadline passes.
-    pub(crate) async fn served_term(&self, deadline: tokio::time::Instant) -> Result<Term, BrokerError> {
-        if let Some(term) = self.serving_term() {
+    pub(crate) async fn served_term(&self, deadline: tokio::time::Instant) -> ItemResult<Arc<LeaderTerm>> {
+        if let Some(term) = self.term() {
             return Ok(term);
         }
-        let mut serving = self.serving.subscribe();
+        let mut serving = self.term.subscribe();
         let mut leadership = self.group().leadership();
         loop {
             let now = *leadership.borrow_and_update();
             if !now.is_self {
                 return Err(self.not_leader());
             }
-            if *serving.borrow_and_update() == Some(now.term) {
-                return Ok(now.term);
+            if let Some(term) = serving.borrow_and_update().clone().filter(|term| term.number == now.term) {
+                return Ok(term);
             }
             tokio::select! {
                 changed = serving.changed() => changed.map_err(|_| self.not_leader())?,
@@ -365,25 +332,25 @@ impl Replica {
     ///
     /// # Errors
     /// `CoordinatorLoading`, `NotCoordinator`.
-    pub(crate) async fn coordinator_term(&self) -> ItemResult<Term> {
+    pub(crate) async fn coordinator_term(&self) -> ItemResult<Arc<LeaderTerm>> {
         match self.served_term(tokio::time::Instant::now() + PARK_MAX).await {
-            Ok(term) if self.group().lease_is_valid(term) => Ok(term),
+            Ok(term) if term.has_lease() => Ok(term),
             Err(_) if self.leadership().is_self => Err(BrokerError::CoordinatorLoading),
             Ok(_) | Err(_) => Err(BrokerError::NotCoordinator),
         }
     }
 
-    /// Whether this node must list the broker group's consumer groups and transactional ids. If not, another node does.
+    /// The term in which this node must list the broker group's consumer groups and transactional ids. `None` if another node does.
     ///
     /// # Errors
     /// `CoordinatorLoading` while no node is known to serve them. `NotCoordinator` if this node resigns meanwhile.
-    pub(crate) async fn lists_as_coordinator(&self) -> ItemResult<bool> {
+    pub(crate) async fn listing_term(&self) -> ItemResult<Option<Arc<LeaderTerm>>> {
         let is_led_elsewhere = || self.leadership().leader.is_some_and(|leader| leader != self.node_id);
         if is_led_elsewhere() {
-            return Ok(false);
+            return Ok(None);
         }
         match self.coordinator_term().await {
-            Ok(_) => Ok(true),
+            Ok(term) => Ok(Some(term)),
             // The successor may have answered the client before it took over, so a retry here would hide the gap.
             Err(_) if is_led_elsewhere() => Err(BrokerError::NotCoordinator),
             Err(_) => Err(BrokerError::CoordinatorLoading),
@@ -408,28 +375,6 @@ impl Replica {
         &self.inbox
     }
 
-    pub(crate) fn elections_won(&self) -> u64 {
-        self.elections_won.load(Ordering::Relaxed)
-    }
-
-    /// Counts a batch that was accepted ahead of the replicated sequence.
-    pub(crate) fn count_ahead(&self) {
-        self.ahead.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(crate) fn ahead(&self) -> u64 {
-        self.ahead.load(Ordering::Relaxed)
-    }
-
-    /// Counts an oversized record that a consumer skipped.
-    pub(crate) fn count_unreadable(&self) {
-        self.unreadable.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(crate) fn unreadable(&self) -> u64 {
-        self.unreadable.load(Ordering::Relaxed)
-    }
-
     pub(crate) fn topics_version(&self) -> u64 {
         self.topics_version.load(Ordering::Relaxed)
     }
@@ -440,39 +385,6 @@ impl Replica {
 
     pub(crate) fn set_quorum_lacks_disk(&self, lacks_disk: bool) {
         self.quorum_lacks_disk.store(lacks_disk, Ordering::Relaxed);
-    }
-
-    pub(crate) fn note_committing(&self, group: &GroupId) {
-        if self.serving.borrow().is_some() {
-            let mut committing = self.committing.lock();
-            if !committing.contains(group) {
-                committing.insert(group.clone());
-            }
-        }
-    }
-
-    /// Consumer groups that have committed offsets since the last call.
-    pub(crate) fn take_committing(&self) -> HashSet<GroupId> {
-        std::mem::take(&mut *self.committing.lock())
-    }
-
-    /// Only the leader counts, so that the sum over all nodes is correct.
-    fn count_expired(&self, counter: &AtomicU64, count: usize) {
-        if self.serving.borrow().is_some() {
-            counter.fetch_add(count as u64, Ordering::Relaxed);
-        }
-    }
-
-    pub(crate) fn expired_offsets(&self) -> u64 {
-        self.expired_offsets.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn expired_producers(&self) -> u64 {
-        self.expired_producers.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn compaction_counts(&self) -> &CompactionCounts {
-        &self.compaction_counts
     }
 
     /// Marks the replica as failed, which stops the node.
@@ -548,20 +460,15 @@ impl StateSink for Replica {
                         "truncated a committed offset that was beyond the log end after an allowed loss"
                     );
                 }
-                StateEvent::TimerSet { kind, time } => {
-                    self.listeners.iter().for_each(|listener| listener.timer_set(*kind, *time));
-                }
-                StateEvent::DeferredStored { deferred, .. } => {
-                    self.listeners.iter().for_each(|listener| listener.deferred_stored(*deferred));
-                }
-                StateEvent::LightMessageAdded { queue, offset } => {
-                    self.listeners.iter().for_each(|listener| listener.light_message_added(queue, *offset));
-                }
-                StateEvent::OffsetsExpired { count, .. } => self.count_expired(&self.expired_offsets, *count),
-                StateEvent::ProducersExpired { count, .. } => self.count_expired(&self.expired_producers, *count),
-                StateEvent::OffsetsChanged { group, .. } => self.note_committing(group),
+                StateEvent::LightMessageAdded { queue, offset } => self.listener.light_message_added(queue, *offset),
                 StateEvent::LogStartAdvanced { partition, .. } => self.log_starts.invalidate(*partition),
-                StateEvent::GroupChanged { .. } | StateEvent::GroupDeleted { .. } => {}
+                StateEvent::TimerSet { .. }
+                | StateEvent::DeferredStored { .. }
+                | StateEvent::OffsetsExpired { .. }
+                | StateEvent::ProducersExpired { .. }
+                | StateEvent::OffsetsChanged { .. }
+                | StateEvent::GroupChanged { .. }
+                | StateEvent::GroupDeleted { .. } => {}
             }
         }
         let readable;
@@ -586,8 +493,11 @@ impl StateSink for Replica {
         if !readable.is_empty() {
             self.purgatory.wake(&readable);
         }
+        let term = self.term.borrow().clone();
+        if let Some(term) = term {
+            term.applied(events, &deleted);
+        }
         if !deleted.is_empty() {
-            self.listeners.iter().for_each(|listener| listener.partitions_deleted(&deleted));
             // The send fails only when the replica stops.
             let _ = self.sequencer_events.send(SequencerEvent::PartitionsDeleted(deleted));
         }

@@ -11,7 +11,6 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use duolog_coordinator::sequencer::{
@@ -33,6 +32,7 @@ use crate::api::{AckLease, ItemResult};
 use crate::error::BrokerError;
 use crate::replica::inbox::{AckPoints, QueuedItem, position};
 use crate::replica::leader_log::LeaderLog;
+use crate::replica::term::StartTasks;
 use crate::replica::{Replica, Sequenced, Waiter, outcome_unknown};
 
 /// Backoff after a rejected barrier: a new leader must first hear from a quorum.
@@ -73,6 +73,7 @@ enum Outcome {
 
 struct Task {
     replica: Arc<Replica>,
+    start_tasks: StartTasks,
     sequencer: Sequencer,
     leading: Option<Term>,
     waiting: HashMap<WaiterId, Unsequenced>,
@@ -94,12 +95,17 @@ struct Round {
 }
 
 /// Runs until the broker group stops. `events` is bounded by what is in flight.
-pub(crate) async fn run(replica: Arc<Replica>, mut events: mpsc::UnboundedReceiver<SequencerEvent>) {
+pub(crate) async fn run(
+    replica: Arc<Replica>,
+    mut events: mpsc::UnboundedReceiver<SequencerEvent>,
+    start_tasks: StartTasks,
+) {
     let group = replica.group();
     let (mut leadership, mut watermarks, mut applied) = (group.leadership(), group.watermarks(), group.applied());
     let mut transferring_leadership = group.transferring_leadership();
     let mut task = Task {
         replica: replica.clone(),
+        start_tasks,
         sequencer: Sequencer::new(),
         leading: None,
         waiting: HashMap::new(),
@@ -238,7 +244,7 @@ impl Task {
         self.leading = leading;
         if let Some(term) = leading {
             tracing::info!(broker_group = %self.replica.id(), %term, "became leader");
-            self.replica.elections_won.fetch_add(1, Ordering::Relaxed);
+            self.replica.counters.elections_won.inc();
             let output = self.sequencer.start(term, 0);
             self.execute(output).await;
         }
@@ -280,7 +286,7 @@ impl Task {
         match outcome {
             Outcome::Barrier(barrier, true) => {
                 if self.leading == Some(barrier.term) {
-                    self.replica.begin_term(barrier.term);
+                    self.replica.begin_term(barrier.term, &self.start_tasks);
                 }
                 let output = self.sequencer.barrier_applied(barrier);
                 self.execute(output).await;
@@ -300,7 +306,7 @@ impl Task {
     /// Executes the sequencer's output in order.
     async fn execute(&mut self, output: Output) {
         for ahead in &output.ahead {
-            self.replica.count_ahead();
+            self.replica.counters.batches_ahead.inc();
             tracing::warn!(
                 broker_group = %self.replica.id(), partition = %ahead.partition, producer_id = %ahead.producer_id,
                 replicated = ahead.last, found = ahead.found,

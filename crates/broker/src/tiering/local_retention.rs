@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use duolog_bucket::{BucketError, Objects};
@@ -14,14 +13,11 @@ use duolog_state::{StateError, reader};
 use duolog_types::bucket::{ObjectId, ObjectRef};
 use duolog_types::{Offset, TopicPartition};
 use futures_util::future::join_all;
-use parking_lot::Mutex;
-use tokio::sync::Notify;
-use tokio::time::MissedTickBehavior;
 
-use crate::partition::log_start::Start;
-use crate::partition::retention;
+use crate::partition::log_start::{self, Start};
 use crate::replica::bucket::OTHER_WRITER;
 use crate::replica::manager::ReplicaManager;
+use crate::replica::term::LeaderTerm;
 use crate::replica::{Replica, disk_read};
 use crate::tiering::{plan, repair};
 
@@ -32,44 +28,19 @@ const CONCURRENT_CHECKS: usize = 4;
 /// The objects whose verification is remembered. They hold up to 512 GiB.
 const VERIFIED_MAX: usize = 16_384;
 
-/// The state of a replica's local retention.
-#[derive(Default)]
-pub(crate) struct LocalRetention {
-    /// The objects that the next pass repairs.
-    lost: Mutex<BTreeSet<ObjectId>>,
-    loss_reported: Notify,
-    failure: Mutex<Option<String>>,
-    /// The lost objects whose local batches this replica has uploaded again.
-    pub(crate) repaired_objects: AtomicU64,
-}
-
-impl LocalRetention {
-    /// Starts a pass that repairs these objects.
-    pub(crate) fn report_lost(&self, objects: Vec<ObjectId>) {
-        self.lost.lock().extend(objects);
-        self.loss_reported.notify_one();
-    }
-
-    /// Why the last pass failed, if it did.
-    pub(crate) fn failure(&self) -> Option<String> {
-        self.failure.lock().clone()
-    }
-}
-
-/// Runs until the replica stops. It is a task of its own, so that a slow bucket does not delay retention.
-pub(crate) async fn run(replicas: Arc<ReplicaManager>, replica: Arc<Replica>, interval: Duration) {
-    let (state, mut tick) = (replica.state::<LocalRetention>(), tokio::time::interval(interval));
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut task = Task { replicas: &replicas, replica: &replica, verified: BTreeSet::new() };
+/// It is a task of its own, so that a slow bucket does not delay retention.
+pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, interval: Duration) {
+    let (state, mut tick) = (&term.local_retention, term.ticks(interval));
+    let mut task = Task { replicas: &replicas, term: &term, verified: BTreeSet::new() };
     loop {
         tokio::select! {
             biased;
             _ = tick.tick() => {}
             () = state.loss_reported.notified() => {}
         }
-        let result = if replica.serves() { task.pass().await } else { Ok(()) };
+        let result = task.pass().await;
         if let (Err(error), None) = (&result, state.failure()) {
-            tracing::warn!(broker_group = %replica.id(), %error, "local retention failed; the records stay local");
+            tracing::warn!(broker_group = %term.replica.id(), %error, "local retention failed; the records stay local");
         }
         *state.failure.lock() = result.err();
     }
@@ -77,7 +48,7 @@ pub(crate) async fn run(replicas: Arc<ReplicaManager>, replica: Arc<Replica>, in
 
 struct Task<'a> {
     replicas: &'a ReplicaManager,
-    replica: &'a Replica,
+    term: &'a LeaderTerm,
     /// The objects that a pass has read completely. Their batches may leave the disk over many passes.
     verified: BTreeSet<ObjectId>,
 }
@@ -85,13 +56,13 @@ struct Task<'a> {
 impl Task<'_> {
     async fn pass(&mut self) -> Result<(), String> {
         let deleted = self.delete_overdue().await;
-        let lost = std::mem::take(&mut *self.replica.state::<LocalRetention>().lost.lock());
-        deleted.and(repair::run(self.replicas, self.replica, &lost).await)
+        let lost = std::mem::take(&mut *self.term.local_retention.lost.lock());
+        deleted.and(repair::run(self.replicas, self.term, &lost).await)
     }
 
     /// An object that cannot be checked fails the pass, but delays only its own partitions.
     async fn delete_overdue(&mut self) -> Result<(), String> {
-        let replica = self.replica;
+        let replica = &self.term.replica;
         let mut due = disk_read::cold(|| overdue(replica)).await.map_err(|error| error.to_string())?;
         let mut failure = None;
         while !due.is_empty() {
@@ -110,7 +81,7 @@ impl Task<'_> {
                 starts.extend(runs[..count].last().map(|last| (partition, last.end_offset.min(end))));
                 due.extend((count == STEP_RUNS_MAX && runs[count - 1].end_offset < end).then_some((partition, end)));
             }
-            if !retention::advance(replica, Start::Local, starts).await {
+            if !log_start::advance_all(self.term, Start::Local, starts).await {
                 break;
             }
         }
@@ -123,7 +94,7 @@ impl Task<'_> {
         named: BTreeMap<ObjectId, ObjectRef>,
         failure: &mut Option<String>,
     ) -> Result<BTreeSet<ObjectId>, String> {
-        if self.replica.group().injected_bugs().unchecked_objects() {
+        if self.term.replica.group().injected_bugs().unchecked_objects() {
             return Ok(named.into_keys().collect());
         }
         let (objects, mut intact) = (self.replicas.objects().map_err(|error| error.to_string())?, BTreeSet::new());
@@ -133,7 +104,7 @@ impl Task<'_> {
                 match checked {
                     Ok(()) => _ = intact.insert(object.id),
                     Err(error) if error.is_lost() => {
-                        self.replica.state::<LocalRetention>().lost.lock().insert(object.id);
+                        self.term.local_retention.lost.lock().insert(object.id);
                     }
                     Err(error) => {
                         self.replicas.upload_target().await?;

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 
 use duolog_state::command::TierCommand;
 use duolog_state::{StateError, TableReader, reader};
@@ -12,38 +11,40 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::ItemResult;
 use crate::partition::leader_query::{Leader, LeaderQuery};
+use crate::replica::disk_read;
 use crate::replica::manager::ReplicaManager;
-use crate::replica::{Replica, disk_read};
-use crate::tiering::{LocalRetention, Uploads, commit, object, plan};
+use crate::replica::term::LeaderTerm;
+use crate::tiering::{commit, object, plan};
 
 /// The local offsets of each run in an object.
 type LocalRuns = Vec<(TopicPartition, Range<Offset>)>;
 
 /// Replaces each object by a new one. An unreadable partition fails the repair, but does not delay the other partitions.
-pub(super) async fn run(replicas: &ReplicaManager, replica: &Replica, lost: &BTreeSet<ObjectId>) -> Result<(), String> {
+pub(super) async fn run(replicas: &ReplicaManager, term: &LeaderTerm, lost: &BTreeSet<ObjectId>) -> Result<(), String> {
     if lost.is_empty() {
         return Ok(());
     }
-    let repairs = disk_read::cold(|| local_runs(&*replica.tables(), lost)).await.map_err(|error| error.to_string())?;
+    let repairs =
+        disk_read::cold(|| local_runs(&*term.replica.tables(), lost)).await.map_err(|error| error.to_string())?;
     let mut unreadable = None;
     for (lost, runs) in repairs {
-        let turn = replica.state::<Uploads>().turn.lock().await;
+        let turn = replicas.upload_turn.lock().await;
         let (objects, epoch) = replicas.upload_target().await?;
         let key = objects.key(lost);
-        if replica.group().feature_level() < FeatureLevel::SECOND {
+        if term.replica.group().feature_level() < FeatureLevel::SECOND {
             return Err(format!(
                 "object {key} is missing or corrupt, and a new upload needs feature level 2: run `duolog cluster upgrade`"
             ));
         }
-        let mut object = object::read_again(replica, runs, &mut unreadable).await;
+        let mut object = object::read_again(&term.replica, runs, &mut unreadable).await;
         if object.run_count() == 0 {
             continue;
         }
         let uploaded = objects.upload(epoch, object.take_chunks()).await.map_err(|error| error.to_string())?;
         drop(turn);
-        commit(replica, uploaded.id, TierCommand::ReplaceRuns { lost, runs: object.into_rows(uploaded) }).await?;
-        replica.state::<LocalRetention>().repaired_objects.fetch_add(1, Ordering::Relaxed);
-        tracing::warn!(broker_group = %replica.id(), object = key, "uploaded the local records of a missing or corrupt object again");
+        commit(term, uploaded.id, TierCommand::ReplaceRuns { lost, runs: object.into_rows(uploaded) }).await?;
+        term.replica.counters.repaired_objects.inc();
+        tracing::warn!(broker_group = %term.replica.id(), object = key, "uploaded the local records of a missing or corrupt object again");
     }
     unreadable.map_or(Ok(()), Err)
 }
@@ -74,7 +75,7 @@ impl LeaderQuery for ReportLost {
     type Response = ();
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<()> {
-        leader.replica.state::<LocalRetention>().report_lost(self.0);
+        leader.term.local_retention.report_lost(self.0);
         Ok(())
     }
 }

@@ -1,5 +1,7 @@
 //! Transaction administration (KIP-664): list, describe and abort.
 
+use std::sync::Arc;
+
 use duolog_state::command::TransactionAction;
 use duolog_state::reader;
 use duolog_state::rows::{Participant, TransactionPhase, TransactionRow};
@@ -12,22 +14,21 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::calls::{self, CALL_TIMEOUT};
-use super::shard::Shard;
-use super::{TransactionService, coordinator, hanging};
+use super::{TransactionService, applied_row, coordinator, hanging};
 use crate::api::{ItemResult, TopicRef, TransactionView, TransactionalProducer};
 use crate::error::BrokerError;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::partition::read::reader::PartitionReader;
+use crate::replica::term::LeaderTerm;
 use crate::replica::{Replica, disk_read, storage};
 
 impl TransactionService {
     /// Describes a transactional id. An unknown id is `TransactionError::NotFound`.
     pub fn describe_txn(&self, id: TransactionalId) -> BoxFuture<'_, ItemResult<TransactionView>> {
         Box::pin(async move {
-            let shard = self.shard(&id)?;
-            shard.replica.coordinator_term().await?;
-            let row = shard.row(&id)?.ok_or(TransactionError::NotFound)?;
-            Ok(view(self, &shard, id, row))
+            let term = self.coordinator_term(&id).await?;
+            let row = applied_row(&term, &id)?.ok_or(TransactionError::NotFound)?;
+            Ok(view(self, &term, id, row))
         })
     }
 
@@ -39,7 +40,7 @@ impl TransactionService {
         Box::pin(async move {
             let mut listings = Vec::new();
             for replica in self.metadata.coordinating_replicas()? {
-                listings.push(list(self, Shard::of(replica)));
+                listings.push(list(self, replica));
             }
             Ok(try_join_all(listings).await?.into_iter().flatten().collect())
         })
@@ -84,13 +85,12 @@ impl TransactionService {
     /// # Errors
     /// As [`Self::describe_txn`]; `TransactionError::InvalidState` if there is nothing to abort.
     pub async fn abort_transactional_id(&self, id: TransactionalId) -> ItemResult<()> {
-        let shard = self.shard(&id)?;
-        shard.replica.coordinator_term().await?;
-        let row = shard.row(&id)?.ok_or(TransactionError::NotFound)?;
+        let term = self.coordinator_term(&id).await?;
+        let row = applied_row(&term, &id)?.ok_or(TransactionError::NotFound)?;
         tracing::info!(transactional_id = %id, "aborting a transaction at an operator's request");
         coordinator::update(self, id.clone(), TransactionAction::Abort(row.number)).await?;
         // The action also succeeds if the transaction has committed in the meantime, or none was open.
-        match shard.row(&id)?.filter(|after| after.number == row.number).map(|after| after.phase) {
+        match applied_row(&term, &id)?.filter(|after| after.number == row.number).map(|after| after.phase) {
             Some(
                 TransactionPhase::Prepare(TransactionMarker { outcome: TransactionOutcome::Abort, .. })
                 | TransactionPhase::Complete(TransactionOutcome::Abort),
@@ -117,19 +117,22 @@ impl LeaderQuery for FindTransaction {
     }
 }
 
-async fn list(service: &TransactionService, shard: Shard) -> ItemResult<Vec<TransactionView>> {
-    if !shard.replica.lists_as_coordinator().await? {
-        return Ok(Vec::new());
-    }
-    Ok(rows(&shard.replica).await?.into_iter().map(|(id, row)| view(service, &shard, id, row)).collect())
+async fn list(service: &TransactionService, replica: Arc<Replica>) -> ItemResult<Vec<TransactionView>> {
+    let Some(term) = replica.listing_term().await? else { return Ok(Vec::new()) };
+    Ok(rows(&replica).await?.into_iter().map(|(id, row)| view(service, &term, id, row)).collect())
 }
 
 pub(super) async fn rows(replica: &Replica) -> ItemResult<Vec<(TransactionalId, TransactionRow)>> {
     disk_read::cold(|| reader::transactions(&*replica.tables())).await.map_err(storage)
 }
 
-fn view(service: &TransactionService, shard: &Shard, id: TransactionalId, mut row: TransactionRow) -> TransactionView {
-    if let Some(marker) = shard.written(&row) {
+fn view(
+    service: &TransactionService,
+    term: &LeaderTerm,
+    id: TransactionalId,
+    mut row: TransactionRow,
+) -> TransactionView {
+    if let Some(marker) = term.transactions.written(&row) {
         row.complete(marker);
     }
     let catalog = service.metadata.catalog();

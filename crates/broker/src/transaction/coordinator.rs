@@ -11,7 +11,7 @@ use duolog_types::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::TransactionService;
+use super::{TransactionService, applied_row};
 use crate::api::{ItemResult, TopicRef, TransactionalProducer};
 use crate::error::BrokerError;
 use crate::group;
@@ -31,17 +31,16 @@ pub(super) async fn update(
     if id.0.is_empty() {
         return Err(BrokerError::InvalidRequest("a transactional id must not be empty".to_owned()));
     }
-    let shard = service.shard(&id)?;
     let deadline = Instant::now() + CONCURRENT_WAIT;
     let mut update =
         TransactionUpdate { id, now: service.replicas.clock().now(), written: None, new_producer_id: None, action };
     loop {
-        shard.replica.coordinator_term().await?;
-        let mut row = shard.row(&update.id)?;
+        let term = service.coordinator_term(&update.id).await?;
+        let mut row = applied_row(&term, &update.id)?;
         (update.now, update.written) =
-            (service.replicas.clock().now(), row.as_ref().and_then(|row| shard.written(row)));
+            (service.replicas.clock().now(), row.as_ref().and_then(|row| term.transactions.written(row)));
         let result = match transaction::update(&mut row, &update) {
-            (_, true) => shard.propose(update.clone()).await?,
+            (_, true) => term.transactions.update(update.clone()).await?,
             (result, false) => result,
         };
         match result {
@@ -51,9 +50,9 @@ pub(super) async fn update(
                 update.new_producer_id = Some(allocated.map_err(|_| BrokerError::CoordinatorLoading)?.id);
             }
             TransactionResult::Rejected(TransactionError::Concurrent) if Instant::now() < deadline => {
-                if let Some(marker) = shard.row(&update.id)?.as_ref().and_then(TransactionRow::marker) {
+                if let Some(marker) = applied_row(&term, &update.id)?.as_ref().and_then(TransactionRow::marker) {
                     // The next attempt handles both outcomes.
-                    let _ = timeout_at(deadline, shard.until_written(marker)).await;
+                    let _ = timeout_at(deadline, term.transactions.until_written(marker)).await;
                 }
             }
             TransactionResult::Rejected(error) => return Err(error.into()),

@@ -1,26 +1,26 @@
-//! The task of a shard. It proposes the updates, sends the markers, and aborts and expires by its clock.
+//! The task of the transaction coordinator. It proposes the updates, sends the markers, and aborts and expires by its clock.
 //!
-//! Invariant: in a term, only this task proposes updates of the shard's ids. It starts from the applied state and reads
+//! Invariant: in a term, only this task proposes updates of the broker group's ids. It starts from the applied state and reads
 //! a row after each update, so it knows every active transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::{CommandResponse, outcome};
 use duolog_state::command::{Command, TransactionAction, TransactionCommand, TransactionResult};
 use duolog_state::rows::TransactionRow;
 use duolog_state::{Response, StateError, reader};
-use duolog_types::{Term, TimestampMs, TransactionOutcome, TransactionalId};
+use duolog_types::{TimestampMs, TransactionOutcome, TransactionalId};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
 
-use super::shard::{QueuedUpdate, Shard};
 use super::{TransactionService, coordinator, markers};
 use crate::replica::disk_read;
+use crate::replica::term::LeaderTerm;
+use crate::replica::term::transactions::QueuedUpdate;
 
 /// Interval of the check for timeouts and for transactions to complete.
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
@@ -37,8 +37,7 @@ type Outcome = (Vec<(TransactionalId, oneshot::Sender<TransactionResult>)>, Vec<
 /// The coordinator in one term.
 struct Driver<'a> {
     service: &'a TransactionService,
-    shard: &'a Shard,
-    term: Term,
+    term: &'a LeaderTerm,
     /// The applied rows with an ongoing or prepared transaction.
     active: BTreeMap<TransactionalId, TransactionRow>,
     entries: FuturesUnordered<BoxFuture<'static, Outcome>>,
@@ -48,42 +47,27 @@ struct Driver<'a> {
     maintenance: FuturesUnordered<BoxFuture<'a, ()>>,
 }
 
-/// Runs until the replica stops.
-pub(crate) async fn run(service: Arc<TransactionService>, shard: Shard, mut queue: mpsc::Receiver<QueuedUpdate>) {
-    let id = shard.replica.id();
-    let mut serving = shard.replica.subscribe_serving();
-    loop {
-        let term = *serving.borrow_and_update();
-        let role = async {
-            if let Some(term) = term {
-                let Err(error) = Driver::new(&service, &shard, term).lead(&mut queue).await else { return };
-                shard.replica.fail(format!("the transactions of broker group {id} cannot be read: {error}"));
-            }
-            // Dropping an update fails its request.
-            while queue.recv().await.is_some() {}
-        };
-        tokio::select! {
-            biased;
-            changed = serving.changed() => if changed.is_err() { return },
-            () = role => return,
-        }
-        shard.retain_markers(|_| false);
-        let mut stats = shard.stats.lock();
-        (stats.open, stats.oldest) = (0, None);
+pub(crate) async fn run(
+    service: Arc<TransactionService>,
+    term: Arc<LeaderTerm>,
+    mut queue: mpsc::Receiver<QueuedUpdate>,
+) {
+    if let Err(error) = Driver::new(&service, &term).lead(&mut queue).await {
+        term.replica.fail(format!("the transactions of broker group {} cannot be read: {error}", term.replica.id()));
     }
 }
 
 impl<'a> Driver<'a> {
-    fn new(service: &'a TransactionService, shard: &'a Shard, term: Term) -> Self {
+    fn new(service: &'a TransactionService, term: &'a LeaderTerm) -> Self {
         let (entries, markers, maintenance) = Default::default();
-        Self { service, shard, term, active: BTreeMap::new(), entries, markers, maintenance }
+        Self { service, term, active: BTreeMap::new(), entries, markers, maintenance }
     }
 
     async fn lead(mut self, queue: &mut mpsc::Receiver<QueuedUpdate>) -> Result<(), StateError> {
-        let tables = self.shard.replica.tables();
+        let tables = self.term.replica.tables();
         for (id, row) in disk_read::cold(|| reader::transactions(&*tables)).await? {
-            if let Some(marker) = row.marker().filter(|_| self.shard.replica.group().injected_bugs().markers()) {
-                self.shard.set_written(marker);
+            if let Some(marker) = row.marker().filter(|_| self.term.replica.group().injected_bugs().markers()) {
+                self.term.transactions.set_written(marker);
                 self.active.insert(id.clone(), row.clone());
             }
             self.track(id, Some(row));
@@ -122,18 +106,18 @@ impl<'a> Driver<'a> {
 
     async fn propose(&mut self, queued: Vec<QueuedUpdate>) {
         let (updates, waiters) = queued.into_iter().map(|(update, reply)| (update.clone(), (update.id, reply))).unzip();
-        let proposal = self.shard.replica.group().proposal(&Command::Transactions(TransactionCommand::Update(updates)));
-        let Ok(receiver) = self.shard.replica.group().propose_as(self.term, proposal).await else { return };
+        let proposal = self.term.replica.group().proposal(&Command::Transactions(TransactionCommand::Update(updates)));
+        let submitted = self.term.submit(proposal).await;
         self.entries.push(Box::pin(async move {
-            match receiver.await.map(outcome) {
-                Ok(Ok((_, CommandResponse(Response::Transactions(results))))) => (waiters, results),
+            match submitted.applied().await {
+                Ok(Response::Transactions(results)) => (waiters, results),
                 Ok(_) | Err(_) => (waiters, Vec::new()),
             }
         }));
     }
 
     fn on_outcome(&mut self, (waiters, results): Outcome) -> Result<(), StateError> {
-        let (tables, mut results) = (self.shard.replica.tables(), results.into_iter());
+        let (tables, mut results) = (self.term.replica.tables(), results.into_iter());
         for (id, reply) in waiters {
             if let Some(result) = results.next() {
                 // The connection may be closed.
@@ -150,16 +134,15 @@ impl<'a> Driver<'a> {
         let known = self.active.remove(&id).and_then(|row| row.marker());
         let Some(row) = row.filter(TransactionRow::is_active) else { return };
         if let Some(marker) = row.marker().filter(|marker| Some(*marker) != known) {
-            let (service, shard, participants) = (self.service, self.shard, row.participants.clone());
-            let coordinator_epoch = self.term.leader_epoch();
+            let (service, term, participants) = (self.service, self.term, row.participants.clone());
+            let coordinator_epoch = term.number.leader_epoch();
             self.markers.push(Box::pin(async move {
                 markers::send(service, marker, coordinator_epoch, participants).await;
-                shard.set_written(marker);
-                let mut stats = shard.stats.lock();
+                term.transactions.set_written(marker);
                 match marker.outcome {
-                    TransactionOutcome::Commit => stats.commits += 1,
-                    TransactionOutcome::Abort => stats.aborts += 1,
-                }
+                    TransactionOutcome::Commit => term.replica.counters.transaction_commits.inc(),
+                    TransactionOutcome::Abort => term.replica.counters.transaction_aborts.inc(),
+                };
             }));
         }
         self.active.insert(id, row);
@@ -167,10 +150,10 @@ impl<'a> Driver<'a> {
 
     fn tick(&mut self) {
         let markers: BTreeSet<_> = self.active.values().filter_map(TransactionRow::marker).collect();
-        self.shard.retain_markers(|marker| markers.contains(marker));
+        self.term.transactions.retain_markers(|marker| markers.contains(marker));
         let (written, open): (Vec<_>, Vec<_>) =
-            self.active.iter().partition(|(_, row)| self.shard.written(row).is_some());
-        let mut stats = self.shard.stats.lock();
+            self.active.iter().partition(|(_, row)| self.term.transactions.written(row).is_some());
+        let mut stats = self.term.transactions.stats.lock();
         (stats.open, stats.oldest) = (open.len() as u64, open.iter().filter_map(|(_, row)| row.started).min());
         drop(stats);
         if !self.maintenance.is_empty() {
@@ -179,7 +162,7 @@ impl<'a> Driver<'a> {
         for (id, _) in written {
             self.maintain(id.clone(), TransactionAction::Complete);
         }
-        let Some(now) = self.shard.replica.clock().confirmed() else { return };
+        let Some(now) = self.term.replica.clock().confirmed() else { return };
         for (id, row) in open.into_iter().filter(|(_, row)| row.has_timed_out(now)) {
             tracing::info!(transactional_id = %id, timeout_ms = row.timeout_ms, "aborting a transaction that timed out");
             self.maintain(id.clone(), TransactionAction::Abort(row.number));
@@ -188,7 +171,7 @@ impl<'a> Driver<'a> {
 
     /// Expires idle transactional ids, and the idle producers of pending offsets.
     async fn expire(&mut self) -> Result<(), StateError> {
-        let (replica, tables) = (&self.shard.replica, self.shard.replica.tables());
+        let (term, tables) = (self.term, self.term.replica.tables());
         let Some(now) = self.service.replicas.expiry_time() else { return Ok(()) };
         let settings = &self.service.settings;
         let is_older =
@@ -208,7 +191,7 @@ impl<'a> Driver<'a> {
             let command = Command::Transactions(TransactionCommand::ExpireOffsetProducers(seen));
             self.maintenance.push(Box::pin(async move {
                 // The next scan retries.
-                let _ = replica.group().propose(&command).await;
+                let _ = term.propose(&command).await;
             }));
         }
         Ok(())

@@ -21,6 +21,7 @@ use super::{TransactionService, markers};
 use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
+use crate::replica::term::LeaderTerm;
 use crate::replica::{Replica, disk_read, storage};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -28,20 +29,20 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Open transactions, each with the marker that aborts it. That marker has no effect once the participant has another one.
 type OpenTransactions = BTreeSet<(Participant, TransactionMarker)>;
 
-/// Runs until the replica stops.
-pub(crate) async fn run(service: Arc<TransactionService>, replica: Arc<Replica>) {
-    let (mut serving, mut checked_terms) = (replica.subscribe_serving(), Vec::new());
+/// Runs until the term ends.
+pub(crate) async fn run(service: Arc<TransactionService>, term: Arc<LeaderTerm>) {
+    let mut checked_terms = Vec::new();
     // `None` stands for all open transactions.
     let mut suspects: Option<OpenTransactions> = None;
-    while let Ok(Some(term)) = serving.wait_for(Option::is_some).await.map(|term| *term) {
+    loop {
         let coordinators = service.metadata.coordinating_groups();
         let terms = coordinators.iter().map(|group| service.replicas.cluster.leader_of(*group).0);
-        let terms: Vec<Term> = terms.chain([term]).collect();
+        let terms: Vec<Term> = terms.collect();
         if terms != checked_terms {
             (checked_terms, suspects) = (terms, None);
         }
         if suspects.as_ref().is_none_or(|suspects| !suspects.is_empty()) {
-            match check(&service, &replica, suspects.as_ref()).await {
+            match check(&service, &term.replica, suspects.as_ref()).await {
                 Ok(open) => suspects = Some(open),
                 Err(error) => tracing::debug!(%error, "failed to check for hanging transactions; retrying"),
             }
@@ -77,7 +78,7 @@ pub(super) async fn check(
     let term = replica.coordinator_term().await?;
     for (participant, marker) in &hanging & &read().await? {
         tracing::warn!(producer_id = marker.producer.id.0, "aborting a transaction that has no coordinator");
-        let abort = markers::send(service, marker, term.leader_epoch(), [(replica.id(), participant)].into());
+        let abort = markers::send(service, marker, term.number.leader_epoch(), [(replica.id(), participant)].into());
         timeout(CALL_TIMEOUT, abort).await.map_err(|_| replica.not_leader())?;
     }
     Ok(open)

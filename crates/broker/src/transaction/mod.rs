@@ -22,14 +22,14 @@ pub(crate) mod coordinator;
 pub(crate) mod driver;
 pub(crate) mod hanging;
 mod markers;
-pub(crate) mod shard;
 pub(crate) mod writes;
 
 use std::sync::Arc;
 
+use duolog_state::reader;
+use duolog_state::rows::TransactionRow;
 use duolog_types::TransactionalId;
 
-use self::shard::Shard;
 use self::writes::ProduceOrder;
 use crate::api::ItemResult;
 use crate::config::Settings;
@@ -40,6 +40,8 @@ use crate::metadata::cache::MetadataCache;
 use crate::metadata::routing::transaction_coordinator;
 use crate::partition::PartitionService;
 use crate::replica::manager::ReplicaManager;
+use crate::replica::storage;
+use crate::replica::term::LeaderTerm;
 
 /// Kafka transactions (KIP-98, KIP-890).
 ///
@@ -57,9 +59,13 @@ pub struct TransactionService {
 }
 
 impl TransactionService {
-    /// The shard of a transactional id, if this node has a replica of its broker group.
-    pub(crate) fn shard(&self, id: &TransactionalId) -> ItemResult<Shard> {
+    /// The term in which this node coordinates a transactional id.
+    async fn coordinator_term(&self, id: &TransactionalId) -> ItemResult<Arc<LeaderTerm>> {
         let group = transaction_coordinator(&self.metadata.catalog(), id)?;
-        self.replicas.local(group).map(Shard::of).ok_or(BrokerError::NotCoordinator)
+        self.replicas.local(group).ok_or(BrokerError::NotCoordinator)?.coordinator_term().await
     }
+}
+
+fn applied_row(term: &LeaderTerm, id: &TransactionalId) -> ItemResult<Option<TransactionRow>> {
+    reader::transaction(&*term.replica.tables(), id).map_err(storage)
 }

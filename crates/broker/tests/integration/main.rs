@@ -8,6 +8,7 @@ mod corruption;
 mod deferred;
 mod fetch;
 mod groups;
+mod leader_terms;
 mod offsets;
 mod pop;
 mod produce;

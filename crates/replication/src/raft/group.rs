@@ -361,8 +361,13 @@ impl RaftGroup {
     /// Spawns a supervised task on this group's shard; see [`Tasks::spawn`]. The task must never block, because the
     /// shard's thread also serves heartbeats. Its span has the level DEBUG, so its log lines must name the broker group.
     pub fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_in(&self.tasks, name, future);
+    }
+
+    /// As [`RaftGroup::spawn`], for a task that ends with another scope than the replica's.
+    pub fn spawn_in(&self, scope: &Tasks, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
         let _shard = self.shard.enter();
-        self.tasks.spawn_busy(name, self.id, Box::pin(future));
+        scope.spawn_busy(name, self.id, Box::pin(future));
     }
 
     /// The supervisor of this replica's tasks. They are cancelled when the replica is deleted.

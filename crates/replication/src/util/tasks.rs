@@ -20,7 +20,7 @@ pub struct Tasks {
 }
 
 /// The tasks that end together; `None` once they have ended.
-type Scope = Mutex<Option<Vec<JoinHandle<()>>>>;
+type Scope = Mutex<Option<Vec<(&'static str, JoinHandle<()>)>>>;
 
 fn span_of(name: &'static str, broker_group: Option<BrokerGroupId>) -> Span {
     tracing::info_span!(parent: None, "task", name, broker_group = broker_group.map(|id| id.0))
@@ -68,15 +68,16 @@ impl Tasks {
         let Some(scope) = &self.scope else { return };
         match &mut *scope.lock() {
             Some(running) => {
-                running.retain(|task| !task.is_finished());
-                running.push(task);
+                running.retain(|(_, task)| !task.is_finished());
+                running.push((name, task));
             }
             None => task.abort(),
         }
     }
 
-    /// A handle whose tasks can be ended together, by [`Tasks::end`].
-    pub(crate) fn scope(&self) -> Self {
+    /// A handle whose tasks can be cancelled together. They do not end with the scope of `self`.
+    #[must_use]
+    pub fn scope(&self) -> Self {
         Self { fatal: self.fatal.clone(), scope: Some(Arc::new(Mutex::new(Some(Vec::new())))) }
     }
 
@@ -85,11 +86,22 @@ impl Tasks {
         Self { fatal: self.fatal.clone(), scope: None }
     }
 
-    /// Cancels the tasks of this scope, and waits until they are dropped. Later ones are cancelled at once.
-    pub(crate) async fn end(&self) {
+    /// The names of this scope's tasks that have not finished.
+    #[must_use]
+    pub fn running(&self) -> Vec<&'static str> {
+        let Some(scope) = &self.scope else { return Vec::new() };
+        scope.lock().iter().flatten().filter(|(_, task)| !task.is_finished()).map(|(name, _)| *name).collect()
+    }
+
+    /// Cancels the tasks of this scope, and returns them. Each stops when it next yields. Later ones are cancelled at once.
+    pub fn cancel(&self) -> Vec<JoinHandle<()>> {
         let running = self.scope.as_ref().and_then(|scope| scope.lock().take()).unwrap_or_default();
-        running.iter().for_each(JoinHandle::abort);
-        for task in running {
+        running.into_iter().map(|(_, task)| task).inspect(JoinHandle::abort).collect()
+    }
+
+    /// Cancels the tasks of this scope, and waits until they are dropped.
+    pub(crate) async fn end(&self) {
+        for task in self.cancel() {
             // The only error is the cancellation.
             let _ = task.await;
         }

@@ -1,7 +1,6 @@
 //! The reads of a partition. [`reader`] is the part that all consumers share.
 
 pub(crate) mod boundary;
-pub(crate) mod failures;
 mod fetch;
 pub(crate) mod list_offsets;
 mod pull;

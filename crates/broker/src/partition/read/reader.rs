@@ -23,11 +23,11 @@ use crate::api::{AbortedTransaction, EpochCheck, ItemResult, TopicRef};
 use crate::error::BrokerError;
 use crate::metadata::image::{PartitionLocation, Topic};
 use crate::partition::PartitionService;
-use crate::partition::read::failures::ReadFailures;
-use crate::partition::tiered::{Access, LOAD_WAIT, Miss, ReadError, ReadResult};
+use crate::partition::tiered::{Access, LOAD_WAIT, Miss, ReadError, ReadResult, RunCache};
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::purgatory::Registration;
 use crate::replica::read::{self, BatchRef};
+use crate::replica::term::LeaderTerm;
 use crate::replica::{PARK_MAX, Replica, Waiter, disk_read, storage};
 
 /// Rows of the consume queue that are read before the size of the batches is known.
@@ -44,6 +44,7 @@ pub(crate) struct PartitionReader {
     pub(crate) topic: Arc<Topic>,
     pub(crate) partition: TopicPartition,
     pub(crate) replica: Arc<Replica>,
+    pub(crate) run_cache: Arc<RunCache>,
 }
 
 /// The end offsets of a partition at this replica: `last_stable_offset <= high_watermark <= log_end`.
@@ -113,7 +114,7 @@ enum RangeEnd {
 impl PartitionService {
     pub(crate) fn reader(&self, topic: &TopicRef, partition: i32) -> ItemResult<PartitionReader> {
         let PartitionLocation { topic, partition, group, .. } = self.metadata.locate(topic, partition)?;
-        Ok(PartitionReader { topic, partition, replica: self.replicas.get(group)? })
+        Ok(PartitionReader { topic, partition, replica: self.replicas.get(group)?, run_cache: self.run_cache.clone() })
     }
 
     pub(crate) fn reader_by_id(&self, partition: TopicPartition) -> ItemResult<PartitionReader> {
@@ -125,6 +126,18 @@ impl PartitionReader {
     /// Checks that this node leads the partition under a valid lease. It waits briefly for a new leader's barrier.
     pub(crate) async fn check_leader(&self) -> ItemResult<EndOffsets> {
         self.check_leader_epoch(EpochCheck::default(), Instant::now() + PARK_MAX).await
+    }
+
+    /// As [`Self::check_leader`], for a caller that needs the state of the term.
+    pub(crate) async fn leader_term(&self) -> ItemResult<Arc<LeaderTerm>> {
+        let term = self.leased_term(Instant::now() + PARK_MAX).await?;
+        self.leader_offsets(term.number)?;
+        Ok(term)
+    }
+
+    async fn leased_term(&self, deadline: Instant) -> ItemResult<Arc<LeaderTerm>> {
+        let term = self.replica.served_term(deadline).await?;
+        if term.has_lease() { Ok(term) } else { Err(BrokerError::NotLeader { leader: None, epoch: None }) }
     }
 
     /// Checks that this node may answer a Kafka client: as the leader, or as a follower if `check` allows that.
@@ -148,10 +161,7 @@ impl PartitionReader {
 
     /// As [`Self::check_leader`], and checks the client's leader epoch.
     async fn check_leader_epoch(&self, epoch: EpochCheck, deadline: Instant) -> ItemResult<EndOffsets> {
-        let term = self.replica.served_term(deadline).await?;
-        if !self.replica.group().lease_is_valid(term) {
-            return Err(BrokerError::NotLeader { leader: None, epoch: None });
-        }
+        let term = self.leased_term(deadline).await?.number;
         let current = term.leader_epoch();
         match epoch.current_leader_epoch {
             Some(found) if found < current => Err(BrokerError::FencedLeaderEpoch { found, current }),
@@ -239,7 +249,7 @@ impl PartitionReader {
 
     pub(super) fn record_failure(&self, offset: Offset, error: &BrokerError) {
         if let BrokerError::Storage(cause) = error
-            && self.replica.state::<ReadFailures>().record(self.partition, cause, Instant::now())
+            && self.replica.read_failures.record(self.partition, cause, Instant::now())
         {
             let (topic, partition) = (&self.topic.row.name, self.partition.partition);
             tracing::error!(%topic, partition, %offset, "consumers are stuck at unreadable records: {cause}");

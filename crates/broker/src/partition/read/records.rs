@@ -191,7 +191,7 @@ fn read_page(
         let mut skipped_bytes = 0;
         let skip = |index, size_bytes| {
             skipped_bytes += size_bytes;
-            replica.count_unreadable();
+            replica.counters.oversized_records.inc();
             let offset = batch.view().base_offset().plus(i64::from(index));
             tracing::warn!(%partition, %offset, size_bytes, "skipped a record that is too large for RocketMQ consumers");
         };
@@ -308,11 +308,20 @@ mod tests {
 
     use super::*;
     use crate::metadata::image::Topic;
+    use crate::partition::tiered::RunCache;
+    use crate::replica::LightQueueListener;
+
+    struct NoListener;
+
+    impl LightQueueListener for NoListener {
+        fn term_changed(&self) {}
+        fn light_message_added(&self, _: &duolog_record::light::LightQueue, _: Offset) {}
+    }
 
     /// A missing record would count as consumed.
     #[test]
     fn not_yet_visible_record_is_not_reported_deleted() {
-        let (replica, ..) = Replica::new(BrokerGroupId(1), NodeId(0), Vec::new(), Vec::new());
+        let (replica, ..) = Replica::new(BrokerGroupId(1), NodeId(0), Arc::new(NoListener));
         let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
         let (partitions, config) = (vec![replica.id()], TopicConfig::default());
         let row = CatalogTopic {
@@ -325,8 +334,12 @@ mod tests {
             created: TimestampMs(1),
             version: 1,
         };
-        let reader =
-            PartitionReader { topic: Topic::new(partition.topic, row, Arc::default()).into(), partition, replica };
+        let reader = PartitionReader {
+            topic: Topic::new(partition.topic, row, Arc::default()).into(),
+            partition,
+            replica,
+            run_cache: RunCache::new(0).into(),
+        };
         assert!(reader.record_at(Offset(5), Offset(5)).is_err());
     }
 }

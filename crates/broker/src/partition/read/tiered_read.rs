@@ -15,7 +15,7 @@ use crate::activity::Volume;
 use crate::api::{ItemResult, NameSearch};
 use crate::filter::CompiledFilter;
 use crate::partition::read::reader::{BatchFacts, Batches, PartitionReader, ReadLimits};
-use crate::partition::tiered::{Access, CachedRun, Part, ReadResult, RunCache, Wanted};
+use crate::partition::tiered::{Access, CachedRun, Part, ReadResult, Wanted};
 use crate::replica::{disk_read, storage};
 
 /// The most runs that one read skips by their tags, and that one search by name loads the index of.
@@ -39,9 +39,9 @@ impl PartitionReader {
         Ok(runs)
     }
 
-    /// See [`RunCache::load`].
+    /// See [`crate::partition::tiered::RunCache::load`].
     pub(super) async fn load_run(&self, run: RunRow, part: Part) -> ItemResult<CachedRun> {
-        let loaded = self.replica.state::<RunCache>().load(&Wanted { partition: self.partition, run, part }).await;
+        let loaded = self.run_cache.load(&Wanted { partition: self.partition, run, part }).await;
         loaded.inspect_err(|error| self.record_failure(run.base_offset, error))
     }
 
@@ -53,7 +53,7 @@ impl PartitionReader {
         limits: ReadLimits,
         mut facts: Option<&mut Vec<BatchFacts>>,
     ) -> ReadResult<Batches> {
-        let (cache, partition) = (self.replica.state::<RunCache>(), self.partition);
+        let (cache, partition) = (&self.run_cache, self.partition);
         let (mut read, mut next) = (Batches::default(), tiered.start);
         // Retention may have passed the offsets that were asked for.
         let needed_end = limits.needed_end.max(next.plus(1)).min(tiered.end);

@@ -21,7 +21,6 @@ use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{GroupConfig, MessageType, Offset};
 use tokio::time::Instant;
 
-use super::queues::Queue;
 use crate::api::ItemResult;
 use crate::api::messages::DeliveredMessage;
 use crate::api::properties::text;
@@ -30,7 +29,9 @@ use crate::metadata::consumers;
 use crate::metadata::image::Topic;
 use crate::partition::read::reader::PartitionReader;
 use crate::pop::PopService;
-use crate::replica::{Replica, storage};
+use crate::replica::storage;
+use crate::replica::term::LeaderTerm;
+use crate::replica::term::queues::Queue;
 
 pub(crate) use pull::FindLightCommits;
 pub(crate) use retention::{overdue_lite_topics, run as trim_light_queues};
@@ -61,10 +62,10 @@ impl Binding {
 }
 
 /// Prepares a locked queue for [`cursor`]. Returns its [`PopQueue::lite_epoch`].
-pub(super) async fn enter(replica: &Replica, queue: &mut Queue) -> ItemResult<u64> {
-    if let Some(barrier) = queue.pop.lite_barrier(replica.clock().now()) {
+pub(super) async fn enter(term: &LeaderTerm, queue: &mut Queue) -> ItemResult<u64> {
+    if let Some(barrier) = queue.pop.lite_barrier(term.replica.clock().now()) {
         queue.is_unbound = false;
-        replica.pop_queues().submit(queue, barrier).await.map_err(|_| replica.not_leader())??;
+        term.update_queue(queue, barrier).wait().await?;
         queue.pop.pass_lite_barrier(rand::random());
     }
     Ok(queue.pop.lite_epoch().expect("a barrier was passed"))
@@ -73,6 +74,7 @@ pub(super) async fn enter(replica: &Replica, queue: &mut Queue) -> ItemResult<u6
 /// Prepares a locked queue for a scan of the partition.
 pub(super) async fn leave(
     service: &PopService,
+    term: &LeaderTerm,
     partition: &PartitionReader,
     queue: &mut Queue,
     deadline: Instant,
@@ -93,7 +95,7 @@ pub(super) async fn leave(
     queue.is_unbound = true;
     if let Some(update) = queue.pop.leave_lite(system.clock().now()) {
         // If it fails, so do all later updates of the queue.
-        drop(partition.replica.pop_queues().submit(queue, update));
+        drop(term.update_queue(queue, update));
     }
     Ok(())
 }
@@ -110,7 +112,7 @@ pub(super) fn cursor(tables: &dyn TableReader, queue: &PopQueue, name: &str) -> 
 /// acknowledge. While that is unknown, the committed offset stays. Also drops the deleted messages that nobody receives.
 pub(super) fn progress(
     service: &PopService,
-    replica: &Replica,
+    term: &LeaderTerm,
     queue: &mut Queue,
     committed: Option<&CommittedOffset>,
 ) -> ItemResult<Option<Offset>> {
@@ -119,11 +121,11 @@ pub(super) fn progress(
     if catalog.by_id(partition.topic).is_none_or(|topic| Binding::of(&config, topic) != Binding::Subscribed) {
         return Ok(None);
     }
-    let dropped = queue.pop.drop_deleted(replica.log_start(partition)?, replica.clock().now());
+    let dropped = queue.pop.drop_deleted(term.replica.log_start(partition)?, term.replica.clock().now());
     if !dropped.is_empty() {
-        drop(replica.pop_queues().submit(queue, dropped));
+        drop(term.update_queue(queue, dropped));
     }
-    let end = reader::log_end(&*replica.tables(), partition).map_err(storage)?.unwrap_or_default();
+    let end = reader::log_end(&*term.replica.tables(), partition).map_err(storage)?.unwrap_or_default();
     let first_pending = |order| queue.pop.first_pending(order);
     let known = queue
         .pop

@@ -3,52 +3,49 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use duolog_record::light::LightQueue;
 use duolog_state::command::{Command, LightAction, LightChange, PartitionCommand};
 use duolog_state::rows::{LightMessageRow, LightQueueRow, TopicRow};
 use duolog_state::{StateError, TableReader, reader};
-use duolog_types::{FlushPolicy, Offset, TimestampMs, TopicPartition};
-use tokio::time::{Instant, sleep};
+use duolog_types::{Offset, TimestampMs, TopicPartition};
 
 use crate::api::ItemResult;
 use crate::pop::PopService;
+use crate::replica::term::LeaderTerm;
 use crate::replica::{Replica, disk_read, storage};
 
 /// Queues per read and per command.
 const PAGE_QUEUES: usize = 128;
-const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs until the replica stops.
-pub(crate) async fn run(service: PopService, replica: Arc<Replica>, interval: Duration) {
-    loop {
-        sleep(interval).await;
-        if let Err(error) = check_all(&service, &replica).await {
-            tracing::debug!(%error, "failed to trim light queues; will retry");
-        }
+/// Runs until the term ends.
+pub(crate) async fn run(service: PopService, term: Arc<LeaderTerm>) {
+    if let Err(error) = check_all(&service, &term).await {
+        tracing::debug!(%error, "failed to trim light queues; will retry");
     }
 }
 
-async fn check_all(service: &PopService, replica: &Replica) -> ItemResult<()> {
+async fn check_all(service: &PopService, term: &LeaderTerm) -> ItemResult<()> {
     let (mut from, mut count) = (LightQueue { parent: None, name: String::new() }, 0);
-    while replica.serves() {
-        let page = reader::light_queues(&*replica.tables(), &from, PAGE_QUEUES).map_err(storage)?;
+    loop {
+        let page = reader::light_queues(&*term.replica.tables(), &from, PAGE_QUEUES).map_err(storage)?;
         let Some((last, _)) = page.last() else {
-            replica.light_queue_count.store(count, Ordering::Relaxed);
+            term.light_queue_count.store(count, Ordering::Relaxed);
             break;
         };
         from = successor(last);
         count += page.len() as u64;
         let now = service.replicas.expiry_time();
         let check = || -> Result<Vec<LightChange>, StateError> {
-            page.into_iter().filter_map(|(queue, row)| change(service, replica, queue, row, now).transpose()).collect()
+            page.into_iter()
+                .filter_map(|(queue, row)| change(service, &term.replica, queue, row, now).transpose())
+                .collect()
         };
         let changes = disk_read::cold(check).await.map_err(storage)?;
         if !changes.is_empty() {
             count -= changes.iter().filter(|change| change.action == LightAction::Expire).count() as u64;
             let command = Command::Partitions(PartitionCommand::LightQueues(changes));
-            service.replicas.propose(replica.id(), &command, FlushPolicy::Now, Instant::now() + TIMEOUT).await?;
+            term.propose(&command).await.map_err(|_| term.replica.not_leader())?;
         }
     }
     Ok(())

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::api::ItemResult;
 use crate::api::lite::LiteStart;
 use crate::error::BrokerError;
-use crate::replica::ReplicaListener;
+use crate::replica::LightQueueListener;
 
 /// Maximum subscriptions; about 150 bytes each.
 const SUBSCRIPTIONS_MAX: usize = 1_000_000;
@@ -258,12 +258,8 @@ impl LiteSubscriptions {
     }
 }
 
-impl ReplicaListener for LiteSubscriptions {
-    fn term_started(&self) {
-        self.wake_all();
-    }
-
-    fn term_ended(&self) {
+impl LightQueueListener for LiteSubscriptions {
+    fn term_changed(&self) {
         self.wake_all();
     }
 

@@ -149,13 +149,14 @@ async fn reset(
     start: LiteStart,
 ) -> ItemResult<()> {
     let reader = service.partitions.reader_by_id(partition)?;
-    let (replica, ends) = (&reader.replica, reader.check_leader().await?);
+    let (replica, term) = (&reader.replica, reader.leader_term().await?);
+    let ends = reader.leader_offsets(term.number)?;
     if names.is_empty() {
         return Ok(());
     }
-    let handle = start_position::queue(service, &reader, ends.term, group, Instant::now() + PARK_MAX).await?;
+    let handle = start_position::queue(service, &reader, &term, group, Instant::now() + PARK_MAX).await?;
     let mut queue = handle.lock().await;
-    let subscriber = Subscriber { group, client_id, partition, epoch: enter(replica, &mut queue).await? };
+    let subscriber = Subscriber { group, client_id, partition, epoch: enter(&term, &mut queue).await? };
     let find = || -> Result<Vec<Offset>, StateError> {
         names.iter().map(|name| position(&*replica.tables(), &queue.pop, name, start, ends.log_end)).collect()
     };
@@ -166,9 +167,9 @@ async fn reset(
             queue.pop.seek_lite(&mut update, name, offset);
         }
     }
-    let applied = replica.pop_queues().submit(&queue, update);
+    let applied = term.update_queue(&queue, update);
     drop(queue);
-    applied.await.map_err(|_| replica.not_leader())?
+    applied.wait().await
 }
 
 /// The parent's offset of a position in a lite topic.

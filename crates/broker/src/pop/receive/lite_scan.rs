@@ -9,8 +9,8 @@ use crate::api::ItemResult;
 use crate::partition::read::records::{self, DECOMPRESSED_BYTES_MAX};
 use crate::partition::tiered::ReadResult;
 use crate::pop::lite::{self, Candidate, LiteSubscriptions, Subscriber};
-use crate::pop::queues::Queue;
 use crate::replica::storage;
+use crate::replica::term::queues::Queue;
 
 /// The cost of reading a record. Looking up a lite topic costs 1.
 const RECORD_COST: usize = 4;

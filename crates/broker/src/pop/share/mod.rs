@@ -10,12 +10,9 @@ mod acknowledgements;
 mod connection;
 mod queue;
 mod request;
-mod resets;
 mod sessions;
 mod timers;
 
 pub use connection::ShareConnection;
-pub(crate) use queue::ShareTimers;
-pub(crate) use resets::RESET_QUEUES;
 pub(crate) use sessions::Sessions;
 pub(crate) use timers::run as run_timers;

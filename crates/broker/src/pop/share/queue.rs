@@ -1,65 +1,21 @@
 //! The queue of a share group at the leader, and what follows each change: the update, the timer and the next long poll.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use duolog_coordinator::pop::QueueKind;
 use duolog_record::group::GroupId;
-use duolog_types::{ShareConfig, Term, TimestampMs, TopicPartition};
-use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
+use duolog_types::{ShareConfig, TimestampMs};
 
 use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::partition::read::reader::PartitionReader;
-use crate::partition::share_state;
+use crate::partition::share_state::{self, poll_name};
 use crate::pop::PopService;
-use crate::pop::committed::PublishedOffset;
-use crate::pop::queues::{Queue, QueueHandle};
-use crate::replica::Replica;
-
-/// When the share queues of a broker group need work without a request.
-#[derive(Default)]
-pub(crate) struct ShareTimers {
-    pub(super) due: Mutex<BTreeSet<(TimestampMs, GroupId, TopicPartition)>>,
-    pub(super) changed: Notify,
-}
-
-impl ShareTimers {
-    pub(super) fn set(&self, due: TimestampMs, group: GroupId, partition: TopicPartition) {
-        self.due.lock().insert((due, group, partition));
-        self.changed.notify_one();
-    }
-}
-
-/// A submitted update. Once it is applied, so are all earlier changes of its queue.
-pub(super) struct Commit(pub(super) oneshot::Receiver<ItemResult<()>>);
-
-impl Commit {
-    pub(super) async fn wait(self) -> ItemResult<()> {
-        self.0.await.unwrap_or(Err(BrokerError::LeaderNotAvailable))
-    }
-}
-
-/// The name under which the members wait for records. A RocketMQ group cannot have it, so none takes their wakeups.
-pub(super) fn poll_name(group: &GroupId) -> GroupId {
-    GroupId(["share\0", &group.0].concat())
-}
-
-pub(super) fn load(
-    replica: &Replica,
-    term: Term,
-    group: &GroupId,
-    partition: TopicPartition,
-) -> ItemResult<QueueHandle> {
-    replica.pop_queues().queue(replica, term, QueueKind::Share, group, partition, || {
-        let now = replica.clock().now();
-        Ok((share_state::load(replica, term, group, partition)?, PublishedOffset::nothing(now, None, now), None))
-    })
-}
+use crate::replica::term::LeaderTerm;
+use crate::replica::term::queues::{Commit, Queue, QueueHandle};
 
 /// The queue of a share group in a partition that this node leads.
 pub(super) struct ShareQueue {
-    pub(super) term: Term,
+    pub(super) term: Arc<LeaderTerm>,
     pub(super) handle: QueueHandle,
 }
 
@@ -69,8 +25,8 @@ impl ShareQueue {
         if service.metadata.is_behind(&service.metadata.catalog()) {
             return Err(BrokerError::LeaderNotAvailable);
         }
-        let term = reader.check_leader().await?.term;
-        Ok(Self { term, handle: load(&reader.replica, term, group, reader.partition)? })
+        let term = reader.leader_term().await?;
+        Ok(Self { handle: share_state::open(&term, group, reader.partition)?, term })
     }
 
     /// Changes the queue outside a fetch, and wakes a member if records are available afterwards.
@@ -85,12 +41,12 @@ impl ShareQueue {
         queue.pop.expire_locks(&config, now);
         let result = change(&mut queue, &config, now);
         self.wake_member(reader, &queue, &config, now);
-        (result, publish(service, &reader.replica, &mut queue, now))
+        (result, publish(service, &self.term, &mut queue, now))
     }
 
     /// Wakes one long poll if it can acquire records. That poll wakes the next.
     pub(super) fn wake_member(&self, reader: &PartitionReader, queue: &Queue, config: &ShareConfig, now: TimestampMs) {
-        if let Ok(offsets) = reader.leader_offsets(self.term)
+        if let Ok(offsets) = reader.leader_offsets(self.term.number)
             && queue.pop.first_available(offsets.readable_end(config.isolation), config, now).is_some()
         {
             reader.replica.purgatory().wake_one(reader.partition, &poll_name(queue.pop.group()));
@@ -99,12 +55,12 @@ impl ShareQueue {
 }
 
 /// Submits the changes of a locked queue, if it has any, and sets its timer. The locks that are due at `now` must have expired.
-pub(super) fn publish(service: &PopService, replica: &Replica, queue: &mut Queue, now: TimestampMs) -> Option<Commit> {
+pub(super) fn publish(service: &PopService, term: &LeaderTerm, queue: &mut Queue, now: TimestampMs) -> Option<Commit> {
     let has_letters = !queue.is_storing && queue.pop.dead_letters().next().is_some();
     if let Some(due) = has_letters.then_some(now).or(queue.pop.next_due(now))
         && queue.timer.is_none_or(|timer| due < timer)
     {
-        let (timers, group, partition) = (replica.state::<ShareTimers>(), queue.pop.group(), queue.pop.partition());
+        let (timers, group, partition) = (&term.share_timers, queue.pop.group(), queue.pop.partition());
         if let Some(later) = queue.timer.replace(due) {
             timers.due.lock().remove(&(later, group.clone(), partition));
         }
@@ -112,11 +68,11 @@ pub(super) fn publish(service: &PopService, replica: &Replica, queue: &mut Queue
     }
     let update = queue.pop.share_update(now);
     service.share_sessions.count(queue.pop.take_outcomes());
-    (!update.is_empty()).then(|| Commit(replica.pop_queues().submit(queue, update)))
+    (!update.is_empty()).then(|| term.update_queue(queue, update))
 }
 
 /// Submits an update even if it is empty, for a caller that depends on changes that may still be in flight.
-pub(super) fn barrier(replica: &Replica, queue: &mut Queue, now: TimestampMs) -> Commit {
+pub(super) fn barrier(term: &LeaderTerm, queue: &mut Queue, now: TimestampMs) -> Commit {
     let update = queue.pop.share_update(now);
-    Commit(replica.pop_queues().submit(queue, update))
+    term.update_queue(queue, update)
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::acknowledgements::{ranges, rejection};
 use super::connection::{ShareConnection, Unsent, release};
-use super::queue::{Commit, ShareQueue, barrier, poll_name, publish};
+use super::queue::{ShareQueue, barrier, publish};
 use super::sessions::SessionRef;
 use crate::activity::Volume;
 use crate::api::share::{
@@ -21,10 +21,11 @@ use crate::api::{ItemResult, TopicRef};
 use crate::error::BrokerError;
 use crate::partition::read::reader::{LongPoll, MISS_WAIT, PartitionReader};
 use crate::partition::read::share_read::ShareRead;
+use crate::partition::share_state::poll_name;
 use crate::partition::tiered::{Miss, ReadError};
 use crate::pop::PopService;
-use crate::pop::queues::Queue;
 use crate::replica::PARK_MAX;
+use crate::replica::term::queues::{Commit, Queue};
 
 /// Poll interval after an error. No event signals a regained quorum or a repaired batch.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -243,7 +244,7 @@ impl Call<'_> {
             }
         }
         slot.had_start = true;
-        let end = reader.leader_offsets(led.term)?.readable_end(self.config.isolation);
+        let end = reader.leader_offsets(led.term.number)?.readable_end(self.config.isolation);
         let may_acquire =
             slot.is_fetched && self.records_left > 0 && reader.topic.access(reader.partition.partition).kafka.may_read;
         let first = match (may_acquire, slot.acknowledgements.is_empty()) {
@@ -261,13 +262,13 @@ impl Call<'_> {
                 if may_acquire { self.acquire(reader, &mut queue, end, now) } else { Ok(ShareRecords::default()) };
             let has_records = acquired.as_ref().is_ok_and(|records| !records.acquired.is_empty());
             slot.response.fetched = acquired;
-            let commit = publish(self.service, replica, &mut queue, now);
+            let commit = publish(self.service, &led.term, &mut queue, now);
             if commit.is_some() {
                 led.wake_member(reader, &queue, &self.config, now);
             }
             if has_acknowledged {
                 // A repeated acknowledgement changes nothing, and waits for the first one.
-                slot.acknowledged = Some(commit.unwrap_or_else(|| barrier(replica, &mut queue, now)));
+                slot.acknowledged = Some(commit.unwrap_or_else(|| barrier(&led.term, &mut queue, now)));
             } else if commit.is_some() {
                 slot.latest = commit;
             }

@@ -11,10 +11,11 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
 
-use super::queue::{ShareQueue, ShareTimers, barrier};
+use super::queue::{ShareQueue, barrier};
 use crate::api::ItemResult;
 use crate::pop::{PopService, share_letters};
-use crate::replica::{Replica, disk_read};
+use crate::replica::disk_read;
+use crate::replica::term::LeaderTerm;
 
 /// No wakeup reports a step of the clock.
 const SLEEP_MAX_MS: i64 = 5_000;
@@ -23,26 +24,25 @@ const RETRY_MS: u64 = 500;
 /// The pause after dead letters could not be stored.
 const STORE_PAUSE: Duration = Duration::from_secs(3);
 
-/// Runs until the replica stops.
-pub(crate) async fn run(service: PopService, replica: Arc<Replica>) {
-    let (timers, mut serving) = (replica.state::<ShareTimers>(), replica.subscribe_serving());
-    serving.mark_changed();
+/// Runs until the term ends.
+pub(crate) async fn run(service: PopService, term: Arc<LeaderTerm>) {
+    let timers = &term.share_timers;
     // A slow dead-letter topic must not delay any timer.
     let mut running = FuturesUnordered::<BoxFuture<'_, ()>>::new();
+    running.push(Box::pin(resume(&term)));
     loop {
-        let now = replica.clock().now();
+        let now = term.replica.clock().now();
         let pause_ms = {
             let mut due = timers.due.lock();
             while due.first().is_some_and(|(at, ..)| *at <= now)
                 && let Some((_, group, partition)) = due.pop_first()
             {
-                running.push(Box::pin(fire(&service, &replica, group, partition)));
+                running.push(Box::pin(fire(&service, &term, group, partition)));
             }
             due.first().map(|(at, ..)| (at.0 - now.0).min(SLEEP_MAX_MS).cast_unsigned())
         };
         tokio::select! {
             biased;
-            Ok(()) = serving.changed() => running.push(Box::pin(resume(&replica))),
             Some(()) = running.next() => {}
             () = timers.changed.notified() => {}
             () = sleep(Duration::from_millis(pause_ms.unwrap_or(0))), if pause_ms.is_some() => {}
@@ -51,34 +51,35 @@ pub(crate) async fn run(service: PopService, replica: Arc<Replica>) {
 }
 
 /// Visits every queue at the start of a term, because the previous leader may have left dead letters.
-async fn resume(replica: &Replica) {
-    if replica.subscribe_serving().borrow().is_none() {
-        return;
-    }
-    match disk_read::cold(|| reader::share_queues(&*replica.tables())).await {
+async fn resume(term: &LeaderTerm) {
+    match disk_read::cold(|| reader::share_queues(&*term.replica.tables())).await {
         Ok(queues) => {
             for (group, partition) in queues {
-                replica.state::<ShareTimers>().set(TimestampMs(0), group, partition);
+                term.share_timers.set(TimestampMs(0), group, partition);
             }
         }
-        Err(error) => tracing::error!(broker_group = %replica.id(), %error, "failed to list the share groups"),
+        Err(error) => tracing::error!(broker_group = %term.replica.id(), %error, "failed to list the share groups"),
     }
 }
 
-async fn fire(service: &PopService, replica: &Replica, group: GroupId, partition: TopicPartition) {
-    if visit(service, &group, partition).await.is_err() && matches!(replica.ends(partition), Ok(Some(_))) {
-        replica.state::<ShareTimers>().set(service.after(RETRY_MS), group, partition);
+async fn fire(service: &PopService, term: &LeaderTerm, group: GroupId, partition: TopicPartition) {
+    if visit(service, term, &group, partition).await.is_err() && matches!(term.replica.ends(partition), Ok(Some(_))) {
+        term.share_timers.set(service.after(RETRY_MS), group, partition);
     }
 }
 
-async fn visit(service: &PopService, group: &GroupId, partition: TopicPartition) -> ItemResult<()> {
+async fn visit(service: &PopService, term: &LeaderTerm, group: &GroupId, partition: TopicPartition) -> ItemResult<()> {
     let reader = service.partitions.reader_by_id(partition)?;
     let led = ShareQueue::of(service, &reader, group).await?;
+    if led.term.number != term.number {
+        // This task is being cancelled, and would leave `is_storing` set in the next term.
+        return Ok(());
+    }
     let expire = led.change(service, &reader, |queue, _, now| {
         queue.timer = None;
         let letters: Vec<_> = queue.pop.dead_letters().take_while(|_| !queue.is_storing).collect();
         queue.is_storing |= !letters.is_empty();
-        (!letters.is_empty()).then(|| (letters, barrier(&reader.replica, queue, now)))
+        (!letters.is_empty()).then(|| (letters, barrier(term, queue, now)))
     });
     let (letters, mut commit) = expire.await;
     if let Some((letters, decided)) = letters {

@@ -11,36 +11,36 @@ const GRACE_MS: i64 = 10_000;
 
 /// Whether an offset was committed externally since the group's last activity. A later publication would have replaced
 /// it.
-pub(super) fn is_foreign(committed: &CommittedOffset, seen: TimestampMs) -> bool {
+pub(crate) fn is_foreign(committed: &CommittedOffset, seen: TimestampMs) -> bool {
     committed.metadata != MARK && committed.commit_timestamp.0 > seen.0.saturating_sub(GRACE_MS)
 }
 
 /// A committed offset that is marked as the broker's own: no queue seeks to it.
-pub(super) fn own_commit(offset: Offset, commit_timestamp: TimestampMs) -> CommittedOffset {
+pub(crate) fn own_commit(offset: Offset, commit_timestamp: TimestampMs) -> CommittedOffset {
     CommittedOffset::new(offset, MARK.to_owned(), commit_timestamp)
 }
 
 /// The offset sync state of a queue.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PublishedOffset {
+pub(crate) struct PublishedOffset {
     /// The last published progress, if any.
-    pub(super) offset: Option<Offset>,
+    pub(crate) offset: Option<Offset>,
     /// The group's last activity before the queue was loaded. The load time would be wrong: the load may have
     /// missed an earlier commit.
-    pub(super) since: TimestampMs,
+    pub(crate) since: TimestampMs,
     /// The last external commit that the queue followed.
     followed: Option<(Offset, TimestampMs)>,
     /// The time of the last refresh.
-    pub(super) alive: TimestampMs,
+    pub(crate) alive: TimestampMs,
 }
 
 impl PublishedOffset {
     /// The state of a newly loaded queue; `followed` is the commit that it starts at, if any.
-    pub(super) fn nothing(since: TimestampMs, followed: Option<&CommittedOffset>, now: TimestampMs) -> Self {
+    pub(crate) fn nothing(since: TimestampMs, followed: Option<&CommittedOffset>, now: TimestampMs) -> Self {
         Self { offset: None, since, followed: followed.map(offset_and_time), alive: now }
     }
 
-    pub(super) fn is_new_commit(&self, committed: &CommittedOffset) -> bool {
+    pub(crate) fn is_new_commit(&self, committed: &CommittedOffset) -> bool {
         is_foreign(committed, self.since) && self.followed != Some(offset_and_time(committed))
     }
 }

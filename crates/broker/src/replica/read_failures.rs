@@ -32,7 +32,7 @@ impl Failures {
 
 impl ReadFailures {
     /// Records a failed read. Returns whether the partition's failures have just become lasting.
-    pub(super) fn record(&self, partition: TopicPartition, cause: &str, now: Instant) -> bool {
+    pub(crate) fn record(&self, partition: TopicPartition, cause: &str, now: Instant) -> bool {
         let mut all = self.0.lock();
         let old = all.get(&partition).filter(|old| now < old.last_at + QUIET);
         let new = Failures { first_at: old.map_or(now, |old| old.first_at), last_at: now, cause: cause.to_owned() };

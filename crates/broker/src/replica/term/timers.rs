@@ -13,14 +13,12 @@ use duolog_types::TimestampMs;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::replica::{Replica, ReplicaListener};
-
 /// Notifies the leader's tasks of stored deferred messages.
 pub(crate) struct Timers {
-    pub(super) deliveries: LowTime,
-    pub(super) check_backs: LowTime,
-    pub(super) in_doubt: LowTime,
-    pub(super) publications: LowTime,
+    pub(crate) deliveries: LowTime,
+    pub(crate) check_backs: LowTime,
+    pub(crate) in_doubt: LowTime,
+    pub(crate) publications: LowTime,
     /// The wakeup time of the delivery task; `i64::MAX` while it is awake.
     sleeps_until: AtomicI64,
     earlier: Notify,
@@ -39,15 +37,9 @@ impl Default for Timers {
     }
 }
 
-impl ReplicaListener for Timers {
-    /// Resets the lower bounds when this node becomes leader.
-    fn term_started(&self) {
-        for timers in [&self.deliveries, &self.check_backs, &self.in_doubt, &self.publications] {
-            timers.lower_to(TimestampMs(i64::MIN));
-        }
-    }
-
-    fn timer_set(&self, kind: TimerKind, time: TimestampMs) {
+impl Timers {
+    /// Notes that a prepared record has a new timer.
+    pub(super) fn timer_set(&self, kind: TimerKind, time: TimestampMs) {
         match kind {
             TimerKind::InDoubt => self.in_doubt.lower_to(time),
             TimerKind::Publication => self.publications.lower_to(time),
@@ -56,7 +48,7 @@ impl ReplicaListener for Timers {
     }
 
     /// Notes that a deferred message has been applied.
-    fn deferred_stored(&self, deferred: Deferred) {
+    pub(super) fn deferred_stored(&self, deferred: Deferred) {
         match deferred.reason {
             DeferredReason::Half => self.check_backs.lower_to(deferred.time),
             DeferredReason::CheckBack(..) => self.in_doubt.lower_to(deferred.time),
@@ -68,27 +60,25 @@ impl ReplicaListener for Timers {
             }
         }
     }
-}
 
-impl Timers {
     /// Called before a delivery scan: every new timer now triggers a wakeup.
-    pub(super) fn wake_up(&self) {
+    pub(crate) fn wake_up(&self) {
         self.sleeps_until.store(i64::MAX, Ordering::SeqCst);
     }
 
     /// Called after a delivery scan: only timers before `until` trigger a wakeup.
-    pub(super) fn fall_asleep(&self, until: TimestampMs) {
+    pub(crate) fn fall_asleep(&self, until: TimestampMs) {
         self.sleeps_until.store(until.0, Ordering::SeqCst);
     }
 
     /// Waits until an earlier timer is stored.
-    pub(super) async fn earlier(&self) {
+    pub(crate) async fn earlier(&self) {
         self.earlier.notified().await;
     }
 }
 
 /// A lower bound for the timers of one kind.
-pub(super) struct LowTime {
+pub(crate) struct LowTime {
     /// The earliest time stored since the last scan began.
     lowest: AtomicI64,
     /// The first timer that the last scan found.
@@ -109,40 +99,27 @@ impl Default for LowTime {
 
 impl LowTime {
     /// Notes a new timer.
-    pub(super) fn lower_to(&self, time: TimestampMs) {
+    pub(crate) fn lower_to(&self, time: TimestampMs) {
         if self.lowest.fetch_min(time.0, Ordering::SeqCst) == i64::MAX {
             self.first_stored.notify_one();
         }
     }
 
     /// Waits until a timer may exist: the last scan found one, or one was stored since. Only one task may wait.
-    pub(super) async fn wait_for_timer(&self) {
+    pub(crate) async fn wait_for_timer(&self) {
         while self.bound() == TimestampMs(i64::MAX) {
             self.first_stored.notified().await;
         }
     }
 
-    /// Waits until this node leads and a timer may exist. Returns `false` if the replica has stopped.
-    pub(super) async fn wait_as_leader(&self, replica: &Replica) -> bool {
-        let mut serving = replica.subscribe_serving();
-        loop {
-            let is_serving = serving.borrow_and_update().is_some();
-            tokio::select! {
-                biased;
-                changed = serving.changed() => if changed.is_err() { return false },
-                () = self.wait_for_timer(), if is_serving => return true,
-            }
-        }
-    }
-
     /// No timer is earlier than this.
-    pub(super) fn bound(&self) -> TimestampMs {
+    pub(crate) fn bound(&self) -> TimestampMs {
         let known = self.known.lock();
         known.0.min(TimestampMs(self.lowest.load(Ordering::SeqCst)))
     }
 
     /// Reads the first timers, passing the lower bound to `read`. The next scan covers timers stored during this one.
-    pub(super) fn scan(
+    pub(crate) fn scan(
         &self,
         read: impl FnOnce((TimestampMs, Address)) -> Result<Vec<Timer>, StateError>,
     ) -> Result<Vec<Timer>, StateError> {

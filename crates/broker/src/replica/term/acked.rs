@@ -9,20 +9,20 @@ const GENERATION: usize = 100_000;
 
 /// Two generations of receipts: when the newer one is full, the older one is dropped.
 #[derive(Default)]
-pub(super) struct AckedReceipts {
+pub(crate) struct AckedReceipts {
     newer: HashSet<u128>,
     older: HashSet<u128>,
 }
 
 impl AckedReceipts {
-    pub(super) fn insert(&mut self, receipt: (DeliveryId, Offset)) {
+    pub(crate) fn insert(&mut self, receipt: (DeliveryId, Offset)) {
         if self.newer.len() >= GENERATION {
             self.older = std::mem::take(&mut self.newer);
         }
         self.newer.insert(key(receipt));
     }
 
-    pub(super) fn contains(&self, receipt: (DeliveryId, Offset)) -> bool {
+    pub(crate) fn contains(&self, receipt: (DeliveryId, Offset)) -> bool {
         self.newer.contains(&key(receipt)) || self.older.contains(&key(receipt))
     }
 }

@@ -4,17 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_state::command::{TransactionResult, TransactionUpdate};
-use duolog_state::reader;
 use duolog_state::rows::TransactionRow;
-use duolog_types::{TimestampMs, TransactionMarker, TransactionalId};
+use duolog_types::{TimestampMs, TransactionMarker};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use crate::api::ItemResult;
 use crate::error::BrokerError;
-use crate::replica::service_shard::ServiceShard;
-use crate::replica::storage;
 
 /// Capacity of the driver's queue.
 const UPDATES_MAX: usize = 4_096;
@@ -24,11 +21,8 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// An update for the driver to propose. A dropped sender means that its outcome is unknown.
 pub(crate) type QueuedUpdate = (TransactionUpdate, oneshot::Sender<TransactionResult>);
 
-/// The coordinator of the transactional ids that hash to one broker group. Active only on its leader.
-pub(crate) type Shard = ServiceShard<ShardState>;
-
-/// What a [`Shard`] keeps in its replica.
-pub(crate) struct ShardState {
+/// What the requests of transactions share with the driver.
+pub(crate) struct Transactions {
     updates: mpsc::Sender<QueuedUpdate>,
     /// For prepared transactions: whether all participants have the marker. The next update of the id stores that fact,
     /// which saves a log entry per transaction.
@@ -36,34 +30,24 @@ pub(crate) struct ShardState {
     pub(crate) stats: Mutex<TransactionStats>,
 }
 
-/// The metrics of a shard.
+/// The metrics of a coordinator.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct TransactionStats {
     /// Transactions that are ongoing or still need markers.
     pub(crate) open: u64,
     /// When the oldest of them began.
     pub(crate) oldest: Option<TimestampMs>,
-    /// Transactions that this node has completed since it started.
-    pub(crate) commits: u64,
-    pub(crate) aborts: u64,
 }
 
-impl ShardState {
+impl Transactions {
     /// Returns the state and the queue of its driver.
-    pub(crate) fn new() -> (Self, mpsc::Receiver<QueuedUpdate>) {
+    pub(super) fn new() -> (Self, mpsc::Receiver<QueuedUpdate>) {
         let (updates, queue) = mpsc::channel(UPDATES_MAX);
         (Self { updates, written: Mutex::default(), stats: Mutex::default() }, queue)
     }
-}
 
-impl Shard {
-    /// The applied row of an id.
-    pub(super) fn row(&self, id: &TransactionalId) -> ItemResult<Option<TransactionRow>> {
-        reader::transaction(&*self.replica.tables(), id).map_err(storage)
-    }
-
-    /// Proposes an update and returns its result once it is applied.
-    pub(super) async fn propose(&self, update: TransactionUpdate) -> ItemResult<TransactionResult> {
+    /// Queues an update for the driver, and returns its result once it is applied.
+    pub(crate) async fn update(&self, update: TransactionUpdate) -> ItemResult<TransactionResult> {
         let (reply, result) = oneshot::channel();
         let applied = async {
             self.updates.send((update, reply)).await.ok()?;
@@ -73,23 +57,23 @@ impl Shard {
     }
 
     /// The marker of a prepared transaction, if all participants have it.
-    pub(super) fn written(&self, row: &TransactionRow) -> Option<TransactionMarker> {
+    pub(crate) fn written(&self, row: &TransactionRow) -> Option<TransactionMarker> {
         row.marker().filter(|marker| self.written.lock().get(marker).is_some_and(|is_written| *is_written.borrow()))
     }
 
-    pub(super) fn set_written(&self, marker: TransactionMarker) {
+    pub(crate) fn set_written(&self, marker: TransactionMarker) {
         self.written.lock().entry(marker).or_default().send_replace(true);
     }
 
     /// Waits until all participants have the marker. It may return earlier.
-    pub(super) async fn until_written(&self, marker: TransactionMarker) {
+    pub(crate) async fn until_written(&self, marker: TransactionMarker) {
         let mut is_written = self.written.lock().entry(marker).or_default().subscribe();
         // An error means that the marker is no longer tracked.
         let _ = is_written.wait_for(|is_written| *is_written).await;
     }
 
     /// Stops tracking the other markers.
-    pub(super) fn retain_markers(&self, is_needed: impl Fn(&TransactionMarker) -> bool) {
+    pub(crate) fn retain_markers(&self, is_needed: impl Fn(&TransactionMarker) -> bool) {
         self.written.lock().retain(|marker, _| is_needed(marker));
     }
 }

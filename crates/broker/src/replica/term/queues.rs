@@ -5,32 +5,31 @@ use std::sync::Arc;
 
 use duolog_coordinator::pop::{PopQueue, PopUpdate, QueueKind};
 use duolog_record::group::GroupId;
-use duolog_types::{DeliveryId, Offset, Term, TimestampMs, TopicPartition};
+use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::acked::AckedReceipts;
-use super::committed::PublishedOffset;
+use super::published::PublishedOffset;
 use crate::api::ItemResult;
 use crate::error::BrokerError;
-use crate::replica::{Replica, ReplicaListener};
+use crate::replica::Replica;
+use crate::replica::term::LeaderTerm;
 
 /// Bounds of the per-queue response cache for retries with the same attempt id. A response is kept while any of its
 /// messages is in flight. The cache is pruned when it has doubled, starting at the lower bound.
 const ATTEMPTS_REMEMBERED: std::ops::RangeInclusive<usize> = 64..=1_024;
 
-/// The epoch of a set of queues. It ends with the term or when an update fails.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct QueueEpoch {
-    pub(crate) term: Term,
-    number: u64,
-}
+/// The epoch of a term's queues. It ends when an update fails.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct QueueEpoch(u64);
 
 /// An update waiting to be proposed.
-pub(crate) struct Submitted {
+pub(crate) struct QueueUpdate {
     pub(crate) queue_epoch: QueueEpoch,
     pub(crate) update: PopUpdate,
-    pub(crate) reply: oneshot::Sender<ItemResult<()>>,
+    /// It is dropped unless the update is applied.
+    pub(crate) reply: oneshot::Sender<()>,
 }
 
 /// The pop state of one consumer group in one partition, plus leader-only state.
@@ -41,17 +40,17 @@ pub(crate) struct Queue {
     /// The cache size that triggers pruning.
     prune_at: usize,
     /// The offset sync state.
-    pub(super) published: PublishedOffset,
+    pub(crate) published: PublishedOffset,
     /// The pending result of a seek to an external commit.
-    pub(super) seeking: Option<oneshot::Receiver<ItemResult<()>>>,
+    pub(crate) seeking: Option<oneshot::Receiver<()>>,
     /// Whether a consumer has polled since the last refresh.
-    pub(super) is_used: bool,
+    pub(crate) is_used: bool,
     /// In a LITE topic: whether the newest catalog confirmed that the group does not consume by lite topic.
-    pub(super) is_unbound: bool,
+    pub(crate) is_unbound: bool,
     /// In a share group: the time for which its timer is set.
-    pub(super) timer: Option<TimestampMs>,
+    pub(crate) timer: Option<TimestampMs>,
     /// In a share group: whether dead letters are being stored.
-    pub(super) is_storing: bool,
+    pub(crate) is_storing: bool,
 }
 
 impl Queue {
@@ -59,7 +58,7 @@ impl Queue {
         pop: PopQueue,
         queue_epoch: QueueEpoch,
         published: PublishedOffset,
-        seeking: Option<oneshot::Receiver<ItemResult<()>>>,
+        seeking: Option<oneshot::Receiver<()>>,
     ) -> Self {
         Self {
             pop,
@@ -81,7 +80,7 @@ impl Queue {
     }
 
     /// Evicts a delivery that the consumer rejected in whole or in part, so that no retry gets it.
-    pub(super) fn remove_attempt(&mut self, delivery: DeliveryId) {
+    pub(crate) fn remove_attempt(&mut self, delivery: DeliveryId) {
         self.delivery_of_attempt.retain(|(_, known)| *known != delivery);
     }
 
@@ -102,19 +101,20 @@ impl Queue {
 
 pub(crate) type QueueHandle = Arc<tokio::sync::Mutex<Queue>>;
 
-/// All queues of a broker group. They live for a term at most.
+/// All queues of a term.
 ///
 /// A queue runs ahead of the applied state by its proposed updates. If a proposal fails within a term (a full disk), no
 /// dependent update may follow, or the cursor would pass undelivered messages. The epoch of all queues therefore ends:
 /// unproposed updates are rejected, and the queues are reloaded once nothing is in flight.
-pub(crate) struct PopQueues {
+pub(crate) struct Queues {
     inner: Mutex<Inner>,
-    submit: mpsc::UnboundedSender<Submitted>,
 }
 
 #[derive(Default)]
 struct Inner {
-    queue_epoch: Option<QueueEpoch>,
+    /// `None` once the term has stopped.
+    proposer: Option<mpsc::UnboundedSender<QueueUpdate>>,
+    queue_epoch: QueueEpoch,
     queues: HashMap<(QueueKind, GroupId, TopicPartition), QueueHandle>,
     /// Updates of all epochs of this term that are queued or in flight.
     in_flight: usize,
@@ -124,145 +124,157 @@ struct Inner {
 }
 
 impl Inner {
-    fn send(
-        &mut self,
-        submit: &mpsc::UnboundedSender<Submitted>,
-        queue_epoch: QueueEpoch,
-        update: PopUpdate,
-        reply: oneshot::Sender<ItemResult<()>>,
-    ) {
-        self.in_flight += 1;
-        // If the node is stopping, the closed channel drops the reply and the waiter sees that.
-        let _ = submit.send(Submitted { queue_epoch, update, reply });
+    fn send(&mut self, queue_epoch: QueueEpoch, update: PopUpdate) -> oneshot::Receiver<()> {
+        let (reply, response) = oneshot::channel();
+        if let Some(proposer) = self.proposer.as_ref().filter(|_| self.queue_epoch == queue_epoch) {
+            self.in_flight += 1;
+            // A closed channel drops the reply, and the waiter sees that.
+            let _ = proposer.send(QueueUpdate { queue_epoch, update, reply });
+        }
+        response
     }
 }
 
-impl PopQueues {
+impl Queues {
     /// Returns the queues and the receiver of their updates.
-    pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<Submitted>) {
-        let (submit, submitted) = mpsc::unbounded_channel();
-        (Self { inner: Mutex::new(Inner::default()), submit }, submitted)
+    pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<QueueUpdate>) {
+        let (proposer, updates) = mpsc::unbounded_channel();
+        (Self { inner: Mutex::new(Inner { proposer: Some(proposer), ..Inner::default() }) }, updates)
+    }
+
+    /// Rejects all later updates.
+    pub(super) fn close(&self) {
+        self.inner.lock().proposer = None;
+    }
+
+    pub(super) fn remove_partitions(&self, deleted: &BTreeSet<TopicPartition>) {
+        self.inner.lock().queues.retain(|(.., known), _| !deleted.contains(known));
     }
 
     /// The queue of a RocketMQ group in a partition, when it is loaded.
-    pub(super) fn find(&self, term: Term, group: &GroupId, partition: TopicPartition) -> Option<QueueHandle> {
-        let inner = self.inner.lock();
-        let is_current = !inner.has_failed && inner.queue_epoch.is_some_and(|queue_epoch| queue_epoch.term == term);
-        if is_current { inner.queues.get(&(QueueKind::Pop, group.clone(), partition)).cloned() } else { None }
+    pub(crate) fn find(&self, group: &GroupId, partition: TopicPartition) -> Option<QueueHandle> {
+        self.inner.lock().queues.get(&(QueueKind::Pop, group.clone(), partition)).cloned()
     }
 
-    /// The queue of a group in a partition that this node serves in `term`. If it is not loaded, `load` returns
+    /// The queue of a group in a partition. If it is not loaded, `load` returns
     /// its state and the update to replicate first.
-    pub(super) fn queue(
+    pub(crate) fn queue(
         &self,
-        replica: &Replica,
-        term: Term,
         kind: QueueKind,
         group: &GroupId,
         partition: TopicPartition,
         load: impl FnOnce() -> ItemResult<(PopQueue, PublishedOffset, Option<PopUpdate>)>,
     ) -> ItemResult<QueueHandle> {
         let mut inner = self.inner.lock();
-        if inner.queue_epoch.is_some_and(|queue_epoch| queue_epoch.term > term) {
-            return Err(replica.not_leader());
-        }
-        if inner.queue_epoch.is_none_or(|queue_epoch| queue_epoch.term < term) {
-            // Entries of earlier terms are either applied or lost.
-            *inner = Inner { queue_epoch: Some(QueueEpoch { term, number: 0 }), ..Inner::default() };
-        }
         if inner.has_failed {
             return Err(BrokerError::LeaderNotAvailable);
         }
-        let queue_epoch = inner.queue_epoch.unwrap_or(QueueEpoch { term, number: 0 });
+        let queue_epoch = inner.queue_epoch;
         if let Some(queue) = inner.queues.get(&(kind, group.clone(), partition)) {
             return Ok(queue.clone());
         }
         let (pop, published, first) = load()?;
         // A failure ends the queue's epoch.
-        let seeking = first.map(|update| {
-            let (reply, response) = oneshot::channel();
-            inner.send(&self.submit, queue_epoch, update, reply);
-            response
-        });
+        let seeking = first.map(|update| inner.send(queue_epoch, update));
         let queue = Arc::new(tokio::sync::Mutex::new(Queue::new(pop, queue_epoch, published, seeking)));
         inner.queues.insert((kind, group.clone(), partition), queue.clone());
         Ok(queue)
     }
 
     /// Every queue of a RocketMQ group in the term.
-    pub(crate) fn all(&self, term: Term) -> Vec<QueueHandle> {
+    pub(crate) fn all(&self) -> Vec<QueueHandle> {
         let inner = self.inner.lock();
-        let is_current = inner.queue_epoch.is_some_and(|queue_epoch| queue_epoch.term == term);
         let queues = inner.queues.iter().filter(|((kind, ..), _)| *kind == QueueKind::Pop);
-        if is_current { queues.map(|(_, queue)| queue.clone()).collect() } else { Vec::new() }
+        queues.map(|(_, queue)| queue.clone()).collect()
     }
 
-    /// Submits an update to the proposer. Call it with the queue locked, to keep updates in order; await the result
-    /// unlocked.
-    pub(crate) fn submit(&self, queue: &Queue, update: PopUpdate) -> oneshot::Receiver<ItemResult<()>> {
-        let (reply, response) = oneshot::channel();
-        let mut inner = self.inner.lock();
-        if inner.queue_epoch == Some(queue.queue_epoch) {
-            inner.send(&self.submit, queue.queue_epoch, update, reply);
-        }
-        response
+    /// See [`LeaderTerm::update_queue`].
+    pub(crate) fn submit(&self, queue: &Queue, update: PopUpdate) -> oneshot::Receiver<()> {
+        self.inner.lock().send(queue.queue_epoch, update)
     }
 
     /// Remembers receipts that a locked queue has just settled.
-    pub(super) fn record_acked(&self, queue: &Queue, receipts: impl Iterator<Item = (DeliveryId, Offset)>) {
+    pub(crate) fn record_acked(&self, queue: &Queue, receipts: impl Iterator<Item = (DeliveryId, Offset)>) {
         let mut inner = self.inner.lock();
-        if inner.queue_epoch == Some(queue.queue_epoch) {
+        if inner.queue_epoch == queue.queue_epoch {
             receipts.for_each(|receipt| inner.acknowledged.insert(receipt));
         }
     }
 
     /// Whether this receipt was settled recently. That is committed once a change that is submitted after this call is applied.
-    pub(super) fn was_acked(&self, receipt: (DeliveryId, Offset)) -> bool {
+    pub(crate) fn was_acked(&self, receipt: (DeliveryId, Offset)) -> bool {
         self.inner.lock().acknowledged.contains(receipt)
     }
 
     /// Whether updates of this epoch may still be proposed.
     pub(crate) fn is_alive(&self, queue_epoch: QueueEpoch) -> bool {
-        self.inner.lock().queue_epoch == Some(queue_epoch)
+        self.inner.lock().queue_epoch == queue_epoch
     }
 
     /// Records that updates were applied or have failed.
     pub(crate) fn ended(&self, queue_epoch: QueueEpoch, count: usize, is_applied: bool) {
         let mut inner = self.inner.lock();
-        if inner.queue_epoch.is_none_or(|current| current.term != queue_epoch.term) {
-            return;
-        }
         inner.in_flight = inner.in_flight.saturating_sub(count);
-        if !is_applied && inner.queue_epoch == Some(queue_epoch) {
+        if !is_applied && inner.queue_epoch == queue_epoch {
             inner.queues.clear();
             inner.acknowledged = AckedReceipts::default();
             inner.has_failed = true;
-            inner.queue_epoch = Some(QueueEpoch { number: queue_epoch.number + 1, ..queue_epoch });
+            inner.queue_epoch = QueueEpoch(queue_epoch.0 + 1);
         }
         if inner.in_flight == 0 {
             inner.has_failed = false;
         }
     }
+}
+
+impl LeaderTerm {
+    /// Submits an update of one of this term's queues. Call it with the queue locked, to keep updates in order. Await the result unlocked.
+    pub(crate) fn update_queue(&self, queue: &Queue, update: PopUpdate) -> Commit {
+        Commit { applied: self.queues.submit(queue, update), replica: self.replica.clone() }
+    }
 
     /// Deletes a group's state in a partition. Current holders of the queue are rejected and start fresh on retry.
-    pub(super) async fn delete(&self, queue: &mut Queue) -> ItemResult<()> {
+    pub(crate) async fn delete_queue(&self, queue: &mut Queue) -> ItemResult<()> {
         let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
         let mut update = PopUpdate::new(group.clone(), partition);
         update.delete = true;
-        let applied = self.submit(queue, update);
-        applied.await.map_err(|_| BrokerError::LeaderNotAvailable)??;
-        let mut inner = self.inner.lock();
-        if inner.queue_epoch == Some(queue.queue_epoch) {
+        self.update_queue(queue, update).wait().await?;
+        let mut inner = self.queues.inner.lock();
+        if inner.queue_epoch == queue.queue_epoch {
             inner.queues.remove(&(QueueKind::Pop, group, partition));
         }
-        queue.queue_epoch.number = u64::MAX;
+        queue.queue_epoch = QueueEpoch(u64::MAX);
         Ok(())
     }
 }
 
-impl ReplicaListener for PopQueues {
-    fn partitions_deleted(&self, deleted: &BTreeSet<TopicPartition>) {
-        self.inner.lock().queues.retain(|(.., known), _| !deleted.contains(known));
+/// A submitted update. Once it is applied, so are all earlier changes of its queue.
+pub(crate) struct Commit {
+    applied: oneshot::Receiver<()>,
+    replica: Arc<Replica>,
+}
+
+impl Commit {
+    /// After an error the outcome is unknown: a consumer that retries gets the messages after their invisible time.
+    pub(crate) async fn wait(self) -> ItemResult<()> {
+        self.applied.await.map_err(|_| match self.replica.not_leader() {
+            moved @ BrokerError::NotLeader { leader: Some(_), .. } => moved,
+            _ => BrokerError::LeaderNotAvailable,
+        })
+    }
+}
+
+/// When the share queues of a broker group need work without a request.
+#[derive(Default)]
+pub(crate) struct ShareTimers {
+    pub(crate) due: Mutex<BTreeSet<(TimestampMs, GroupId, TopicPartition)>>,
+    pub(crate) changed: Notify,
+}
+
+impl ShareTimers {
+    pub(crate) fn set(&self, due: TimestampMs, group: GroupId, partition: TopicPartition) {
+        self.due.lock().insert((due, group, partition));
+        self.changed.notify_one();
     }
 }
 
@@ -283,7 +295,7 @@ mod tests {
 
     #[test]
     fn last_response_to_attempt_is_cached_while_in_flight() {
-        let mut queue = queue(QueueEpoch { term: Term(3), number: 0 });
+        let mut queue = queue(QueueEpoch(0));
         let response = |queue: &mut Queue, attempt: &str, id: u128| {
             let mut acquisition = queue.pop.take(TimestampMs(1), 1, 9);
             let offset = queue.pop.cursor();
@@ -323,9 +335,8 @@ mod tests {
 
     #[test]
     fn changes_depending_on_failed_proposal_are_dropped() {
-        let (queues, mut submitted) = PopQueues::new();
-        let first = QueueEpoch { term: Term(3), number: 0 };
-        queues.inner.lock().queue_epoch = Some(first);
+        let (queues, mut submitted) = Queues::new();
+        let first = QueueEpoch(0);
         let mut queue = queue(first);
         let take = |queue: &mut Queue, id| {
             let mut acquisition = queue.pop.take(TimestampMs(1), 1, 9);
@@ -355,7 +366,7 @@ mod tests {
         assert!(queues.inner.lock().has_failed, "an update is still in flight");
         queues.ended(first, 1, false);
         let inner = queues.inner.lock();
-        assert_eq!((inner.has_failed, inner.queue_epoch), (false, Some(QueueEpoch { term: Term(3), number: 1 })));
+        assert_eq!((inner.has_failed, inner.queue_epoch), (false, QueueEpoch(1)));
         drop(inner);
         assert!(one.try_recv().is_err() && two.try_recv().is_err());
     }

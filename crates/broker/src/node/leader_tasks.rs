@@ -1,0 +1,57 @@
+//! The tasks of a leader term. They start when its barrier is applied, and are cancelled when it ends (ADR 0078).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_coordinator::groups::GroupConfig;
+
+use crate::controller::reconciler;
+use crate::node::broker::Services;
+use crate::partition::{producer_expiry, retention};
+use crate::pop::{self, offset_sync};
+use crate::replica::term::{LeaderTerm, Receivers};
+use crate::tiering::{self, local_retention};
+use crate::{deferred, group, locks, transaction};
+
+/// Starts the tasks on the current runtime.
+pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Receivers) {
+    let Services { settings, replicas, metadata, controller, groups, transactions, deferred, pop, .. } = services;
+    if term.replica.id().is_system() {
+        return term.spawn("catalog-bootstrap", |term| reconciler::initialize_catalog(controller.clone(), term));
+    }
+    term.spawn("reconciler", |term| reconciler::reconcile(controller.clone(), term));
+
+    let config =
+        GroupConfig { initial_rebalance_delay_ms: settings.group_initial_rebalance_delay_ms, ..GroupConfig::default() };
+    term.spawn("group-coordinator", |term| {
+        group::driver::run(term, replicas.clone(), metadata.clone(), config, receivers.groups)
+    });
+    term.spawn("transaction-coordinator", |term| {
+        transaction::driver::run(transactions.clone(), term, receivers.transactions)
+    });
+    term.spawn("hanging-transactions", |term| transaction::hanging::run(transactions.clone(), term));
+    term.spawn("queue-locks", |term| locks::run(term, receivers.locks));
+
+    term.spawn_on_shard("queue-proposer", |term| pop::propose(term, receivers.queues));
+    term.spawn("pop-offset-sync", |term| offset_sync::publish(pop.clone(), term, groups.reset_applied.clone()));
+    term.spawn("share-timers", |term| pop::share::run_timers(pop.clone(), term));
+
+    term.spawn("delayed-delivery", |term| deferred::deliver(deferred.clone(), term));
+    term.spawn("check-back", |term| deferred::check(deferred.clone(), term));
+    term.spawn("publication", deferred::publish);
+    term.spawn("deferred-cleanup", |term| deferred::clean_up(replicas.clone(), term));
+
+    let interval = Duration::from_millis(settings.retention_check_interval_ms.max(1));
+    term.every("retention", interval, replicas, retention::check);
+    term.every("light-retention", interval, pop, pop::trim_light_queues);
+    term.spawn("uploader", |term| tiering::run(replicas.clone(), term, interval));
+    term.spawn("local-retention", |term| local_retention::run(replicas.clone(), term, interval));
+
+    term.every("consumer-expiry", offset_sync::EXPIRY_INTERVAL, pop, offset_sync::expire_idle);
+    let interval = Duration::from_millis(settings.producer_id_expiration_check_interval_ms);
+    let age_ms = i64::try_from(settings.producer_id_expiration_ms).unwrap_or(i64::MAX);
+    term.spawn("producer-expiry", |term| producer_expiry::run(replicas.clone(), term, interval, age_ms));
+    let interval = Duration::from_millis(settings.offsets_retention_check_interval_ms);
+    let age_ms = i64::try_from(settings.offsets_retention_ms).unwrap_or(i64::MAX);
+    term.spawn("offset-expiry", |term| group::expire(groups.clone(), term, interval, age_ms));
+}

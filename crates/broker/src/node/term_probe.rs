@@ -1,0 +1,36 @@
+//! A view of leader terms for tests.
+
+use std::sync::{Arc, Weak};
+
+use duolog_types::BrokerGroupId;
+
+use crate::node::broker::Broker;
+use crate::replica::term::LeaderTerm;
+
+/// Observes a leader term without keeping it in memory.
+pub struct TermProbe(Weak<LeaderTerm>);
+
+impl TermProbe {
+    /// The number of loaded pop queues; `None` once the term is freed. Each of its tasks holds it.
+    #[must_use]
+    pub fn queue_count(&self) -> Option<usize> {
+        Some(self.0.upgrade()?.queues.all().len())
+    }
+}
+
+impl Broker {
+    /// The term that this node serves in a broker group.
+    #[must_use]
+    pub fn probe_term(&self, group: BrokerGroupId) -> Option<TermProbe> {
+        Some(TermProbe(Arc::downgrade(&self.0.replicas.local(group)?.term()?)))
+    }
+
+    /// The names of the tasks that this node runs for a broker group.
+    #[must_use]
+    pub fn running_tasks(&self, group: BrokerGroupId) -> Vec<&'static str> {
+        let Some(replica) = self.0.replicas.local(group) else { return Vec::new() };
+        let mut names = replica.group().tasks().running();
+        names.extend(replica.subscribe_term().borrow().iter().flat_map(|term| term.running_tasks()));
+        names
+    }
+}

@@ -1,0 +1,203 @@
+//! The leader term: the state and the tasks that exist while this node leads a broker group (ADR 0078).
+//!
+//! ```text
+//!  elected ──▶ barrier is applied ──▶ LeaderTerm::new ──▶ tasks start ──▶ … ──▶ deposed ──▶ LeaderTerm::stop
+//! ```
+//!
+//! A term starts empty, and its tasks load what they need from the applied state. This folder holds only the data that requests
+//! and tasks share. The rules are in the services, and `node/leader_tasks.rs` lists the tasks.
+
+mod acked;
+pub(crate) mod groups;
+pub(crate) mod locks;
+pub(crate) mod published;
+pub(crate) mod queues;
+pub(crate) mod tiering;
+pub(crate) mod timers;
+pub(crate) mod transactions;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use duolog_replication::{Proposal, ProposalResult, ProposeError, Tasks, outcome};
+use duolog_state::{Command, Response, StateEvent};
+use duolog_types::{Term, TopicPartition};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+
+use self::groups::{GroupRequest, Groups};
+use self::locks::LockRequest;
+use self::queues::{QueueUpdate, Queues, ShareTimers};
+use self::tiering::{LocalRetention, Uploads};
+use self::timers::Timers;
+use self::transactions::{QueuedUpdate, Transactions};
+use crate::replica::Replica;
+
+/// One term in which this node leads a broker group and has applied all earlier terms.
+///
+/// A request may still hold it after it has stopped. Raft then rejects its proposals, and its channels are closed.
+pub(crate) struct LeaderTerm {
+    pub(crate) number: Term,
+    /// The replica holds the term too, until the term stops.
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) groups: Groups,
+    pub(crate) transactions: Transactions,
+    pub(crate) locks: mpsc::Sender<LockRequest>,
+    pub(crate) queues: Queues,
+    pub(crate) share_timers: ShareTimers,
+    /// The timers of deferred messages.
+    pub(crate) timers: Timers,
+    pub(crate) uploads: Uploads,
+    pub(crate) local_retention: LocalRetention,
+    /// The light queues that the last retention check found.
+    pub(crate) light_queue_count: AtomicU64,
+    tasks: Tasks,
+}
+
+/// The receiving ends of a term's channels. Each belongs to one task.
+pub(crate) struct Receivers {
+    pub(crate) groups: mpsc::Receiver<GroupRequest>,
+    pub(crate) transactions: mpsc::Receiver<QueuedUpdate>,
+    pub(crate) locks: mpsc::Receiver<LockRequest>,
+    pub(crate) queues: mpsc::UnboundedReceiver<QueueUpdate>,
+}
+
+/// Starts the tasks of a new term. It is called on the shard thread, so it must not block.
+pub(crate) type StartTasks = Box<dyn Fn(&Arc<LeaderTerm>, Receivers) + Send>;
+
+impl LeaderTerm {
+    pub(super) fn new(replica: Arc<Replica>, number: Term) -> (Arc<Self>, Receivers) {
+        let (groups, group_requests) = Groups::new();
+        let (transactions, transaction_updates) = Transactions::new();
+        let (locks, lock_requests) = mpsc::channel(locks::REQUESTS_MAX);
+        let (queues, queue_updates) = Queues::new();
+        let term = Self {
+            number,
+            tasks: replica.group().tasks().scope(),
+            replica,
+            groups,
+            transactions,
+            locks,
+            queues,
+            share_timers: ShareTimers::default(),
+            timers: Timers::default(),
+            uploads: Uploads::default(),
+            local_retention: LocalRetention::default(),
+            light_queue_count: AtomicU64::new(0),
+        };
+        let receivers = Receivers {
+            groups: group_requests,
+            transactions: transaction_updates,
+            locks: lock_requests,
+            queues: queue_updates,
+        };
+        (Arc::new(term), receivers)
+    }
+
+    /// Cancels the tasks, which fails the requests that wait for them.
+    pub(super) fn stop(self: Arc<Self>) {
+        self.queues.close();
+        self.transactions.retain_markers(|_| false);
+        let tasks = self.tasks.clone();
+        // The last handle is then that of a task, so the sequencer does not wait until large queues are freed.
+        drop(self);
+        tasks.cancel();
+    }
+
+    /// Follows the applied state. `deleted` has the partitions that the events delete.
+    pub(super) fn applied(&self, events: &[StateEvent], deleted: &BTreeSet<TopicPartition>) {
+        let counters = &self.replica.counters;
+        for event in events {
+            match event {
+                StateEvent::TimerSet { kind, time } => self.timers.timer_set(*kind, *time),
+                StateEvent::DeferredStored { deferred, .. } => self.timers.deferred_stored(*deferred),
+                StateEvent::OffsetsChanged { group, .. } => self.groups.note_committing(group),
+                StateEvent::OffsetsExpired { count, .. } => _ = counters.expired_offsets.inc_by(*count as u64),
+                StateEvent::ProducersExpired { count, .. } => _ = counters.expired_producers.inc_by(*count as u64),
+                _ => {}
+            }
+        }
+        if !deleted.is_empty() {
+            self.queues.remove_partitions(deleted);
+        }
+    }
+
+    /// Whether no other leader can have been elected.
+    pub(crate) fn has_lease(&self) -> bool {
+        self.replica.group().lease_is_valid(self.number)
+    }
+
+    /// Proposes a command in this term, and waits until it is applied. Without a quorum, that wait has no limit.
+    pub(crate) async fn propose(&self, command: &Command) -> Result<Response, ProposeError> {
+        self.submit(self.replica.group().proposal(command)).await.applied().await
+    }
+
+    /// The first half of [`Self::propose`], for a task with several entries in flight. It fixes their order in the log.
+    pub(crate) async fn submit(&self, proposal: Proposal) -> Submitted {
+        Submitted(self.replica.group().propose_as(self.number, proposal).await)
+    }
+
+    /// Starts a task on the current runtime. The end of the term cancels it at any `await`.
+    pub(crate) fn spawn<F>(self: &Arc<Self>, name: &'static str, task: impl FnOnce(Arc<Self>) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.tasks.spawn(name, Some(self.replica.id()), task(self.clone()));
+    }
+
+    /// As [`Self::spawn`], on the broker group's shard thread. The task must never block.
+    pub(crate) fn spawn_on_shard<F>(self: &Arc<Self>, name: &'static str, task: impl FnOnce(Arc<Self>) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.replica.group().spawn_in(&self.tasks, name, task(self.clone()));
+    }
+
+    /// Starts a task that runs `check` at each of the [`Self::ticks`].
+    pub(crate) fn every<S, F>(
+        self: &Arc<Self>,
+        name: &'static str,
+        period: Duration,
+        service: &S,
+        check: fn(S, Arc<Self>) -> F,
+    ) where
+        S: Clone + Send + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (service, mut ticks) = (service.clone(), self.ticks(period));
+        self.spawn(name, |term| async move {
+            loop {
+                ticks.tick().await;
+                check(service.clone(), term.clone()).await;
+            }
+        });
+    }
+
+    /// The timer of a periodic check. It counts from the start of the replica. So an election starts no scan, and a series
+    /// of short terms does not postpone one for ever.
+    pub(crate) fn ticks(&self, period: Duration) -> Interval {
+        let period = period.max(Duration::from_millis(1));
+        let passed = Duration::from_millis((u128::from(self.replica.now_ms()) % period.as_millis()) as u64);
+        let mut ticks = interval_at(Instant::now() + (period - passed), period);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        ticks
+    }
+
+    #[cfg(feature = "test-util")]
+    pub(crate) fn running_tasks(&self) -> Vec<&'static str> {
+        self.tasks.running()
+    }
+}
+
+/// A proposal whose outcome is pending. Dropping it does not withdraw the proposal.
+pub(crate) struct Submitted(Result<oneshot::Receiver<ProposalResult>, ProposeError>);
+
+impl Submitted {
+    /// Waits until the proposal is applied on this node.
+    pub(crate) async fn applied(self) -> Result<Response, ProposeError> {
+        let result = self.0?.await.map_err(|_| ProposeError::Unknown("the Raft core has stopped".to_owned()))?;
+        Ok(outcome(result)?.1.0)
+    }
+}
