@@ -7,7 +7,7 @@ use duolog_types::User;
 
 use crate::api::{BrokerConfigValue, DelayLevels};
 
-/// Settings of a node's broker.
+/// Settings of a node's broker. Every interval must be above zero.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// Default number of partitions (`num.partitions`).
@@ -16,28 +16,28 @@ pub struct Settings {
     pub auto_create_topics: bool,
     /// Whether topics can be deleted through this node (`delete.topic.enable`).
     pub delete_topics: bool,
-    /// Interval of the retention check, in milliseconds.
-    pub retention_check_interval_ms: u64,
-    /// Interval of the check for partitions to compact, in milliseconds (`log.cleaner.backoff.ms`).
-    pub compaction_check_interval_ms: u64,
+    /// Interval of the retention check.
+    pub retention_check_interval: Duration,
+    /// Interval of the check for partitions to compact (`log.cleaner.backoff.ms`).
+    pub compaction_check_interval: Duration,
     /// Bytes per second that compaction reads at most; at least 1.
     pub compaction_bytes_per_second: u64,
-    /// How long committed offsets of empty groups are kept, in milliseconds (`offsets.retention.minutes`).
-    pub offsets_retention_ms: u64,
-    /// Interval of the offset expiry check, in milliseconds (`offsets.retention.check.interval.ms`).
-    pub offsets_retention_check_interval_ms: u64,
-    /// Idle time after which an idempotent producer expires, in milliseconds (`producer.id.expiration.ms`).
-    pub producer_id_expiration_ms: u64,
-    /// Interval of the producer expiry check, in milliseconds (`producer.id.expiration.check.interval.ms`).
-    pub producer_id_expiration_check_interval_ms: u64,
-    /// Longest timeout that a producer may set for its transactions, in milliseconds (`transaction.max.timeout.ms`).
-    pub transaction_max_timeout_ms: u64,
-    /// Idle time after which a transactional id expires, in milliseconds (`transactional.id.expiration.ms`).
-    pub transactional_id_expiration_ms: u64,
-    /// Interval at which pop progress is synced to committed offsets, in milliseconds.
-    pub consumer_offset_interval_ms: u64,
-    /// How long a delivery is renewed for a live consumer, at most, in milliseconds.
-    pub renew_max_ms: u64,
+    /// How long committed offsets of empty groups are kept (`offsets.retention.minutes`).
+    pub offsets_retention: Duration,
+    /// Interval of the offset expiry check (`offsets.retention.check.interval.ms`).
+    pub offsets_retention_check_interval: Duration,
+    /// Idle time after which an idempotent producer expires (`producer.id.expiration.ms`).
+    pub producer_id_expiration: Duration,
+    /// Interval of the producer expiry check (`producer.id.expiration.check.interval.ms`).
+    pub producer_id_expiration_check_interval: Duration,
+    /// Longest timeout that a producer may set for its transactions (`transaction.max.timeout.ms`).
+    pub transaction_max_timeout: Duration,
+    /// Idle time after which a transactional id expires (`transactional.id.expiration.ms`).
+    pub transactional_id_expiration: Duration,
+    /// Interval at which pop progress is synced to committed offsets.
+    pub consumer_offset_interval: Duration,
+    /// How long a delivery is renewed for a live consumer, at most.
+    pub renew_max: Duration,
     /// The delay levels of classic clients (`messageDelayLevel`).
     pub delay_levels: DelayLevels,
     /// Bytes of all RocksDB write buffers.
@@ -49,7 +49,7 @@ pub struct Settings {
     /// Interval of the garbage collection in the bucket.
     pub bucket_collect_interval: Duration,
     /// How long an empty consumer group waits for more members after the first (`group.initial.rebalance.delay.ms`).
-    pub group_initial_rebalance_delay_ms: u32,
+    pub group_initial_rebalance_delay: Duration,
     /// The node's configs by Kafka's names.
     pub broker_configs: Vec<BrokerConfigValue>,
     /// Whether ACLs are enforced.

@@ -158,5 +158,5 @@ pub fn serve(ports: Vec<Port>, connections_max: usize, http_state: HttpState) ->
 /// This node's wall clock, in milliseconds since 1970.
 fn now_ms() -> i64 {
     let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
+    duolog_types::millis(elapsed)
 }

@@ -25,6 +25,7 @@ mod nearest;
 mod partitioner;
 mod quota;
 mod share_config;
+mod time;
 mod topic_config;
 pub mod topology;
 mod transaction;
@@ -56,6 +57,7 @@ pub use nearest::nearest;
 pub use partitioner::{GroupHash, Partitioner, PlaceBy, partition_of_key};
 pub use quota::{ClientQuotas, QuotaChange, QuotaEntity, QuotaError, QuotaKind, QuotaName};
 pub use share_config::{ShareConfig, ShareStart};
+pub use time::millis;
 pub use topic_config::{
     CompactionConfig, MessageType, PartitionAccess, QueueSettings, TOPIC_CONFIG_KEYS, TieringConfig, TimestampType,
     TopicConfig, TopicEnvironment, TopicPermission, broker_config_name, topic_config_name,

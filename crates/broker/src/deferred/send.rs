@@ -9,7 +9,7 @@ use duolog_types::{ProducerId, TimestampMs};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::transaction_check::AGE_MS_MAX;
+use super::transaction_check::AGE_MAX;
 use crate::activity::Volume;
 use crate::api::messages::{DeferredHandle, Delivery, SendMessage, Sent};
 use crate::api::{Acks, ItemResult};
@@ -87,7 +87,7 @@ fn deferred(delivery: Delivery, now: TimeEstimate) -> ItemResult<Option<Deferred
         Delivery::At(time) => delayed(time, now).map_err(BrokerError::InvalidRecord),
         // A later first check would let the message outlive the maximum age and pin the log.
         Delivery::OnCommit { check_at } => {
-            let time = check_at.min(TimestampMs(now.time.0.saturating_add(AGE_MS_MAX)));
+            let time = check_at.min(now.time + AGE_MAX);
             Ok(Some(Deferred { reason: DeferredReason::Half, time }))
         }
     }
@@ -126,7 +126,7 @@ mod tests {
         let check_at = TimestampMs(7);
         let half = Deferred { reason: DeferredReason::Half, time: check_at };
         assert_eq!(deferred(Delivery::OnCommit { check_at }, estimate), Ok(Some(half)));
-        let far = Deferred { reason: DeferredReason::Half, time: TimestampMs(1_000 + AGE_MS_MAX) };
+        let far = Deferred { reason: DeferredReason::Half, time: TimestampMs(1_000) + AGE_MAX };
         assert_eq!(deferred(Delivery::OnCommit { check_at: TimestampMs(i64::MAX) }, estimate), Ok(Some(far)));
     }
 }

@@ -35,16 +35,16 @@ use crate::replica::term::LeaderTerm;
 use crate::replica::{PARK_MAX, Replica, disk_read, storage};
 
 /// Interval between two checks of a message.
-const CHECK_INTERVAL_MS: i64 = 30_000;
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Duration of a claim, and so the delay before the next search for a producer.
-const CLAIM_MS: i64 = 10_000;
+const CLAIM_TIME: Duration = Duration::from_secs(10);
 /// An older message is rolled back.
-pub(super) const AGE_MS_MAX: i64 = 72 * 3_600_000;
+pub(super) const AGE_MAX: Duration = Duration::from_secs(72 * 3_600);
 /// Maximum checks per message.
 const CHECKS_MAX: u32 = 15;
 /// Maximum backoff for an unreadable message. Its age is unknown; doubling the interval up to this limit rolls it back
 /// after three days.
-const UNREADABLE_MS_MAX: i64 = 14 * 3_600_000;
+const UNREADABLE_BACKOFF_MAX: Duration = Duration::from_secs(14 * 3_600);
 /// A late claim or count is harmless: it is skipped once the message was claimed or counted again.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum messages per scan of a broker group.
@@ -95,7 +95,7 @@ impl DeferredService {
         for (handle, checks) in sent.iter().copied() {
             // Deleting a topic also deletes its half messages.
             if let Ok(location) = locate(self, &handle) {
-                by_group.entry(location.group).or_default().push(check(handle, checks, now, CHECK_INTERVAL_MS));
+                by_group.entry(location.group).or_default().push(check(handle, checks, now, CHECK_INTERVAL));
             }
         }
         for (group, due) in by_group {
@@ -129,7 +129,7 @@ async fn of_group(service: &DeferredService, term: &LeaderTerm) -> ItemResult<Ve
     let (overdue, mut due): (Vec<Due>, Vec<Due>) =
         due(term, now)?.into_iter().partition(|due| due.checks >= CHECKS_MAX);
     join_all(overdue.iter().map(|due| give_up(service, due))).await;
-    let claim = |due: &Due| check(due.handle, due.checks, now, CLAIM_MS);
+    let claim = |due: &Due| check(due.handle, due.checks, now, CLAIM_TIME);
     let claims: Vec<CheckBack> = due.iter().map(claim).collect();
     let claimed = propose(term, claims, |due| DeferredCommand::Claim { due }).await?;
     let mut numbers = 0_u32..;
@@ -144,8 +144,8 @@ async fn of_group(service: &DeferredService, term: &LeaderTerm) -> ItemResult<Ve
             Err(error) => {
                 let DeferredHandle { partition, index, .. } = due.handle;
                 tracing::error!(%partition, log_index = %index, %error, "failed to read a half message");
-                let again_in_ms = (CHECK_INTERVAL_MS << due.checks).min(UNREADABLE_MS_MAX);
-                unreadable.push(check(due.handle, due.checks, now, again_in_ms));
+                let again_in = (CHECK_INTERVAL * (1 << due.checks)).min(UNREADABLE_BACKOFF_MAX);
+                unreadable.push(check(due.handle, due.checks, now, again_in));
             }
         }
     }
@@ -156,7 +156,7 @@ async fn of_group(service: &DeferredService, term: &LeaderTerm) -> ItemResult<Ve
 }
 
 pub(super) fn is_too_old(record: &Record, now: TimestampMs) -> bool {
-    now.0.saturating_sub(store_time(record).0) > AGE_MS_MAX
+    now > store_time(record) + AGE_MAX
 }
 
 /// Due half messages, oldest first, up to the limits of one scan.
@@ -190,8 +190,8 @@ async fn give_up(service: &DeferredService, due: &Due) {
     }
 }
 
-fn check(handle: DeferredHandle, checks: u32, now: TimestampMs, again_in_ms: i64) -> CheckBack {
-    let next = TimestampMs(now.0.saturating_add(again_in_ms));
+fn check(handle: DeferredHandle, checks: u32, now: TimestampMs, again_in: Duration) -> CheckBack {
+    let next = now + again_in;
     CheckBack { partition: handle.partition, address: handle.address(), checks, next }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use duolog_coordinator::groups::{Event, Expired, ExpiryRule, GroupMachine, StoredOffset};
 use duolog_record::group::{GroupId, GroupState};
 use duolog_state::{StateError, TableReader, reader};
-use duolog_types::{TimestampMs, TopicId};
+use duolog_types::{TimestampMs, TopicId, millis};
 
 use super::Coordinator;
 use crate::api::ItemResult;
@@ -31,13 +31,13 @@ struct ScanContext {
     system: Arc<dyn TableReader>,
     own: Arc<dyn TableReader>,
     now: TimestampMs,
-    retention_ms: i64,
+    retention: Duration,
     /// A topic's deletion removes its offsets at once, but leaves an empty group to the periodic check.
     is_periodic: bool,
 }
 
 /// Runs until the term ends.
-pub(crate) async fn expire(service: GroupCoordinator, term: Arc<LeaderTerm>, interval: Duration, retention_ms: i64) {
+pub(crate) async fn expire(service: GroupCoordinator, term: Arc<LeaderTerm>, interval: Duration, retention: Duration) {
     let mut tick = term.ticks(interval);
     let mut changed = service.metadata.subscribe_catalog();
     let mut known = service.metadata.catalog();
@@ -61,20 +61,20 @@ pub(crate) async fn expire(service: GroupCoordinator, term: Arc<LeaderTerm>, int
             }
         };
         let started = tokio::time::Instant::now();
-        scan(&service, &term, retention_ms, is_periodic).await;
+        scan(&service, &term, retention, is_periodic).await;
         if !is_periodic {
             tokio::time::sleep((started.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX)).await;
         }
     }
 }
 
-async fn scan(service: &GroupCoordinator, term: &LeaderTerm, retention_ms: i64, is_periodic: bool) {
+async fn scan(service: &GroupCoordinator, term: &LeaderTerm, retention: Duration, is_periodic: bool) {
     let coordinator = &Coordinator::of(term.replica.clone());
     // The new coordinator runs its own scan.
     let Ok(groups) = list(coordinator).await else { return };
     // Without an expiry time no offset is old, but those of deleted topics still go.
     let now = service.replicas.expiry_time().unwrap_or(TimestampMs(i64::MIN));
-    let context = Arc::new(ScanContext { is_periodic, ..ScanContext::new(service, coordinator, now, retention_ms) });
+    let context = Arc::new(ScanContext { is_periodic, ..ScanContext::new(service, coordinator, now, retention) });
     for group in groups {
         let context = context.clone();
         let step = move |machine: &GroupMachine| match context.check(machine, &group) {
@@ -95,9 +95,9 @@ pub(crate) async fn overdue_offsets(
     service: &GroupCoordinator,
     coordinator: &Coordinator,
     now: TimestampMs,
-    retention_ms: i64,
+    retention: Duration,
 ) -> ItemResult<Vec<(GroupId, u64)>> {
-    let (context, mut counts) = (Arc::new(ScanContext::new(service, coordinator, now, retention_ms)), Vec::new());
+    let (context, mut counts) = (Arc::new(ScanContext::new(service, coordinator, now, retention)), Vec::new());
     for group in list(coordinator).await? {
         let context = context.clone();
         let event = coordinator.inspect(move |machine| context.check(machine, &group)).await?.map_err(storage)?;
@@ -115,9 +115,9 @@ async fn list(coordinator: &Coordinator) -> ItemResult<Vec<GroupId>> {
 }
 
 impl ScanContext {
-    fn new(service: &GroupCoordinator, coordinator: &Coordinator, now: TimestampMs, retention_ms: i64) -> Self {
+    fn new(service: &GroupCoordinator, coordinator: &Coordinator, now: TimestampMs, retention: Duration) -> Self {
         let (system, own) = (service.replicas.system().tables(), coordinator.replica.tables());
-        Self { catalog: service.metadata.catalog(), system, own, now, retention_ms, is_periodic: false }
+        Self { catalog: service.metadata.catalog(), system, own, now, retention, is_periodic: false }
     }
 
     fn check(&self, machine: &GroupMachine, group: &GroupId) -> Result<Option<Event>, StateError> {
@@ -145,7 +145,7 @@ impl ScanContext {
             Some(stored) => stored.empty_since,
             None => None,
         };
-        let rule = ExpiryRule { now, empty_since, retention_ms: self.retention_ms };
+        let rule = ExpiryRule { now, empty_since, retention_ms: millis(self.retention) };
         let expired = machine.expired(group, &offsets, &rule);
         Ok(expired.map(|expired| {
             Event::Expire(Expired { removes_group: expired.removes_group && self.is_periodic, ..expired })

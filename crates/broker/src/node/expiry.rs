@@ -111,9 +111,8 @@ impl Call for FindOverdue {
         let replica = services.replicas.get(self.0)?;
         replica.served_term(deadline(PARK_MAX)).await?;
         let (now, catalog) = (replica.clock().now(), services.metadata.catalog());
-        let retention_ms = i64::try_from(services.settings.offsets_retention_ms).unwrap_or(i64::MAX);
-        let mut offsets =
-            overdue_offsets(&services.groups, &Coordinator::of(replica.clone()), now, retention_ms).await?;
+        let retention = services.settings.offsets_retention;
+        let mut offsets = overdue_offsets(&services.groups, &Coordinator::of(replica.clone()), now, retention).await?;
         let named = |kind, (partition, count): (TopicPartition, u64)| {
             Some((kind, catalog.by_id(partition.topic)?.row.name.clone(), count))
         };

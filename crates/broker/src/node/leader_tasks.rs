@@ -1,7 +1,6 @@
 //! The tasks of a leader term. They start when its barrier is applied, and are cancelled when it ends (ADR 0078).
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use duolog_coordinator::groups::GroupConfig;
 
@@ -21,8 +20,11 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
     }
     term.spawn("reconciler", |term| reconciler::reconcile(controller.clone(), term));
 
-    let config =
-        GroupConfig { initial_rebalance_delay_ms: settings.group_initial_rebalance_delay_ms, ..GroupConfig::default() };
+    let config = GroupConfig {
+        initial_rebalance_delay_ms: u32::try_from(settings.group_initial_rebalance_delay.as_millis())
+            .unwrap_or(u32::MAX),
+        ..GroupConfig::default()
+    };
     term.spawn("group-coordinator", |term| {
         group::driver::run(term, replicas.clone(), metadata.clone(), config, receivers.groups)
     });
@@ -41,17 +43,15 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
     term.spawn("publication", deferred::publish);
     term.spawn("deferred-cleanup", |term| deferred::clean_up(replicas.clone(), term));
 
-    let interval = Duration::from_millis(settings.retention_check_interval_ms.max(1));
+    let interval = settings.retention_check_interval;
     term.every("retention", interval, replicas, retention::check);
     term.every("light-retention", interval, pop, pop::trim_light_queues);
     term.spawn("uploader", |term| tiering::run(replicas.clone(), term, interval));
     term.spawn("local-retention", |term| local_retention::run(replicas.clone(), term, interval));
 
     term.every("consumer-expiry", offset_sync::EXPIRY_INTERVAL, pop, offset_sync::expire_idle);
-    let interval = Duration::from_millis(settings.producer_id_expiration_check_interval_ms);
-    let age_ms = i64::try_from(settings.producer_id_expiration_ms).unwrap_or(i64::MAX);
-    term.spawn("producer-expiry", |term| producer_expiry::run(replicas.clone(), term, interval, age_ms));
-    let interval = Duration::from_millis(settings.offsets_retention_check_interval_ms);
-    let age_ms = i64::try_from(settings.offsets_retention_ms).unwrap_or(i64::MAX);
-    term.spawn("offset-expiry", |term| group::expire(groups.clone(), term, interval, age_ms));
+    let (interval, age_max) = (settings.producer_id_expiration_check_interval, settings.producer_id_expiration);
+    term.spawn("producer-expiry", |term| producer_expiry::run(replicas.clone(), term, interval, age_max));
+    let (interval, age_max) = (settings.offsets_retention_check_interval, settings.offsets_retention);
+    term.spawn("offset-expiry", |term| group::expire(groups.clone(), term, interval, age_max));
 }

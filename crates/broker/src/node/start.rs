@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 #[cfg(feature = "test-util")]
 use duolog_replication::testing::Hooks;
@@ -170,7 +169,7 @@ impl Broker {
         tasks.spawn("liveness", None, liveness::watch(metadata.clone()));
         tasks.spawn("run-loader", None, tiered::loader::run(run_cache, replicas.clone()));
         tasks.spawn("trace-writer", None, trace::run(pop.clone(), trace_events));
-        let interval = Duration::from_millis(settings.compaction_check_interval_ms.max(1));
+        let interval = settings.compaction_check_interval;
         tasks.spawn(
             "compaction",
             None,

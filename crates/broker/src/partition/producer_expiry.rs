@@ -27,14 +27,14 @@ const PRODUCERS_PER_COMMAND: usize = 1_000;
 type Idle = BTreeMap<TopicPartition, Vec<(ProducerId, (Offset, i32))>>;
 
 /// Runs until the term ends.
-pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, interval: Duration, expiration_ms: i64) {
+pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, interval: Duration, age_max: Duration) {
     let mut tick = term.ticks(interval);
     let mut before = Idle::new();
     loop {
         tick.tick().await;
         let Some(now) = replicas.expiry_time() else { continue };
         let group = term.replica.clone();
-        let scan = move || Ok(idle(&group, now, expiration_ms)?);
+        let scan = move || Ok(idle(&group, now, age_max)?);
         match blocking(scan).await {
             Ok(idle) => {
                 propose(&term, commands(&idle, &before)).await;
@@ -47,12 +47,12 @@ pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, in
     }
 }
 
-fn idle(replica: &Replica, now: TimestampMs, expiration_ms: i64) -> Result<Idle, StateError> {
+fn idle(replica: &Replica, now: TimestampMs, age_max: Duration) -> Result<Idle, StateError> {
     let tables = replica.tables();
     let mut idle = Idle::new();
     for partition in replica.hosted_partitions() {
         let producers = reader::producers(&*tables, partition)?;
-        let old: Vec<_> = producers.iter().filter_map(|(id, row)| expired(*id, row, now, expiration_ms)).collect();
+        let old: Vec<_> = producers.iter().filter_map(|(id, row)| expired(*id, row, now, age_max)).collect();
         if !old.is_empty() {
             idle.insert(partition, old);
         }
@@ -79,10 +79,10 @@ fn expired(
     id: ProducerId,
     row: &ProducerRow,
     now: TimestampMs,
-    expiration_ms: i64,
+    age_max: Duration,
 ) -> Option<(ProducerId, (Offset, i32))> {
     let (offset, timestamp) = row.last_write().filter(|_| row.transaction_start.is_none())?;
-    (now.0.saturating_sub(timestamp.0) >= expiration_ms).then_some((id, (offset, row.last_sequence())))
+    (now.since(timestamp) >= Some(age_max)).then_some((id, (offset, row.last_sequence())))
 }
 
 async fn propose(term: &LeaderTerm, commands: Vec<Command>) {
@@ -132,7 +132,7 @@ mod tests {
             transaction_start: None,
             last_marker: None,
         };
-        let at = |now: i64| expired(ProducerId(7), &row, TimestampMs(now), 100);
+        let at = |now: i64| expired(ProducerId(7), &row, TimestampMs(now), Duration::from_millis(100));
         assert_eq!((at(599), at(600)), (None, Some((ProducerId(7), (Offset(4), 0)))));
     }
 }

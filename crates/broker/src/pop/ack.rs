@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use duolog_coordinator::pop::{ConnectionId, PopQueue, Renewal};
 use duolog_record::group::GroupId;
 use duolog_state::command::PopUpdate;
-use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition};
+use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition, millis};
 use tokio::time::Instant;
 
 use super::trace::TraceKind;
@@ -20,9 +21,9 @@ use crate::replica::term::queues::{Queue, QueueHandle};
 use crate::replica::{PARK_MAX, Replica};
 
 /// A live consumer keeps its messages for this long after its last heartbeat.
-const KEEP_MS: i64 = 60_000;
+const KEEP: Duration = Duration::from_secs(60);
 /// Only deliveries due within this time are renewed, which keeps heartbeats cheap.
-const KEEP_BELOW_MS: i64 = 40_000;
+const KEEP_BELOW: Duration = Duration::from_secs(40);
 /// Redelivery delay after a consumer stops; its last acknowledgements may be in flight.
 const RELEASE_MS: u64 = 1_000;
 
@@ -110,9 +111,8 @@ impl PopService {
     /// response may have been lost.
     pub async fn renew(&self, client_id: &str, connection: ConnectionId) {
         let now = self.replicas.clock().now();
-        let at = |ms: i64| TimestampMs(now.0.saturating_add(ms));
-        let ms_max = i64::try_from(self.settings.renew_max_ms).unwrap_or(i64::MAX);
-        let renewal = Renewal { now, before: at(KEEP_BELOW_MS), due: at(KEEP_MS), ms_max };
+        let ms_max = millis(self.settings.renew_max);
+        let renewal = Renewal { now, before: now + KEEP_BELOW, due: now + KEEP, ms_max };
         change_all(self, |queue, _| queue.keep(client_id, connection, renewal)).await;
     }
 

@@ -62,14 +62,14 @@ impl PopService {
     /// Ends the subscriptions of silent lite consumers. Every node has them all, so this is a task of the node.
     pub(crate) async fn expire_subscriptions(self) {
         loop {
-            tokio::time::sleep(Duration::from_millis(self.settings.consumer_offset_interval_ms.max(1))).await;
+            tokio::time::sleep(self.settings.consumer_offset_interval).await;
             self.lite.expire(Instant::now());
         }
     }
 
     /// The cluster time in `ms` milliseconds.
     fn after(&self, ms: u64) -> TimestampMs {
-        TimestampMs(self.replicas.clock().now().0.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX)))
+        self.replicas.clock().now() + Duration::from_millis(ms)
     }
 }
 

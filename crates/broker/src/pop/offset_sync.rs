@@ -42,13 +42,13 @@ const QUERY_QUEUES_MAX: usize = 1_024;
 /// Poll interval during a seek. Until the seek is published, a new leader would repeat it.
 const SEEK_INTERVAL: Duration = Duration::from_millis(200);
 /// An active group refreshes its offsets at least this often, and at least four times per retention period.
-const ALIVE_MS: i64 = 3_600_000;
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Interval of the scan for expired consumers of broadcasting groups.
 pub(crate) const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Runs until the term ends.
 pub(crate) async fn publish(service: PopService, term: Arc<LeaderTerm>, reset_applied: Arc<Notify>) {
-    let mut tick = term.ticks(Duration::from_millis(service.settings.consumer_offset_interval_ms));
+    let mut tick = term.ticks(service.settings.consumer_offset_interval);
     let mut reset = pin!(reset_applied.notified());
     loop {
         tokio::select! {
@@ -151,8 +151,8 @@ fn sync_queue(
         return Ok(None);
     }
     let progress = lite::progress(service, term, queue, seen.as_ref())?.unwrap_or_else(|| queue.pop.progress());
-    let alive_ms = ALIVE_MS.min(i64::try_from(service.settings.offsets_retention_ms / 4).unwrap_or(ALIVE_MS));
-    if queue.is_used && now.0 - queue.published.alive.0 >= alive_ms {
+    let interval = REFRESH_INTERVAL.min(service.settings.offsets_retention / 4);
+    if queue.is_used && now >= queue.published.alive + interval {
         queue.is_used = false;
         queue.published.alive = now;
         let update = queue.pop.touch(now);
@@ -230,7 +230,7 @@ pub(crate) fn idle_consumers(
     replica: &Replica,
     now: TimestampMs,
 ) -> ItemResult<Vec<(GroupId, TopicPartition)>> {
-    let before = now.0.saturating_sub(i64::try_from(service.settings.offsets_retention_ms).unwrap_or(i64::MAX));
+    let before = now - service.settings.offsets_retention;
     let catalog = service.metadata.catalog();
     let tables = replica.tables();
     let mut idle = Vec::new();
@@ -239,7 +239,7 @@ pub(crate) fn idle_consumers(
         for partition in hosted.iter().map(|&partition| TopicPartition { topic: topic.id, partition }) {
             for group in reader::pop_groups(&*tables, partition).map_err(storage)? {
                 let cursor = reader::pop_cursor(&*tables, partition, &group).map_err(storage)?;
-                let is_idle = cursor.is_none_or(|cursor| cursor.at.0 < before);
+                let is_idle = cursor.is_none_or(|cursor| cursor.at < before);
                 if is_idle && consumers::broadcasting(&catalog, &group).is_some() {
                     idle.push((group, partition));
                 }

@@ -8,6 +8,7 @@ use duolog_state::rows::{Participant, TransactionRow};
 use duolog_state::transaction;
 use duolog_types::{
     ProducerIdentity, TransactionError, TransactionNumber, TransactionOutcome, TransactionVersion, TransactionalId,
+    millis,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -69,8 +70,8 @@ impl TransactionService {
         timeout_ms: i32,
         current: Option<ProducerIdentity>,
     ) -> ItemResult<ProducerIdentity> {
-        let allowed = 1..=self.settings.transaction_max_timeout_ms;
-        if !id.0.is_empty() && !u64::try_from(timeout_ms).is_ok_and(|timeout_ms| allowed.contains(&timeout_ms)) {
+        let allowed = 1..=millis(self.settings.transaction_max_timeout);
+        if !id.0.is_empty() && !allowed.contains(&i64::from(timeout_ms)) {
             return Err(TransactionError::InvalidTimeout.into());
         }
         Ok(update(self, id, TransactionAction::Init { timeout_ms, current }).await?.0)

@@ -10,7 +10,7 @@ use std::time::Duration;
 use duolog_state::command::{Command, TransactionAction, TransactionCommand, TransactionResult};
 use duolog_state::rows::TransactionRow;
 use duolog_state::{Response, StateError, reader};
-use duolog_types::{TimestampMs, TransactionOutcome, TransactionalId};
+use duolog_types::{TransactionOutcome, TransactionalId};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -73,8 +73,7 @@ impl<'a> Driver<'a> {
             self.track(id, Some(row));
         }
         drop(tables);
-        let expiry_interval =
-            Duration::from_millis(self.service.settings.producer_id_expiration_check_interval_ms.max(1));
+        let expiry_interval = self.service.settings.producer_id_expiration_check_interval;
         let (mut ticks, mut scans) =
             (interval(TICK_INTERVAL), interval_at(Instant::now() + expiry_interval, expiry_interval));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -174,18 +173,17 @@ impl<'a> Driver<'a> {
         let (term, tables) = (self.term, self.term.replica.tables());
         let Some(now) = self.service.replicas.expiry_time() else { return Ok(()) };
         let settings = &self.service.settings;
-        let is_older =
-            |time: TimestampMs, age_ms| u64::try_from(now.0.saturating_sub(time.0)).is_ok_and(|age| age >= age_ms);
+        let is_older = |time, age| now.since(time) >= Some(age);
         let (ids, producers) =
             disk_read::cold(|| (reader::transactions(&*tables), reader::offset_producers(&*tables))).await;
         let is_idle =
-            |row: &TransactionRow| !row.is_active() && is_older(row.updated, settings.transactional_id_expiration_ms);
+            |row: &TransactionRow| !row.is_active() && is_older(row.updated, settings.transactional_id_expiration);
         for (id, row) in ids?.into_iter().filter(|(_, row)| is_idle(row)).take(EXPIRED_MAX) {
             self.maintain(id, TransactionAction::Expire(row.updated));
         }
         let idle = producers?
             .into_iter()
-            .filter(|(_, row)| row.pending.is_empty() && is_older(row.ended_at, settings.producer_id_expiration_ms));
+            .filter(|(_, row)| row.pending.is_empty() && is_older(row.ended_at, settings.producer_id_expiration));
         let seen: Vec<_> = idle.map(|(id, row)| (id, row.ended)).take(EXPIRED_MAX).collect();
         if !seen.is_empty() {
             let command = Command::Transactions(TransactionCommand::ExpireOffsetProducers(seen));

@@ -112,7 +112,8 @@ fn start(store: &Arc<MemoryStore>) -> TestNode {
 
 fn start_with_interval(store: &Arc<MemoryStore>, collect_interval: Duration) -> TestNode {
     let node = TestNode::start_with(&|settings, options| {
-        (settings.bucket_collect_interval, settings.retention_check_interval_ms) = (collect_interval, 50);
+        (settings.bucket_collect_interval, settings.retention_check_interval) =
+            (collect_interval, Duration::from_millis(50));
         options.bucket = store.bucket();
     });
     node.create_topic("t", 1, &[("retention.ms", "-1")]);
@@ -375,7 +376,8 @@ fn a_node_that_cannot_read_its_tiered_records_leads_only_if_no_other_can() {
     let (stores, shared) = (<[Arc<MemoryStore>; 3]>::default(), Contents::default());
     stores.iter().for_each(|store| *store.contents.lock() = shared.clone());
     let nodes = TestNode::cluster::<3>(&|settings, options| {
-        (settings.bucket_collect_interval, settings.retention_check_interval_ms) = (Duration::from_secs(1), 50);
+        (settings.bucket_collect_interval, settings.retention_check_interval) =
+            (Duration::from_secs(1), Duration::from_millis(50));
         options.bucket = stores[options.node_id.0 as usize].bucket();
     });
     nodes[0].create_topic("t", 1, &[("retention.ms", "-1")]);

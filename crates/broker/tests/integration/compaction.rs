@@ -1,5 +1,7 @@
 //! Compacted topics through the broker API.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{Delivery, SendMessage};
@@ -15,7 +17,7 @@ const EAGER: [(&str, &str); 3] =
     [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1"), ("retention.ms", "-1")];
 
 fn node_with(configs: &[(&str, &str)]) -> Node {
-    let node = Node::start_with(|settings, _| settings.retention_check_interval_ms = 20);
+    let node = Node::start_with(|settings, _| settings.retention_check_interval = Duration::from_millis(20));
     node.create_topic_of("t", 1, configs);
     node
 }

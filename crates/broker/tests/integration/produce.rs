@@ -100,7 +100,7 @@ fn topic_configs_validate_records_not_batch_header() {
 
 #[test]
 fn retention_keeps_its_size_and_expires_records_without_a_timestamp() {
-    let node = Node::start_with(|settings, _| settings.retention_check_interval_ms = 20);
+    let node = Node::start_with(|settings, _| settings.retention_check_interval = Duration::from_millis(20));
     node.create_topic("kept", &[]);
     node.create_topic("time", &[("retention.ms", "1")]);
     node.create_topic("size", &[("retention.bytes", "15000")]);

@@ -6,21 +6,23 @@ use std::ops::Range;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::common::{Node, TIMEOUT, batch_at, fetch_request, pull_request, topic, until};
 use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::{AckLease, Acks, Fetch, ProducePartition, Produced, TopicRef};
 use duolog_broker::{Broker, BrokerError, Settings, StateReader, StateStore, StoredTables};
 use duolog_bucket::Bucket;
 use duolog_replication::testing::Hooks;
 use duolog_replication::{ClusterOptions, Mark, StateFiles};
-use duolog_state::reader::StoredBatch;
+use duolog_state::reader::{self, StoredBatch};
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemoryTables, Row};
-use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, reader};
+use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet};
 use duolog_test_broker::{DATA_GROUP, TestNode, tier};
 use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, Offset, TimestampMs};
 use futures_util::FutureExt;
+
+use crate::common::{Node, TIMEOUT, batch_at, fetch_request, pull_request, topic, until};
 
 thread_local! {
     /// Runs once, before this thread's next scan of the consume queue.
@@ -197,7 +199,8 @@ fn pull_overtaken_by_local_start_skips_no_record() {
     for (filter, expected) in [(Filter::All, 0..16), (Filter::Tags(vec!["tag".to_owned()]), 3..4)] {
         let dir = tempfile::tempdir().unwrap();
         let node = configured_node_with_batches(|settings, options| {
-            (settings.retention_check_interval_ms, options.bucket) = (20, Some(Bucket::directory(dir.path()).unwrap()));
+            (settings.retention_check_interval, options.bucket) =
+                (Duration::from_millis(20), Some(Bucket::directory(dir.path()).unwrap()));
         });
         node.send("tagged", None, &[("TAGS", "tag")]);
         let batch = batch_at(TimestampMs(1), b"value");

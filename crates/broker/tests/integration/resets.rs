@@ -1,6 +1,7 @@
 //! Offset resets of RocketMQ groups.
 
 use std::future::ready;
+use std::time::Duration;
 
 use duolog_broker::Broker;
 use duolog_broker::api::{OffsetCommits, PartitionOffset, PullPosition, RunningConsumers};
@@ -79,7 +80,7 @@ fn every_node_can_continue_a_reset() {
 
 #[test]
 fn pop_follows_a_reset_before_its_next_offset_sync() {
-    let node = Node::start_with(|settings, _| settings.consumer_offset_interval_ms = 3_600_000);
+    let node = Node::start_with(|settings, _| settings.consumer_offset_interval = Duration::from_secs(3_600));
     node.create_topic("t", &[]);
     node.send_each(&["a", "b"]);
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["a", "b"]);

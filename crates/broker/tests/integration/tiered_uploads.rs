@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use duolog_broker::api::{ConfigChange, ConfigEdit};
 use duolog_broker::{BrokerError, PartitionRange};
@@ -16,7 +17,7 @@ const FOREVER: (&str, &str) = ("retention.ms", "-1");
 const NOTHING_LOCAL: (&str, &str) = ("local.retention.bytes", "0");
 
 fn start() -> TestNode {
-    TestNode::start_with(&|settings, _| settings.retention_check_interval_ms = 20)
+    TestNode::start_with(&|settings, _| settings.retention_check_interval = Duration::from_millis(20))
 }
 
 fn alter(node: &TestNode, configs: &[(&str, &str)], validate_only: bool) -> Result<(), BrokerError> {
@@ -125,7 +126,7 @@ fn retention_and_disabling_delete_records_that_are_only_in_the_bucket() {
 
 #[test]
 fn a_new_leader_continues_at_the_remote_end() {
-    let nodes = TestNode::cluster::<3>(&|settings, _| settings.retention_check_interval_ms = 20);
+    let nodes = TestNode::cluster::<3>(&|settings, _| settings.retention_check_interval = Duration::from_millis(20));
     nodes[0].create_topic("t", 1, &[ENABLE, FOREVER, NOTHING_LOCAL]);
     nodes[0].produce("t", 0, batch("first"));
     range_when(&nodes[0], "t", 0, |range| range.local_start == 1);

@@ -365,8 +365,9 @@ fn soon() -> u128 {
 #[test]
 fn idle_ids_expire_but_a_producer_with_an_open_transaction_does_not() {
     let node = Node::start_with(|settings, _| {
-        (settings.producer_id_expiration_ms, settings.producer_id_expiration_check_interval_ms) = (1, 20);
-        settings.transactional_id_expiration_ms = 3_000;
+        (settings.producer_id_expiration, settings.producer_id_expiration_check_interval) =
+            (Duration::from_millis(1), Duration::from_millis(20));
+        settings.transactional_id_expiration = Duration::from_secs(3);
     });
     node.create_topic("t", &[]);
     let mut open = Producer::new(&node, "open", V2, 600_000);

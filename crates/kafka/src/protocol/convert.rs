@@ -139,7 +139,7 @@ pub(crate) fn partitions_by_topic(partitions: impl IntoIterator<Item = TopicPart
 /// Milliseconds since the epoch.
 pub(crate) fn now_ms() -> i64 {
     let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    duolog_types::millis(since)
 }
 
 /// An empty member id means none.

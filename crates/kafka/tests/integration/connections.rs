@@ -248,7 +248,7 @@ const SMALL_BUDGET: usize = 4_000;
 #[tokio::test]
 async fn waiting_requests_hold_no_memory_permit() {
     const COUNT: usize = 20;
-    let node = TestNode::start_with(&|settings, _| settings.group_initial_rebalance_delay_ms = 600_000);
+    let node = TestNode::start_with(&|settings, _| settings.group_initial_rebalance_delay = Duration::from_secs(600));
     let broker = Arc::new(node.with_topic("t", 1));
     let config = KafkaConfig { request_budget_bytes: SMALL_BUDGET, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;

@@ -60,6 +60,6 @@ async fn deliver(server: &ServerState, delivery: DirectDelivery) -> Result<Liste
         remark: (!is_success).then(|| status.code().as_str_name().to_owned()),
         order: false,
         auto_commit: true,
-        spent_time_mills: i64::try_from(sent_at.elapsed().as_millis()).unwrap_or(i64::MAX),
+        spent_time_mills: duolog_types::millis(sent_at.elapsed()),
     })
 }

@@ -1,5 +1,7 @@
 //! Messages that only the bucket holds.
 
+use std::time::Duration;
+
 use duolog_frontend::config::ListenerConfig;
 use duolog_rocketmq::proto::*;
 use duolog_test_broker::tier;
@@ -29,9 +31,10 @@ async fn pull(client: &mut Client) -> Vec<Message> {
 
 #[tokio::test]
 async fn tiered_messages_equal_the_local_ones() {
-    let [node]: [Node; 1] =
-        start_on(config(), &[ListenerConfig::default()], &|settings, _| settings.retention_check_interval_ms = 20)
-            .await;
+    let [node]: [Node; 1] = start_on(config(), &[ListenerConfig::default()], &|settings, _| {
+        settings.retention_check_interval = Duration::from_millis(20)
+    })
+    .await;
     node.broker.create_topic("t", 1, &[("message.type", "NORMAL"), ("retention.ms", "-1")]);
     let mut client = node.client("c@1").await;
     for id in ["a", "b"] {

@@ -1,4 +1,4 @@
-//! Moves records to the bucket. The node needs a short `retention_check_interval_ms`.
+//! Moves records to the bucket. The node needs a short `retention_check_interval`.
 
 use duolog_broker::Broker;
 use duolog_broker::api::{ConfigChange, ConfigEdit, EpochCheck, OffsetQuery};

@@ -34,7 +34,7 @@ const ROWS_MAX: usize = 1_024;
 const UNSTABLE_PAUSE: Duration = Duration::from_millis(20);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
 /// An unchanged offset is committed again after this time, so that it does not expire.
-const REFRESH_MS: u64 = 3_600_000;
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3_600);
 
 impl PopService {
     /// Reads a light queue. Empty on timeout. A queue that does not exist is empty.
@@ -154,14 +154,13 @@ impl PopService {
         let (replica, _) = led(self, broker_group).await?;
         let row = reader::light_queue(&*replica.tables(), queue).map_err(storage)?;
         let Some(seen) = row.filter(|row| (Offset(0)..=row.end).contains(&offset)) else { return Ok(()) };
-        let (now, retention_ms) = (replica.clock().now(), self.settings.offsets_retention_ms);
-        let fresh_from = TimestampMs(now.0.saturating_sub_unsigned(REFRESH_MS.min(retention_ms / 4)));
+        let (now, retention) = (replica.clock().now(), self.settings.offsets_retention);
+        let fresh_from = now - REFRESH_INTERVAL.min(retention / 4);
         let known = committed(&*replica.tables(), queue, group).map_err(storage)?;
         if known.is_some_and(|known| known.offset == offset && known.at >= fresh_from) {
             return Ok(());
         }
-        let keep_from =
-            TimestampMs(self.replicas.expiry_time().map_or(0, |now| now.0.saturating_sub_unsigned(retention_ms)));
+        let keep_from = self.replicas.expiry_time().map_or(TimestampMs(0), |now| now - retention);
         let action = LightAction::Commit { group: group.clone(), offset, now, keep_from };
         let change = LightChange { queue: queue.clone(), seen, action };
         propose(self, broker_group, vec![change]).await.map(drop)

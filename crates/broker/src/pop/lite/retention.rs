@@ -8,7 +8,7 @@ use duolog_record::light::LightQueue;
 use duolog_state::command::{Command, LightAction, LightChange, PartitionCommand};
 use duolog_state::rows::{LightMessageRow, LightQueueRow, TopicRow};
 use duolog_state::{StateError, TableReader, reader};
-use duolog_types::{Offset, TimestampMs, TopicPartition};
+use duolog_types::{Offset, TimestampMs, TopicPartition, millis};
 
 use crate::api::ItemResult;
 use crate::pop::PopService;
@@ -86,7 +86,7 @@ fn change(
 ) -> Result<Option<LightChange>, StateError> {
     let tables = replica.tables();
     let start = first_retained(&*tables, &queue, seen)?;
-    let if_empty_ms = i64::try_from(service.settings.offsets_retention_ms).ok().filter(|_| start == seen.end);
+    let if_empty_ms = (start == seen.end).then(|| millis(service.settings.offsets_retention));
     let configured_ms = match queue.parent.map(|parent| reader::hosted_topic(&*tables, parent.topic)).transpose()? {
         Some(Some(TopicRow::Live { config, .. })) => config.lite_expiration_ms(),
         _ => None,

@@ -63,7 +63,7 @@ impl Node {
         let settings = Settings {
             num_partitions: 1,
             auto_create_topics: false,
-            compaction_check_interval_ms: 20,
+            compaction_check_interval: Duration::from_millis(20),
             authorization_enabled: true,
             ..settings()
         };

@@ -7,15 +7,16 @@ pub mod node;
 mod search;
 
 use std::ops::Range;
+use std::time::Duration;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{DeferredHandle, Delivery, Resolution, STORE_TIME_HEADER};
 use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::{BrokerGroupId, LogIndex, Offset};
+use node::*;
 
 use crate::common::{TIMEOUT, until};
-use node::*;
 
 fn is_invalid(result: Result<(), BrokerError>) -> bool {
     matches!(result, Err(BrokerError::InvalidReceipt(_)))
@@ -104,7 +105,7 @@ fn end_transaction_right_after_ack_works_in_every_mode() {
 fn tiering_keeps_pending_messages_and_allows_no_recall_of_delivered_ones() {
     let bucket = tempfile::tempdir().unwrap();
     let node = Node::start_with(|settings, options| {
-        settings.retention_check_interval_ms = 20;
+        settings.retention_check_interval = Duration::from_millis(20);
         options.bucket = Some(duolog_bucket::Bucket::directory(bucket.path()).unwrap());
     });
     node.create_topic_of(TOPIC, 1, &[]);

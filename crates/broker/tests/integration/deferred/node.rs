@@ -34,7 +34,7 @@ impl Node {
             if let Some(earlier) = earlier {
                 copy_dir(earlier, &options.data_dir);
             }
-            settings.retention_check_interval_ms = 50;
+            settings.retention_check_interval = Duration::from_millis(50);
             options.cleaner.interval_ms = 50;
             options.broker_groups = 2;
             options.log.segment_size_bytes = 1 << 20;

@@ -115,7 +115,7 @@ fn reset_of_a_broadcasting_group_moves_each_consumer() {
 
 #[test]
 fn paused_group_only_acknowledges_and_deleted_progress_starts_over() {
-    let node = Node::start_with(|settings, _| settings.consumer_offset_interval_ms = 3_600_000);
+    let node = Node::start_with(|settings, _| settings.consumer_offset_interval = Duration::from_secs(3_600));
     node.create_topic("t", &[]);
     node.send_each(&["a", "b"]);
     let first = node.receive(1, HOUR_MS).remove(0);
@@ -235,7 +235,7 @@ fn kafka_tools_describe_and_reset_pop_offsets() {
 /// The leader fails after another delivery, but before it sees the external commit.
 #[test]
 fn offset_reset_survives_leader_failure_before_sync() {
-    let node = Node::start_with(|settings, _| settings.consumer_offset_interval_ms = 3_600_000);
+    let node = Node::start_with(|settings, _| settings.consumer_offset_interval = Duration::from_secs(3_600));
     node.create_topic("t", &[]);
     node.send_each(&["a", "b", "c"]);
     for message in node.receive(2, HOUR_MS) {

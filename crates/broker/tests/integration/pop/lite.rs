@@ -181,7 +181,7 @@ fn dispatch(node: &Node, value: &str, queues: &str, delivery: Delivery) -> Sent 
 
 #[test]
 fn light_message_queue_follows_commits_and_retention() {
-    let node = Node::start_with(|settings, _| settings.retention_check_interval_ms = 10);
+    let node = Node::start_with(|settings, _| settings.retention_check_interval = Duration::from_millis(10));
     node.create_topic("t", &[]);
     let (pop, (host, _)) = (node.broker.pop(), first_partition(&node));
     let queue = LightQueue { parent: None, name: "%LMQ%a".to_owned() };
@@ -219,8 +219,10 @@ fn light_message_queue_follows_commits_and_retention() {
 
 #[test]
 fn empty_lite_topic_expires_and_its_subscriber_gets_the_next_one() {
-    let node =
-        Node::start_with(|settings, _| (settings.retention_check_interval_ms, settings.offsets_retention_ms) = (10, 1));
+    let node = Node::start_with(|settings, _| {
+        (settings.retention_check_interval, settings.offsets_retention) =
+            (Duration::from_millis(10), Duration::from_millis(1))
+    });
     node.create_topic("t", &[("message.type", "LITE")]);
     node.configure(&[("lite.bind.topic", "t")]).unwrap();
     let (host, partition) = first_partition(&node);

@@ -88,7 +88,7 @@ fn park_receive(node: &Node) -> impl FnOnce() -> Vec<DeliveredMessage> {
 
 /// A node whose offset sync, which also wakes consumers, does not run during the test.
 fn node_without_offset_sync() -> Node {
-    let node = Node::start_with(|settings, _| settings.consumer_offset_interval_ms = HOUR_MS);
+    let node = Node::start_with(|settings, _| settings.consumer_offset_interval = Duration::from_millis(HOUR_MS));
     node.create_topic_of("t", 1, &[]);
     node
 }

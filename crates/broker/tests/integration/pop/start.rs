@@ -1,5 +1,7 @@
 //! `consumption.start` applies once per group and topic.
 
+use std::time::Duration;
+
 use duolog_broker::api::NewPartitions;
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 
@@ -37,7 +39,7 @@ fn unpolled_and_added_partitions_skip_no_messages() {
 
 #[test]
 fn group_with_deleted_offsets_still_counts_as_started() {
-    let node = Node::start_with(|settings, _| settings.consumer_offset_interval_ms = 3_600_000);
+    let node = Node::start_with(|settings, _| settings.consumer_offset_interval = Duration::from_secs(3_600));
     node.create_topic_of("t", 1, &[]);
     node.send("first", None, &[]);
     assert_eq!(values(&node.receive(1, HOUR_MS)), ["first"]);
