@@ -15,7 +15,11 @@ mod transactions;
 
 use bytes::Bytes;
 use duolog_types::{FeatureLevel, Offset, ProducerId, TimestampMs, TopicId};
+use serde::de::value::U32Deserializer;
 use serde::{Deserialize, Serialize};
+
+use crate::StateError;
+use crate::codec::{self, versioned};
 
 pub use catalog::CatalogCommand;
 pub use compaction::{Rewrite, RewriteItem};
@@ -26,9 +30,6 @@ pub use partitions::{LightAction, LightChange, PartitionCommand};
 pub use pop::PopUpdate;
 pub use tiering::TierCommand;
 pub use transactions::{TransactionAction, TransactionCommand, TransactionResult, TransactionUpdate};
-
-use crate::StateError;
-use crate::codec::{self, versioned};
 
 /// A command to a broker group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +63,24 @@ pub enum Command {
 }
 versioned!(Command);
 
+/// The variants of [`Command`], in the same order. An encoded command starts with the number of its kind.
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+enum Kind {
+    Catalog,
+    Partitions,
+    Groups,
+    Pop,
+    Deferred,
+    Transactions,
+    Rewrite,
+    Locks,
+    CatalogBatch,
+    PartitionsBatch,
+    Tier,
+    RaiseLevel,
+    Rebuild,
+}
+
 impl Command {
     /// The body of an entry. It raises its broker group to `level`, which MUST NOT exceed the cluster's level.
     #[must_use]
@@ -80,18 +99,28 @@ impl Command {
     /// Whether applying an encoded command may touch thousands of rows. It is cheaper than decoding the command.
     #[must_use]
     pub fn may_be_slow(body: &[u8]) -> bool {
-        // `Catalog`, `Partitions`, `Rewrite`, a batch or `Tier`.
-        matches!(Self::variant(body), Some(0 | 1 | 6 | 8..=10)) || body.len() > 64 << 10
+        matches!(
+            Self::kind(body),
+            Some(
+                Kind::Catalog
+                    | Kind::Partitions
+                    | Kind::Rewrite
+                    | Kind::CatalogBatch
+                    | Kind::PartitionsBatch
+                    | Kind::Tier
+            )
+        ) || body.len() > 64 << 10
     }
 
     /// Whether an encoded command is [`Command::Pop`].
     #[must_use]
     pub fn is_pop(body: &[u8]) -> bool {
-        Self::variant(body) == Some(3)
+        Self::kind(body) == Some(Kind::Pop)
     }
 
-    fn variant(body: &[u8]) -> Option<u8> {
-        codec::split(body)?.1.first().copied()
+    fn kind(body: &[u8]) -> Option<Kind> {
+        let number = *codec::split(body)?.1.first()?;
+        Kind::deserialize(U32Deserializer::<serde::de::value::Error>::new(number.into())).ok()
     }
 }
 
