@@ -1,5 +1,8 @@
 //! Client-visible errors. Front ends map each variant to their own code.
 
+use std::fmt::Display;
+
+use duolog_state::StateError;
 use duolog_types::{LeaderEpoch, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -168,9 +171,9 @@ pub enum BrokerError {
     /// The client lacks a permission on a resource of this type.
     #[error("not authorized for the {0}: grant the permission with `duolog acl create`; the audit log names it")]
     Unauthorized(duolog_types::AclResourceType),
-    /// The disk failed or is full.
+    /// Stored data cannot be read or written. Clients retry.
     #[error("storage: {0}")]
-    Storage(String),
+    Storage(#[from] StorageError),
     /// A call to the leader or the coordinator has no result.
     #[error(transparent)]
     Call(#[from] duolog_replication::CallError),
@@ -185,7 +188,40 @@ pub enum BrokerError {
     GroupPaused(String),
 }
 
+/// Why stored data cannot be read or written. The text names the object and the cause.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum StorageError {
+    /// A disk lacks free space.
+    #[error("{0}")]
+    Full(String),
+    /// The bytes are not those that were stored.
+    #[error("{0}")]
+    Corrupt(String),
+    /// The records are still on their way from the bucket.
+    #[error("{0}")]
+    Loading(String),
+    /// Any other failure of a disk, the tables or the bucket.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<StateError> for BrokerError {
+    fn from(error: StateError) -> Self {
+        if error.is_corruption() { Self::corrupt(error) } else { Self::storage_failed(error) }
+    }
+}
+
 impl BrokerError {
+    /// See [`StorageError::Corrupt`].
+    pub(crate) fn corrupt(cause: impl Display) -> Self {
+        StorageError::Corrupt(cause.to_string()).into()
+    }
+
+    /// See [`StorageError::Failed`].
+    pub(crate) fn storage_failed(cause: impl Display) -> Self {
+        StorageError::Failed(cause.to_string()).into()
+    }
+
     /// The error for an action, such as "reading", that a topic's permission or queue counts forbid.
     pub(crate) fn switched_off(action: &str, topic: &str) -> Self {
         Self::PolicyViolation(format!(

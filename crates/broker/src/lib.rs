@@ -37,7 +37,7 @@ pub use deferred::{Delayed, Transaction, TransactionState};
 pub use duolog_replication::{
     Backoff, Call, CallError, CallOptions, CallResult, CallService, Calls, Gathered, Traffic,
 };
-pub use error::BrokerError;
+pub use error::{BrokerError, StorageError};
 pub use group::GroupCoordinator;
 pub use locks::LockService;
 pub use metadata::authorizer::Authorizer;

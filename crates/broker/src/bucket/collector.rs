@@ -20,11 +20,11 @@ use tokio::time::{Instant, sleep};
 
 use super::epoch::check_epoch;
 use super::service::{BucketService, Chore};
-use crate::api::ItemResult;
-use crate::api::bucket::{BackupError, Collection};
+use crate::backup::service::Collection;
+use crate::bucket::{BackupError, STATE_TIMEOUT};
+use crate::error::{BrokerError, ItemResult};
 use crate::partition::leader_query::{self, Leader, LeaderQuery};
 use crate::replica::bucket::STATE_TIMEOUT;
-use crate::replica::storage;
 use crate::tiering::ReportLost;
 
 const CONCURRENT_DELETES: usize = 16;
@@ -116,7 +116,7 @@ impl BucketService {
     async fn tiered_objects(&self, epoch: u64) -> Result<BTreeMap<BrokerGroupId, Vec<ObjectId>>, BackupError> {
         // A group that is added after this read uploads only in this epoch or a later one.
         self.replicas.current_bucket_state().await?;
-        let topology = reader::topology(&*self.replicas.system().tables()).map_err(storage)?;
+        let topology = reader::topology(&*self.replicas.system().tables()).map_err(BrokerError::from)?;
         let groups: Vec<_> = topology.data_groups().collect();
         let mut named = BTreeMap::new();
         for group in groups {
@@ -182,10 +182,10 @@ impl LeaderQuery for ListTieredObjects {
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Vec<ObjectId>> {
         let tables = leader.replica.tables();
         // A lease depends on clocks, and a deletion must not.
-        if reader::bucket_epoch(&*tables).map_err(storage)? < self.epoch {
+        if reader::bucket_epoch(&*tables)? < self.epoch {
             return Err(leader.replica.not_leader());
         }
         let objects = blocking(move || reader::tiered_objects(&*tables).map_err(io::Error::other)).await;
-        Ok(objects.map_err(storage)?.into_iter().map(|object| object.id).collect())
+        Ok(objects.map_err(BrokerError::storage_failed)?.into_iter().map(|object| object.id).collect())
     }
 }

@@ -18,7 +18,7 @@ use crate::api::ItemResult;
 use crate::clock::POLL_INTERVAL;
 use crate::controller::Controller;
 use crate::error::BrokerError;
-use crate::replica::{Replica, storage};
+use crate::replica::Replica;
 
 /// The longest wait for one replica. It may begin to lag, or lose its leadership.
 const REPLICA_WAIT: Duration = Duration::from_millis(200);
@@ -51,7 +51,7 @@ pub(crate) async fn wait_hosted(
     let groups: BTreeSet<BrokerGroupId> = match controller.metadata.catalog().by_id(id) {
         Some(topic) => topic.partition_counts().map(|(group, _)| group).collect(),
         None => {
-            let deleted = reader::deleted_topic(&*controller.replicas.system().tables(), id).map_err(storage)?;
+            let deleted = reader::deleted_topic(&*controller.replicas.system().tables(), id)?;
             deleted.into_iter().flat_map(|deleted| deleted.partitions).collect()
         }
     };
@@ -97,7 +97,7 @@ pub(super) async fn wait_hosted_in(
 }
 
 fn has_applied(controller: &Controller, replica: &Replica, id: TopicId, version: u64) -> ItemResult<bool> {
-    Ok(match reader::hosted_topic(&*replica.tables(), id).map_err(storage)? {
+    Ok(match reader::hosted_topic(&*replica.tables(), id)? {
         Some(TopicRow::Live { catalog_version, .. }) => catalog_version >= version,
         // Deletion is final.
         Some(TopicRow::Deleted { .. }) => true,

@@ -10,13 +10,13 @@ use tokio::time::Instant;
 
 use crate::api::ItemResult;
 use crate::controller::Controller;
-use crate::replica::{Replica, storage};
+use crate::replica::Replica;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Repeats lost deletions and config changes in the catalog. Deletes the topics whose creation is lost, because they have no name.
 pub(super) async fn repair(controller: &Controller, group: &Replica) -> ItemResult<()> {
-    let commands = find(&*controller.replicas.system().tables(), &*group.tables()).map_err(storage)?;
+    let commands = find(&*controller.replicas.system().tables(), &*group.tables())?;
     for (topic_id, change, command) in commands {
         tracing::warn!(broker_group = %group.id(), %topic_id, change, "the rebuilt catalog lacks a change of a topic");
         let target = if matches!(command, Command::Catalog(_)) { BrokerGroupId::SYSTEM } else { group.id() };

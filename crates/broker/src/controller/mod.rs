@@ -51,5 +51,5 @@ impl Controller {
 }
 
 fn unexpected(response: &Response) -> BrokerError {
-    BrokerError::Storage(format!("unexpected response from the catalog: {response}"))
+    BrokerError::storage_failed(format!("unexpected response from the catalog: {response}"))
 }

@@ -12,7 +12,6 @@ use crate::api::ItemResult;
 use crate::controller::Controller;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::routing::slot_of;
-use crate::replica::storage;
 
 /// The number of partitions in each available data group.
 type Counts = BTreeMap<BrokerGroupId, usize>;
@@ -38,7 +37,7 @@ impl Spread {
 /// The groups of the partitions that were last deleted under this topic name. A recreated partition returns to its group:
 /// in another one its leader epoch could be lower, and librdkafka would ignore its leader.
 pub(super) fn former_groups(controller: &Controller, name: &str) -> ItemResult<Vec<BrokerGroupId>> {
-    let deleted = reader::deleted_topic_by_name(&*controller.replicas.system().tables(), name).map_err(storage)?;
+    let deleted = reader::deleted_topic_by_name(&*controller.replicas.system().tables(), name)?;
     Ok(deleted.map(|deleted| deleted.partitions).unwrap_or_default())
 }
 

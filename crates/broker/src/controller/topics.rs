@@ -17,7 +17,6 @@ use crate::controller::spread::{Spread, former_groups, within_share};
 use crate::controller::{Controller, configs, placement, unexpected};
 use crate::error::BrokerError;
 use crate::metadata::describe;
-use crate::replica::storage;
 
 const ALTER_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -425,8 +424,7 @@ impl TopicChange for Deletion {
                         let message = format!("topic {} was deleted and recreated", view.name);
                         return Err(BrokerError::RequestTimedOut(message));
                     }
-                    let deleted =
-                        reader::deleted_topic(&*controller.replicas.system().tables(), view.id).map_err(storage)?;
+                    let deleted = reader::deleted_topic(&*controller.replicas.system().tables(), view.id)?;
                     deleted.map_or(0, |row| row.version)
                 }
                 Response::TopicProtected => return Err(BrokerError::TopicProtected(view.name)),

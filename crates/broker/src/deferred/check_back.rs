@@ -26,7 +26,7 @@ use crate::error::BrokerError;
 use crate::metadata::image::Topic;
 use crate::partition::append::append;
 use crate::replica::term::LeaderTerm;
-use crate::replica::{Replica, disk_read, outcome_unknown, storage};
+use crate::replica::{Replica, disk_read, outcome_unknown};
 
 /// Maximum records per round.
 const ROUND_RECORDS_MAX: usize = 256;
@@ -95,12 +95,12 @@ fn find_due(service: &DeferredService, term: &LeaderTerm, now: TimestampMs) -> I
     };
     let may_park = service.replicas.expiry_time().is_some();
     let (mut due, mut bytes) = (Vec::new(), 0);
-    for reader::Timer { time, partition, address } in term.timers.in_doubt.scan(read).map_err(storage)? {
+    for reader::Timer { time, partition, address } in term.timers.in_doubt.scan(read)? {
         if time > now || bytes > ROUND_BYTES_MAX {
             break;
         }
         // A record that is skipped was just decided, or its topic is missing from this node's catalog for now.
-        if let Some(row) = reader::deferred(&*tables, partition, address).map_err(storage)?
+        if let Some(row) = reader::deferred(&*tables, partition, address)?
             && let DeferredState::Prepared { prepared_at, .. } = row.state
             && let Ok(location) = service.metadata.locate_by_id(partition)
         {
@@ -152,7 +152,7 @@ impl Due {
     }
 
     fn build_check(&self, record: &Record, now: TimestampMs) -> ItemResult<Bytes> {
-        let id = text(record, ID_HEADER).ok_or_else(|| storage("a prepared record has no id"))?;
+        let id = text(record, ID_HEADER).ok_or_else(|| BrokerError::corrupt("a prepared record has no id"))?;
         let headers = [
             RecordHeader::text(CHECK_ID_HEADER, id),
             RecordHeader::text(CHECK_TOPIC_HEADER, self.topic.row.name.as_str()),
@@ -161,7 +161,7 @@ impl Due {
         ];
         let mut builder = BatchBuilder::new();
         let key = record.key.as_deref().map(|key| &key[..key.len().min(KEY_BYTES_MAX)]);
-        builder.push_with_headers(now, key, Some(id.as_bytes()), &headers).map_err(storage)?;
-        Ok(builder.build().map_err(storage)?.into_bytes())
+        builder.push_with_headers(now, key, Some(id.as_bytes()), &headers).map_err(BrokerError::storage_failed)?;
+        Ok(builder.build().map_err(BrokerError::storage_failed)?.into_bytes())
     }
 }

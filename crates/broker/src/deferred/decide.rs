@@ -20,7 +20,7 @@ use crate::error::BrokerError;
 use crate::partition::produce::{submit_batch, wait};
 use crate::partition::split::Part;
 use crate::partition::steps;
-use crate::replica::{outcome_unknown, storage};
+use crate::replica::outcome_unknown;
 
 impl DeferredService {
     /// Ends a half message of either protocol, as its producer would. It also works without `duolog.check.topic`.
@@ -44,7 +44,7 @@ async fn decide(service: &DeferredService, handle: DeferredHandle, resolution: R
     let location = locate(service, &handle)?;
     let replica = service.replicas.get(location.group)?;
     wait_applied(&replica, &handle, deadline).await?;
-    let row = reader::deferred(&*replica.tables(), handle.partition, handle.address()).map_err(storage)?;
+    let row = reader::deferred(&*replica.tables(), handle.partition, handle.address())?;
     let Some(DeferredState::Prepared { id, .. }) = row.filter(|row| row.term == handle.term).map(|row| row.state)
     else {
         return service.end_transaction(handle, resolution).await;
@@ -66,7 +66,7 @@ async fn decide(service: &DeferredService, handle: DeferredHandle, resolution: R
     let response = submit_batch(&location, &replica, part, Acks::All { timeout: END_TIMEOUT }, None)?;
     let sequenced = wait(&replica, response, deadline).await?;
     timeout_at(deadline, applied(&replica, sequenced)).await.map_err(|_| outcome_unknown())?;
-    match reader::prepared_id(&*replica.tables(), handle.partition, id).map_err(storage)? {
+    match reader::prepared_id(&*replica.tables(), handle.partition, id)? {
         Some(PreparedIdRow::Decided(first)) if first == verdict => Ok(()),
         Some(PreparedIdRow::Decided(_)) => {
             Err(BrokerError::InvalidReceipt("the opposite verdict came first".to_owned()))

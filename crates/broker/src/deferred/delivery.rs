@@ -23,7 +23,7 @@ use crate::api::ItemResult;
 use crate::api::messages::DeferredHandle;
 use crate::deferred::DeferredService;
 use crate::replica::term::LeaderTerm;
-use crate::replica::{Replica, Sequenced, storage};
+use crate::replica::{Replica, Sequenced};
 
 /// Maximum submitted references that are not yet applied.
 const SUBMITTED_MAX: usize = 1_024;
@@ -109,7 +109,7 @@ impl Task {
         let tables = self.term.replica.tables();
         // The timers of submitted messages come first.
         let read = |from| due(&*tables, from, now, self.submitted.len() + PAGE);
-        let timers = self.term.timers.deliveries.scan(read).map_err(storage)?;
+        let timers = self.term.timers.deliveries.scan(read)?;
         for timer in timers {
             if timer.time > now {
                 return Ok(timer.time);
@@ -125,7 +125,7 @@ impl Task {
     fn submit(&mut self, timer: &Timer) -> ItemResult<()> {
         let (partition, address) = (timer.partition, timer.address);
         // The message was just recalled.
-        let Some(row) = reader::deferred(&*self.term.replica.tables(), partition, address).map_err(storage)? else {
+        let Some(row) = reader::deferred(&*self.term.replica.tables(), partition, address)? else {
             return Ok(());
         };
         let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };

@@ -17,7 +17,7 @@ use crate::api::messages::DeferredHandle;
 use crate::api::properties::text;
 use crate::api::{ItemResult, TopicRef};
 use crate::deferred::DeferredService;
-use crate::replica::{Replica, storage};
+use crate::replica::Replica;
 
 /// The timers of the half messages that are listed. Parked ones come first, so that a limit does not hide them.
 const LISTED_KINDS: [&[TimerKind]; 2] =
@@ -159,7 +159,7 @@ impl DeferredService {
         due.sort_by_key(|(_, timer)| timer.time);
         let (catalog, mut shown) = (self.metadata.catalog(), Vec::new());
         for (replica, Timer { time, partition, address }) in due.into_iter().take(limit) {
-            let row = reader::deferred(&*replica.tables(), partition, address).map_err(storage)?;
+            let row = reader::deferred(&*replica.tables(), partition, address)?;
             let row = row.filter(|row| matches!(row.state, DeferredState::Delayed { .. }));
             let (Some(row), Some(topic)) = (row, catalog.by_id(partition.topic)) else { continue };
             let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
@@ -211,7 +211,7 @@ impl DeferredService {
         partition: TopicPartition,
         address: Address,
     ) -> ItemResult<Option<Transaction>> {
-        let row: Option<DeferredRow> = reader::deferred(&*replica.tables(), partition, address).map_err(storage)?;
+        let row: Option<DeferredRow> = reader::deferred(&*replica.tables(), partition, address)?;
         let catalog = self.metadata.catalog();
         let (Some(row), Some(topic)) = (row, catalog.by_id(partition.topic)) else { return Ok(None) };
         let Some(state) = TransactionState::of(&row.state) else { return Ok(None) };
@@ -226,7 +226,7 @@ fn waiting(replica: &Replica, kinds: &[TimerKind], limit: usize) -> ItemResult<V
     let mut locations = Vec::new();
     for &kind in kinds {
         let timers = reader::timers(&*replica.tables(), kind, TimestampMs(i64::MIN), limit - locations.len());
-        locations.extend(timers.map_err(storage)?.into_iter().map(|timer| (timer.partition, timer.address)));
+        locations.extend(timers?.into_iter().map(|timer| (timer.partition, timer.address)));
     }
     Ok(locations)
 }
@@ -244,14 +244,14 @@ fn waiting_of(
         left -= usize::from(is_selected);
         is_selected
     };
-    let rows = reader::deferred_of_topic(&*replica.tables(), topic, is_selected).map_err(storage)?;
+    let rows = reader::deferred_of_topic(&*replica.tables(), topic, is_selected)?;
     Ok(rows.into_iter().map(|(partition, address, _)| (partition, address)).collect())
 }
 
 /// The timers of at least the `limit` delayed messages that are due next, in any order.
 fn next_due(replica: &Replica, topic: Option<TopicId>, limit: usize) -> ItemResult<Vec<Timer>> {
     let Some(topic) = topic else {
-        return reader::timers(&*replica.tables(), TimerKind::Delivery, TimestampMs(i64::MIN), limit).map_err(storage);
+        return Ok(reader::timers(&*replica.tables(), TimerKind::Delivery, TimestampMs(i64::MIN), limit)?);
     };
     let due_at = |row: &DeferredRow| match row.state {
         DeferredState::Delayed { deliver_at } => Some(deliver_at),
@@ -264,7 +264,7 @@ fn next_due(replica: &Replica, topic: Option<TopicId>, limit: usize) -> ItemResu
             earliest.len() <= limit || earliest.pop() != Some(time)
         })
     };
-    let rows = reader::deferred_of_topic(&*replica.tables(), topic, is_selected).map_err(storage)?;
+    let rows = reader::deferred_of_topic(&*replica.tables(), topic, is_selected)?;
     Ok(rows
         .iter()
         .filter_map(|(partition, address, row)| {

@@ -15,7 +15,7 @@ use crate::deferred::DeferredService;
 use crate::error::BrokerError;
 use crate::metadata::image::PartitionLocation;
 use crate::partition::produce::{PendingResponse, submit, wait};
-use crate::replica::{PARK_MAX, Replica, outcome_unknown, storage};
+use crate::replica::{PARK_MAX, Replica, outcome_unknown};
 
 /// Timeout for the acknowledgement.
 pub(super) const END_TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ impl DeferredService {
         if let Err(BrokerError::InvalidReceipt(_)) = recalled {
             // A recall deletes the message's row. One that was delivered keeps its row while the message is local.
             let replica = self.replicas.get(locate(self, &handle)?.group)?;
-            if reader::deferred(&*replica.tables(), handle.partition, handle.address()).map_err(storage)?.is_none() {
+            if reader::deferred(&*replica.tables(), handle.partition, handle.address())?.is_none() {
                 if may_be_tiered(&replica, &handle)? {
                     return Err(BrokerError::InvalidReceipt(
                         "the message is no longer pending: it was delivered, or an earlier request has recalled it"
@@ -67,9 +67,9 @@ impl DeferredService {
 /// Whether a record that is only in the bucket may have got its offset after the message was stored.
 fn may_be_tiered(replica: &Replica, handle: &DeferredHandle) -> ItemResult<bool> {
     let tables = replica.tables();
-    let row = reader::partition_row(&*tables, handle.partition).map_err(storage)?;
+    let row = reader::partition_row(&*tables, handle.partition)?;
     let Some(row) = row.filter(|row| row.log_start < row.local_start) else { return Ok(false) };
-    let first = reader::find_batch(&*tables, handle.partition, row.local_start).map_err(storage)?;
+    let first = reader::find_batch(&*tables, handle.partition, row.local_start)?;
     Ok(first.is_none_or(|first| first.row.sequenced_at() > handle.index))
 }
 

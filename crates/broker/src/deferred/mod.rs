@@ -28,11 +28,12 @@ use duolog_state::rows::DeferredRow;
 
 use crate::api::ItemResult;
 use crate::api::messages::DeferredHandle;
+use crate::error::BrokerError;
 use crate::metadata::cache::MetadataCache;
 use crate::partition::PartitionService;
+use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::read::{self, BatchRef};
-use crate::replica::{Replica, storage};
 
 pub(crate) use check_back::check;
 pub(crate) use cleanup::clean_up;
@@ -60,6 +61,6 @@ fn record(replica: &Replica, handle: DeferredHandle, row: &DeferredRow) -> ItemR
         arrival: Record::NO_ARRIVAL,
     };
     let batch = read::read(replica, batch)?;
-    let first = batch.records(RECORD_BYTES_MAX).map_err(storage)?.next();
-    first.ok_or_else(|| storage("a half or delayed message has no record"))?.map_err(storage)
+    let first = batch.records(RECORD_BYTES_MAX).map_err(BrokerError::corrupt)?.next();
+    first.ok_or_else(|| BrokerError::corrupt("a half or delayed message has no record"))?.map_err(BrokerError::corrupt)
 }

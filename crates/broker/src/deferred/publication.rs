@@ -13,7 +13,6 @@ use super::delivery::applied;
 use super::end_transaction::END_BYTES;
 use crate::api::ItemResult;
 use crate::partition::produce::{PendingResponse, submit};
-use crate::replica::storage;
 use crate::replica::term::LeaderTerm;
 
 /// Maximum records per round. That is more verdicts than fit into one entry.
@@ -48,9 +47,9 @@ fn submit_committed(term: &LeaderTerm) -> ItemResult<Vec<PendingResponse>> {
     let (tables, now) = (term.replica.tables(), term.replica.clock().now());
     let read = |from| reader::timers_from(&*tables, TimerKind::Publication, from, ROUND_RECORDS_MAX);
     let (mut items, mut predecessors) = (Vec::new(), BTreeMap::new());
-    for reader::Timer { partition, address, .. } in term.timers.publications.scan(read).map_err(storage)? {
+    for reader::Timer { partition, address, .. } in term.timers.publications.scan(read)? {
         // Its topic was just deleted.
-        let Some(row) = reader::deferred(&*tables, partition, address).map_err(storage)? else { continue };
+        let Some(row) = reader::deferred(&*tables, partition, address)? else { continue };
         items.push(EndItem {
             waiter: term.replica.inbox().waiter(),
             partition,

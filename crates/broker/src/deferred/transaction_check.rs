@@ -32,7 +32,7 @@ use crate::api::properties::store_time;
 use crate::deferred::DeferredService;
 use crate::error::BrokerError;
 use crate::replica::term::LeaderTerm;
-use crate::replica::{PARK_MAX, Replica, disk_read, storage};
+use crate::replica::{PARK_MAX, Replica, disk_read};
 
 /// Interval between two checks of a message.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -163,11 +163,11 @@ pub(super) fn is_too_old(record: &Record, now: TimestampMs) -> bool {
 fn due(term: &LeaderTerm, now: TimestampMs) -> ItemResult<Vec<Due>> {
     let tables = term.replica.tables();
     let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, SCAN_MESSAGES_MAX);
-    let timers = term.timers.check_backs.scan(read).map_err(storage)?;
+    let timers = term.timers.check_backs.scan(read)?;
     let mut due = Vec::new();
     let mut bytes = 0;
     for timer in timers.into_iter().take_while(|timer| timer.time <= now) {
-        let row = reader::deferred(&*tables, timer.partition, timer.address).map_err(storage)?;
+        let row = reader::deferred(&*tables, timer.partition, timer.address)?;
         let Some(row) = row else { continue };
         let DeferredState::Half { checks, .. } = row.state else { continue };
         bytes += row.size_bytes as usize;
@@ -216,7 +216,7 @@ async fn propose(
     let proposed = proposed.map_err(|_| BrokerError::RequestTimedOut("no quorum in time".to_owned()))?;
     match proposed.map_err(|error| BrokerError::RequestTimedOut(error.to_string()))? {
         Response::CheckBacks { counted } => Ok(counted),
-        other => Err(BrokerError::Storage(format!("unexpected response from the broker group: {other}"))),
+        other => Err(BrokerError::storage_failed(format!("unexpected response from the broker group: {other}"))),
     }
 }
 

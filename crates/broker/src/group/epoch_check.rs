@@ -15,10 +15,11 @@ use tokio::time::Instant;
 
 use super::GroupCoordinator;
 use crate::api::ItemResult;
+use crate::error::BrokerError;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
+use crate::replica::PARK_MAX;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::groups::EpochBound;
-use crate::replica::{PARK_MAX, storage};
 
 impl EpochBound {
     pub(super) fn read(
@@ -104,7 +105,7 @@ impl LeaderQuery for FindBounds {
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
         let (current, mut bounds, mut is_applied) = (leader.term.number.leader_epoch(), Vec::new(), false);
         for (partition, offset, epoch) in self.0 {
-            let read = || EpochBound::read(&*leader.replica.tables(), partition, epoch).map_err(storage);
+            let read = || EpochBound::read(&*leader.replica.tables(), partition, epoch).map_err(BrokerError::from);
             let mut bound = read()?;
             if !is_applied && epoch == current && offset > bound.end {
                 leader.apply_log().await?;

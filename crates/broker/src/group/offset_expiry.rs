@@ -16,7 +16,6 @@ use super::Coordinator;
 use crate::api::ItemResult;
 use crate::group::GroupCoordinator;
 use crate::metadata::image::MetadataImage;
-use crate::replica::storage;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::groups::GroupRequest;
 
@@ -100,7 +99,7 @@ pub(crate) async fn overdue_offsets(
     let (context, mut counts) = (Arc::new(ScanContext::new(service, coordinator, now, retention)), Vec::new());
     for group in list(coordinator).await? {
         let context = context.clone();
-        let event = coordinator.inspect(move |machine| context.check(machine, &group)).await?.map_err(storage)?;
+        let event = coordinator.inspect(move |machine| context.check(machine, &group)).await??;
         if let Some(Event::Expire(Expired { group, offsets, .. })) = event
             && !offsets.is_empty()
         {

@@ -9,7 +9,6 @@ use super::{coordinator, locate, offset_truncation};
 use crate::api::{GroupOffset, ItemResult, TopicRef};
 use crate::error::BrokerError;
 use crate::group::GroupCoordinator;
-use crate::replica::storage;
 
 /// A committed offset, and the broker group that holds its partition.
 pub(super) struct HostedOffset {
@@ -23,13 +22,13 @@ pub(super) struct HostedOffset {
 /// start or the end.
 fn check_catalog(service: &GroupCoordinator, tables: &dyn TableReader, group: &GroupId) -> ItemResult<()> {
     let (catalog, system) = (service.metadata.catalog(), service.replicas.system().tables());
-    for (partition, committed) in reader::committed_offsets(tables, group).map_err(storage)? {
+    for (partition, committed) in reader::committed_offsets(tables, group)? {
         let is_known = match catalog.by_id(partition.topic) {
             Some(topic) => (partition.partition as usize) < topic.row.partitions.len(),
-            None => reader::deleted_topic(&*system, partition.topic).map_err(storage)?.is_some(),
+            None => reader::deleted_topic(&*system, partition.topic)?.is_some(),
         };
         // A rebuilt catalog may have lost the partition.
-        if !is_known && offset_truncation::later_rebuild(&*system, &committed).map_err(storage)?.is_none() {
+        if !is_known && offset_truncation::later_rebuild(&*system, &committed)?.is_none() {
             return Err(BrokerError::CoordinatorLoading);
         }
     }
@@ -49,8 +48,7 @@ impl GroupCoordinator {
             let all = requested.is_none();
             let requested = match requested {
                 Some(requested) => requested,
-                None => reader::committed_offsets(&*tables, &group)
-                    .map_err(storage)?
+                None => reader::committed_offsets(&*tables, &group)?
                     .into_keys()
                     .map(|at| (TopicRef::Id(at.topic), at.partition.cast_signed()))
                     .collect(),
@@ -74,9 +72,8 @@ impl GroupCoordinator {
                     }
                 };
                 // Read first: the end of a transaction replaces the pending offset with the committed one.
-                let is_unstable =
-                    !reader::pending_offsets(&*tables, &group, location.partition).map_err(storage)?.is_empty();
-                let committed = reader::committed_offset(&*tables, &group, location.partition).map_err(storage)?;
+                let is_unstable = !reader::pending_offsets(&*tables, &group, location.partition)?.is_empty();
+                let committed = reader::committed_offset(&*tables, &group, location.partition)?;
                 let index = committed.map(|committed| {
                     found.push(HostedOffset { partition: location.partition, host: location.group, committed });
                     found.len() - 1

@@ -23,7 +23,7 @@ use crate::error::BrokerError;
 use crate::group::GroupCoordinator;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::replica::term::LeaderTerm;
-use crate::replica::{PARK_MAX, Replica, storage};
+use crate::replica::{PARK_MAX, Replica};
 
 /// Validates unchecked offsets and replaces those that get truncated.
 pub(super) async fn check(
@@ -40,7 +40,7 @@ pub(super) async fn check(
             Some(hosting) => {
                 let (tables, term) = (hosting.tables(), hosting.leadership().term);
                 check_hosted(&*tables, offset.partition)?;
-                (term, beyond_end(&*tables, offset.partition, &offset.committed, term).map_err(storage)?.is_some())
+                (term, beyond_end(&*tables, offset.partition, &offset.committed, term)?.is_some())
             }
             None => {
                 let (term, _) = service.replicas.cluster.leader_of(offset.host);
@@ -86,7 +86,7 @@ impl LeaderQuery for FindLosses {
         let (tables, mut losses) = (leader.replica.tables(), Vec::new());
         for (partition, committed) in self.0 {
             check_hosted(&*tables, partition)?;
-            losses.push(beyond_end(&*tables, partition, &committed, leader.term.number).map_err(storage)?);
+            losses.push(beyond_end(&*tables, partition, &committed, leader.term.number)?);
         }
         Ok((leader.term.number, losses))
     }
@@ -94,10 +94,10 @@ impl LeaderQuery for FindLosses {
 
 /// A topic that is deleted here but still in the coordinator's catalog may have been recreated: wait for the catalog.
 fn check_hosted(tables: &dyn TableReader, partition: TopicPartition) -> ItemResult<()> {
-    if reader::partition_row(tables, partition).map_err(storage)?.is_some() {
+    if reader::partition_row(tables, partition)?.is_some() {
         return Ok(());
     }
-    match reader::hosted_topic(tables, partition.topic).map_err(storage)? {
+    match reader::hosted_topic(tables, partition.topic)? {
         Some(TopicRow::Deleted { .. }) => Err(BrokerError::CoordinatorLoading),
         Some(TopicRow::Live { .. }) | None => Ok(()),
     }
@@ -112,7 +112,7 @@ pub(crate) fn resume_offset(
     let epoch = replica.leadership().term.leader_epoch();
     let (_, log_end) = replica.ends(partition)?.ok_or_else(|| replica.not_leader())?;
     let current = reader::CurrentEpoch { epoch, log_end };
-    let beyond = compare(&*replica.tables(), partition, committed, current).map_err(storage)?;
+    let beyond = compare(&*replica.tables(), partition, committed, current)?;
     Ok(beyond.map_or(committed.offset, |(to, _)| to).min(log_end))
 }
 
@@ -170,7 +170,7 @@ async fn truncate_offset(term: &LeaderTerm, truncation: OffsetTruncation) -> Ite
         Err(ProposeError::Unknown(_)) => return Err(BrokerError::CoordinatorNotAvailable),
     }
     let tables = term.replica.tables();
-    reader::committed_offset(&*tables, &group, partition).map_err(storage)?.ok_or(BrokerError::CoordinatorNotAvailable)
+    reader::committed_offset(&*tables, &group, partition)?.ok_or(BrokerError::CoordinatorNotAvailable)
 }
 
 #[cfg(test)]

@@ -17,7 +17,6 @@ use tokio::time::Instant;
 use crate::api::ItemResult;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::replica::manager::ReplicaManager;
-use crate::replica::storage;
 
 const AGE_MAX: Duration = Duration::from_secs(5);
 /// How long pulls wait for a coordinator before they go on without it.
@@ -66,7 +65,7 @@ impl LeaderQuery for ListResets {
     type Response = BTreeSet<TopicPartition>;
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
-        let offsets = reader::committed_offsets(&*leader.replica.tables(), &self.0).map_err(storage)?;
+        let offsets = reader::committed_offsets(&*leader.replica.tables(), &self.0)?;
         Ok(offsets.into_iter().filter(|(_, stored)| stored.redirects().is_some()).map(|(at, _)| at).collect())
     }
 }

@@ -31,7 +31,7 @@ use crate::error::BrokerError;
 use crate::group::GroupCoordinator;
 use crate::metadata::consumers;
 use crate::partition::leader_query::ask;
-use crate::replica::{PARK_MAX, Replica, storage};
+use crate::replica::{PARK_MAX, Replica};
 
 /// A reset ends after this many redirects. An application that manages its own offsets may never follow one.
 const REDIRECTS_MAX: u32 = 16;
@@ -175,8 +175,7 @@ pub(crate) fn holder_of(group: &GroupId, client_id: &str) -> GroupId {
 
 /// Whether the local replica has a pending reset.
 fn is_pending(coordinator: &Replica, position: PullPosition<'_>) -> ItemResult<bool> {
-    let stored =
-        reader::committed_offset(&*coordinator.tables(), position.group, position.partition).map_err(storage)?;
+    let stored = reader::committed_offset(&*coordinator.tables(), position.group, position.partition)?;
     Ok(stored.is_some_and(|stored| stored.redirects().is_some()))
 }
 
@@ -225,9 +224,9 @@ impl ResetOffsets {
         }
         let catalog = service.metadata.catalog();
         let tables = service.replicas.get(service.metadata.coordinating_group(&self.group.0)?)?.tables();
-        for own in reader::groups_with_offsets(&*tables).map_err(storage)? {
+        for own in reader::groups_with_offsets(&*tables)? {
             if consumers::broadcasting(&catalog, &own).as_ref() == Some(&self.group) {
-                let committed = reader::committed_offsets(&*tables, &own).map_err(storage)?;
+                let committed = reader::committed_offsets(&*tables, &own)?;
                 let topics: BTreeSet<TopicId> = committed.keys().map(|at| at.topic).collect();
                 let offsets: Offsets =
                     self.offsets.iter().filter(|(at, _)| topics.contains(&at.topic)).copied().collect();

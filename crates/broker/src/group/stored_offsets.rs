@@ -6,8 +6,8 @@ use duolog_types::{TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 use crate::api::ItemResult;
+use crate::error::BrokerError;
 use crate::partition::leader_query::{Leader, LeaderQuery};
-use crate::replica::storage;
 
 /// What a coordinator stores of a consumer group in one partition.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ impl LeaderQuery for ReadOffsets {
         let tables = leader.replica.tables();
         self.0
             .iter()
-            .map(|(group, partition)| StoredOffset::read(&*tables, group, *partition).map_err(storage))
+            .map(|(group, partition)| StoredOffset::read(&*tables, group, *partition).map_err(BrokerError::from))
             .collect()
     }
 }
@@ -55,7 +55,7 @@ impl LeaderQuery for HasOffsets {
     type Response = bool;
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<bool> {
-        let offsets = reader::committed_offsets(&*leader.replica.tables(), &self.0).map_err(storage)?;
+        let offsets = reader::committed_offsets(&*leader.replica.tables(), &self.0)?;
         Ok(offsets.keys().any(|partition| partition.topic == self.1))
     }
 }

@@ -1,8 +1,7 @@
 //! Node-local metadata cache. Until it has caught up after a restart, unknown topics return a retriable error.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use duolog_replication::{DiskState, NodeReport};
@@ -14,15 +13,15 @@ use tokio::time::{Instant, sleep};
 
 use crate::api::{ItemResult, TopicRef};
 use crate::clock::POLL_INTERVAL;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, StorageError};
 use crate::metadata::image::{MetadataImage, PartitionLocation};
 use crate::metadata::liveness::UNREACHABLE_AFTER_PROBES;
 use crate::metadata::readiness::Readiness;
 use crate::metadata::route_refresh::RouteHistory;
 use crate::quota::QuotaLimiter;
+use crate::replica::PARK_MAX;
 use crate::replica::catalog_journal::CatalogDelta;
 use crate::replica::manager::ReplicaManager;
-use crate::replica::{PARK_MAX, storage};
 
 /// The catalog as this node has applied it, and which other nodes are reachable.
 pub struct MetadataCache {
@@ -93,7 +92,7 @@ impl MetadataCache {
         // Read this first, so that the check below sees anything applied in between.
         let location = PartitionLocation { is_settled: hosting.serves(), ..location };
         if hosting.topics_version() > catalog.version {
-            let location = location.with_newest_config(&*hosting.tables()).map_err(storage)?;
+            let location = location.with_newest_config(&*hosting.tables())?;
             return location.ok_or(BrokerError::LeaderNotAvailable);
         }
         Ok(location)
@@ -186,14 +185,15 @@ impl MetadataCache {
             && system.leadership().leader.is_some()
         {
             let node = self.replicas.node_id;
-            return Err(BrokerError::Storage(format!(
+            return Err(StorageError::Full(format!(
                 "the catalog of node {node} is behind, because its disk is full: send the request to another node"
-            )));
+            ))
+            .into());
         }
         if self.replicas.catch_up(&system, deadline).await.is_none() {
             return Err(BrokerError::RequestTimedOut("this node's catalog is behind".to_owned()));
         }
-        let version = reader::catalog_version(&*system.tables()).map_err(storage)?;
+        let version = reader::catalog_version(&*system.tables())?;
         self.wait_catalog(version, deadline).await
     }
 

@@ -16,7 +16,7 @@ use crate::group::{Coordinator, overdue_offsets};
 use crate::node::broker::Broker;
 use crate::partition::retention::overdue_records;
 use crate::pop::{idle_consumers, overdue_lite_topics};
-use crate::replica::{PARK_MAX, disk_read, storage};
+use crate::replica::{PARK_MAX, disk_read};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -120,9 +120,9 @@ impl Call for FindOverdue {
             offsets.extend(idle_consumers(&services.pop, &replica, now)?.into_iter().map(|(group, _)| (group, 1)));
             let mut found =
                 Vec::from_iter(offsets.into_iter().map(|(group, count)| (OverdueKind::Offsets, group.0, count)));
-            let records = overdue_records(&replica, now).map_err(storage)?;
+            let records = overdue_records(&replica, now)?;
             found.extend(records.into_iter().filter_map(|count| named(OverdueKind::Records, count)));
-            let lite_topics = overdue_lite_topics(&services.pop, &replica, now).map_err(storage)?;
+            let lite_topics = overdue_lite_topics(&services.pop, &replica, now)?;
             found.extend(lite_topics.into_iter().filter_map(|count| named(OverdueKind::LiteTopics, count)));
             let half_messages = services.deferred.overdue(&replica, now)?;
             found.extend(half_messages.into_iter().map(|topic| (OverdueKind::HalfMessages, topic, 1)));

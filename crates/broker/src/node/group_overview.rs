@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{ConsumerGroupDescription, GroupDescription, GroupStatus, ItemResult, Phase};
 use crate::node::broker::Broker;
-use crate::replica::storage;
 use crate::replica::term::published::MARK;
 
 /// The protocol type of Kafka's consumers. Groups of other types encode assignments differently.
@@ -107,7 +106,7 @@ impl Broker {
         let replica = self.0.replicas.get(self.0.metadata.coordinating_group(&group.0)?)?;
         let catalog = self.0.metadata.catalog();
         let mut progress = GroupProgress::default();
-        for (at, committed) in reader::committed_offsets(&*replica.tables(), group).map_err(storage)? {
+        for (at, committed) in reader::committed_offsets(&*replica.tables(), group)? {
             let Some(topic) = catalog.by_id(at.topic) else { continue };
             progress.is_rocketmq |= committed.metadata == MARK;
             progress.is_pulled |=

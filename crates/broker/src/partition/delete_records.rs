@@ -81,7 +81,9 @@ async fn advance(reader: &PartitionReader, offset: Offset, late_max: usize, time
     match tokio::time::timeout(timeout, advanced).await {
         Ok(Ok(Response::LogStart { offset })) => Ok(offset),
         Ok(Ok(Response::NoSuchTopic)) => Err(BrokerError::UnknownTopic(reader.topic.row.name.clone())),
-        Ok(Ok(other)) => Err(BrokerError::Storage(format!("unexpected response from the broker group: {other}"))),
+        Ok(Ok(other)) => {
+            Err(BrokerError::storage_failed(format!("unexpected response from the broker group: {other}")))
+        }
         Ok(Err(ProposeError::NotLeader { .. })) => Err(reader.replica.not_leader()),
         Ok(Err(ProposeError::Unknown(reason))) => Err(BrokerError::RequestTimedOut(reason)),
         Err(_) => Err(BrokerError::RequestTimedOut("the deletion is incomplete: retry the request".to_owned())),

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::api::{EpochCheck, ItemResult, LogDirView, PartitionSize, ProducerView, TopicRef};
 use crate::partition::PartitionService;
-use crate::replica::{PARK_MAX, storage};
+use crate::replica::PARK_MAX;
 
 impl PartitionService {
     /// This node's data directory, with the size of every partition that it has a replica of.
@@ -24,10 +24,10 @@ impl PartitionService {
             for (group, number) in topic.row.partitions.iter().zip(0_u32..) {
                 let Some(replica) = self.replicas.local(*group) else { continue };
                 let partition = TopicPartition { topic: topic.id, partition: number };
-                let size = reader::partition_size_bytes(&*replica.tables(), partition).map_err(storage)?;
+                let size = reader::partition_size_bytes(&*replica.tables(), partition)?;
                 if let Some(size_bytes) = size {
                     let lagging_end = match lagging.contains(group) {
-                        true => reader::log_end(&*replica.tables(), partition).map_err(storage)?,
+                        true => reader::log_end(&*replica.tables(), partition)?,
                         false => None,
                     };
                     partitions.push(PartitionSize {
@@ -52,7 +52,7 @@ impl PartitionService {
         let reader = self.reader(&topic, partition)?;
         let any_replica = EpochCheck { current_leader_epoch: None, allows_follower: true };
         reader.check_replica(any_replica, Instant::now() + PARK_MAX).await?;
-        let rows = reader::producers(&*reader.replica.tables(), reader.partition).map_err(storage)?;
+        let rows = reader::producers(&*reader.replica.tables(), reader.partition)?;
         let view = |(id, row): (_, ProducerRow)| ProducerView {
             id,
             epoch: row.epoch,

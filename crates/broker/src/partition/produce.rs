@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::activity::Volume;
 use crate::api::{Acks, ItemResult, ProducePartition, Produced};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, StorageError};
 use crate::metadata::image::{PartitionLocation, Topic};
 use crate::partition::split::{Part, split};
 use crate::partition::validator::{batch_error, kafka_rules};
@@ -248,16 +248,16 @@ pub(crate) fn validate_batch(
     let disk = service.replicas.cluster.disk_space();
     if disk.state != DiskState::Writable {
         let free_bytes = disk.usage.free_bytes;
-        return Err(BrokerError::Storage(format!(
+        return Err(StorageError::Full(format!(
             "the disk of node {} is nearly full ({free_bytes} bytes are free): the node is read-only until space is freed (log.disk_free_bytes_min)",
             service.replicas.node_id
-        )));
+        )).into());
     }
     if replica.quorum_lacks_disk() {
-        return Err(BrokerError::Storage(format!(
+        return Err(StorageError::Full(format!(
             "broker group {} is read-only: too few replicas have free disk space for a quorum (log.disk_free_bytes_min)",
             replica.id()
-        )));
+        )).into());
     }
     validate_produced(records, rules).map_err(batch_error)
 }

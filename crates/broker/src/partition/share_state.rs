@@ -21,7 +21,7 @@ use crate::replica::manager::ReplicaManager;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::published::PublishedOffset;
 use crate::replica::term::queues::QueueHandle;
-use crate::replica::{Replica, disk_read, storage};
+use crate::replica::{Replica, disk_read};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -103,7 +103,7 @@ fn load(replica: &Replica, term: Term, group: &GroupId, partition: TopicPartitio
     if i16::try_from(group.0.len()).is_err() {
         return Err(BrokerError::InvalidRequest(format!("a group id may have at most {} bytes", i16::MAX)));
     }
-    let state = reader::share_state(&*replica.tables(), partition, group).map_err(storage)?;
+    let state = reader::share_state(&*replica.tables(), partition, group)?;
     Ok(PopQueue::load_share(group.clone(), partition, state, term))
 }
 

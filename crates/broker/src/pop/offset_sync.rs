@@ -34,7 +34,7 @@ use crate::pop::PopService;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::published::{PublishedOffset, own_commit};
 use crate::replica::term::queues::{Queue, QueueHandle};
-use crate::replica::{PARK_MAX, Replica, storage};
+use crate::replica::{PARK_MAX, Replica};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 /// The most queues in one query of a coordinator.
@@ -213,7 +213,7 @@ impl PopService {
             let replica = self.replicas.get(host)?;
             replica.served_term(Instant::now() + PARK_MAX).await?;
             for partition in replica.hosted_partitions() {
-                let cursor = reader::pop_cursor(&*replica.tables(), partition, group).map_err(storage)?;
+                let cursor = reader::pop_cursor(&*replica.tables(), partition, group)?;
                 if cursor.is_some() {
                     let LedQueue { term, handle, .. } = led(self, group, partition).await?;
                     term.delete_queue(&mut *handle.lock().await).await?;
@@ -237,8 +237,8 @@ pub(crate) fn idle_consumers(
     for topic in catalog.topics() {
         let hosted = topic.hosted_by(replica.id()).unwrap_or_default();
         for partition in hosted.iter().map(|&partition| TopicPartition { topic: topic.id, partition }) {
-            for group in reader::pop_groups(&*tables, partition).map_err(storage)? {
-                let cursor = reader::pop_cursor(&*tables, partition, &group).map_err(storage)?;
+            for group in reader::pop_groups(&*tables, partition)? {
+                let cursor = reader::pop_cursor(&*tables, partition, &group)?;
                 let is_idle = cursor.is_none_or(|cursor| cursor.at < before);
                 if is_idle && consumers::broadcasting(&catalog, &group).is_some() {
                     idle.push((group, partition));

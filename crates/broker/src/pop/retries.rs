@@ -23,7 +23,6 @@ use crate::controller::internal_topics::{TIMEOUT, ensure_colocated_partition};
 use crate::deferred::{Origin, send_one};
 use crate::error::BrokerError;
 use crate::pop::PopService;
-use crate::replica::storage;
 
 /// RocketMQ's `retryMaxTimes`.
 const RETRIES_MAX_DEFAULT: u32 = 16;
@@ -157,7 +156,7 @@ fn is_orderly(service: &PopService, group: &GroupId, broker_group: BrokerGroupId
     let queue = catalog.by_name(&retry_topic(group)).ok().and_then(|topic| topic.queue(broker_group, 0));
     let Some(queue) = queue else { return Ok(false) };
     let tables = service.replicas.get(broker_group)?.tables();
-    Ok(reader::queue_lock(&*tables, queue.partition, group).map_err(storage)?.is_some())
+    Ok(reader::queue_lock(&*tables, queue.partition, group)?.is_some())
 }
 
 /// Gives a record the headers of its next retry. Returns the number of earlier retries.

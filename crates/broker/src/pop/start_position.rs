@@ -28,7 +28,7 @@ use crate::pop::PopService;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::published::{PublishedOffset, is_foreign, own_commit};
 use crate::replica::term::queues::QueueHandle;
-use crate::replica::{PARK_MAX, disk_read, storage};
+use crate::replica::{PARK_MAX, disk_read};
 
 /// How long the load of a queue with a cursor waits for the coordinator.
 const COORDINATOR_WAIT: Duration = Duration::from_millis(500);
@@ -59,7 +59,7 @@ async fn open(
     let (replica, partition) = (&reader.replica, reader.partition);
     let coordinator = service.metadata.coordinating_group(&group.0)?;
     let read = |deadline| ask(&service.replicas, coordinator, ReadOffsets(vec![(group.clone(), partition)]), deadline);
-    let stored = if reader::pop_cursor(&*replica.tables(), partition, group).map_err(storage)?.is_none() {
+    let stored = if reader::pop_cursor(&*replica.tables(), partition, group)?.is_none() {
         // The group starts at its committed offset. A lagging replica would pick another offset and publish it.
         let mut stored = read(deadline).await?.swap_remove(0);
         let (_, config) = consumers::configured(&service.metadata.catalog(), group);
@@ -73,7 +73,7 @@ async fn open(
         }
         stored
     } else if let Some(local) = service.replicas.voter(coordinator) {
-        StoredOffset::read(&*local.tables(), group, partition).map_err(storage)?
+        StoredOffset::read(&*local.tables(), group, partition)?
     } else {
         // Consumption goes on without the coordinator. The offset sync follows an external commit later.
         read(deadline.min(Instant::now() + COORDINATOR_WAIT)).await.unwrap_or_default().pop().unwrap_or_default()
@@ -150,7 +150,7 @@ impl LeaderQuery for FindStarts {
             let mut starts = Vec::new();
             for &partition in &self.partitions {
                 // The committed offsets of an idle group expire. Its cursors do not.
-                if reader::pop_cursor(&*leader.replica.tables(), partition, &self.group).map_err(storage)?.is_some() {
+                if reader::pop_cursor(&*leader.replica.tables(), partition, &self.group)?.is_some() {
                     return Ok(None);
                 }
                 // This node's catalog may be behind the caller's.
@@ -173,8 +173,8 @@ fn start_offset(
     start: ConsumptionStart,
 ) -> ItemResult<BoxFuture<'static, ItemResult<(TopicPartition, Offset)>>> {
     let (replica, partition, log_start) = (&reader.replica, reader.partition, reader.log_start()?);
-    let end = reader::log_end(&*replica.tables(), partition).map_err(storage)?.unwrap_or_default();
-    let open = reader::open_transactions(&*replica.tables(), partition).map_err(storage)?;
+    let end = reader::log_end(&*replica.tables(), partition)?.unwrap_or_default();
+    let open = reader::open_transactions(&*replica.tables(), partition)?;
     let stable_end = open.first().map_or(end, |transaction| transaction.first_offset.clamp(log_start.min(end), end));
     Ok(Box::pin(async move {
         let offset = match start {
@@ -194,7 +194,7 @@ fn load(
     StoredOffset { committed, has_members }: StoredOffset,
 ) -> ItemResult<(PopQueue, PublishedOffset, Option<PopUpdate>)> {
     let (replica, partition) = (&reader.replica, reader.partition);
-    let state = reader::pop_state(&*replica.tables(), partition, group).map_err(storage)?;
+    let state = reader::pop_state(&*replica.tables(), partition, group)?;
     let now = replica.clock().now();
     let queue = |start, state| PopQueue::load(group.clone(), partition, start, state);
     let Some(cursor) = state.cursor else {

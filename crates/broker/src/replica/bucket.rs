@@ -21,7 +21,6 @@ use crate::api::ItemResult;
 use crate::api::bucket::BackupError;
 use crate::error::BrokerError;
 use crate::replica::manager::ReplicaManager;
-use crate::replica::storage;
 
 /// Timeout of a read and of a change of the replicated state. It spans an election.
 pub(crate) const STATE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,7 +33,7 @@ pub(crate) const OTHER_WRITER: &str = "the bucket has work of this cluster that 
 impl ReplicaManager {
     /// The row as this node has applied it.
     pub(crate) fn bucket_state(&self) -> ItemResult<BucketState> {
-        reader::bucket_state(&*self.system().tables()).map_err(storage)
+        Ok(reader::bucket_state(&*self.system().tables())?)
     }
 
     /// The row with every change that was committed before the call.

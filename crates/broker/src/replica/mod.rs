@@ -307,7 +307,7 @@ impl Replica {
             return Ok(Some(ends));
         }
         // Nothing was appended in this term and the lock prevents appends, so the applied end is the log end.
-        let end = reader::log_end(&*self.tables(), partition).map_err(storage)?;
+        let end = reader::log_end(&*self.tables(), partition)?;
         if let Some(end) = end {
             log.learn(partition, end);
         }
@@ -317,7 +317,7 @@ impl Replica {
     /// The applied log start offset of a partition; 0 when it is not hosted here. It may lag the tables during an apply.
     pub(crate) fn log_start(&self, partition: TopicPartition) -> ItemResult<Offset> {
         let read = || reader::partition_row(&*self.tables(), partition).map(|row| row.map(|row| row.log_start));
-        Ok(self.log_starts.get_or_read(partition, read).map_err(storage)?.unwrap_or(Offset(0)))
+        Ok(self.log_starts.get_or_read(partition, read)?.unwrap_or(Offset(0)))
     }
 
     /// The last stable offset of a partition that this node serves, for a high watermark that was read earlier. It is
@@ -403,11 +403,6 @@ impl Replica {
 /// `NotLeader` would be wrong: clients treat it as a definite failure and reuse the sequences for other batches.
 pub(crate) fn outcome_unknown() -> BrokerError {
     BrokerError::RequestTimedOut("the leader's term has ended; the batch may have been kept".to_owned())
-}
-
-/// A failed read of the state.
-pub(crate) fn storage(error: impl std::fmt::Display) -> BrokerError {
-    BrokerError::Storage(error.to_string())
 }
 
 impl StateSink for Replica {

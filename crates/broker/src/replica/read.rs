@@ -10,8 +10,8 @@ use duolog_types::{BatchLocation, LeaderEpoch, Offset, Term, TimestampMs, TopicP
 
 use crate::api::ItemResult;
 use crate::error::BrokerError;
+use crate::replica::Replica;
 use crate::replica::leader_log::TailBatch;
-use crate::replica::{Replica, storage};
 
 /// A batch to read.
 #[derive(Debug, Clone, Copy)]
@@ -53,7 +53,7 @@ impl BatchRef {
 
 /// One batch; see [`read_all`].
 pub(crate) fn read(replica: &Replica, batch: BatchRef) -> ItemResult<RecordBatch> {
-    RecordBatch::parse(read_all(replica, &[batch]).next().expect("one result per batch")?).map_err(storage)
+    RecordBatch::parse(read_all(replica, &[batch]).next().expect("one result per batch")?).map_err(BrokerError::corrupt)
 }
 
 /// The bytes of each batch, or `Storage` if it is unreadable or corrupt. Reads from the tail cache are zero-copy, except for
@@ -74,8 +74,8 @@ pub(crate) fn read_all(replica: &Replica, batches: &[BatchRef]) -> impl Iterator
 
 fn verify(replica: &Replica, batch: &StoredBatch, read: BatchRead) -> ItemResult<RecordBatch> {
     let (partition, index) = (batch.location.partition, batch.location.index);
-    let missing = || BrokerError::Storage(format!("log entry {index} of {partition} is not in this node's log"));
-    let bytes = read.map_err(storage)?.filter(|bytes| !bytes.is_empty()).ok_or_else(missing)?;
+    let missing = || BrokerError::storage_failed(format!("log entry {index} of {partition} is not in this node's log"));
+    let bytes = read.map_err(BrokerError::storage_failed)?.filter(|bytes| !bytes.is_empty()).ok_or_else(missing)?;
     batch.verify(bytes).map_err(|found| {
         // A log record has its own checksum: reading it reports the file and position.
         let cause = match replica.group().log().read_any(index) {
@@ -87,7 +87,7 @@ fn verify(replica: &Replica, batch: &StoredBatch, read: BatchRead) -> ItemResult
             tracing::error!(broker_group = %replica.id(), %partition, offset = %batch.base_offset, log_index = %index,
                 "a stored batch is corrupt and is not served: {cause}");
         }
-        BrokerError::Storage(cause)
+        BrokerError::corrupt(cause)
     })
 }
 

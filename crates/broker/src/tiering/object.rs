@@ -11,7 +11,7 @@ use duolog_types::{Offset, TopicPartition};
 
 use crate::api::ItemResult;
 use crate::replica::read::{BatchRef, read_all};
-use crate::replica::{Replica, disk_read, storage};
+use crate::replica::{Replica, disk_read};
 use crate::tiering::plan::{Backlog, OBJECT_BYTES, RUN_BYTES};
 
 /// Bounds the index of a run, and the bytes between small batches that are read with them.
@@ -74,14 +74,12 @@ fn read_run(
     start: fn(&PartitionRow) -> Offset,
 ) -> ItemResult<Vec<RunBatch>> {
     let tables = replica.tables();
-    let rows = run_rows(&*tables, partition, offsets, start).map_err(storage)?;
+    let rows = run_rows(&*tables, partition, offsets, start)?;
     let located: Vec<_> = rows.iter().map(|batch| BatchRef::of_row(partition, batch)).collect();
     let mut run = Vec::with_capacity(rows.len());
     for (batch, bytes) in rows.into_iter().zip(read_all(replica, &located)) {
         match bytes {
-            Ok(bytes) => {
-                run.push(RunBatch { batch, checks: checks(&*tables, partition, &batch).map_err(storage)?, bytes })
-            }
+            Ok(bytes) => run.push(RunBatch { batch, checks: checks(&*tables, partition, &batch)?, bytes }),
             // The next run starts at the unreadable batch.
             Err(_) if !run.is_empty() => break,
             // It was deleted during the read.

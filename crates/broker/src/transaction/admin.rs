@@ -20,7 +20,7 @@ use crate::error::BrokerError;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::partition::read::reader::PartitionReader;
 use crate::replica::term::LeaderTerm;
-use crate::replica::{Replica, disk_read, storage};
+use crate::replica::{Replica, disk_read};
 
 impl TransactionService {
     /// Describes a transactional id. An unknown id is `TransactionError::NotFound`.
@@ -58,7 +58,7 @@ impl TransactionService {
         let deadline = Instant::now() + CALL_TIMEOUT;
         // An acknowledged batch may not be applied yet.
         self.replicas.catch_up(&replica, deadline).await.ok_or_else(|| replica.not_leader())?;
-        let stored = reader::producer(&*replica.tables(), partition, producer.id).map_err(storage)?;
+        let stored = reader::producer(&*replica.tables(), partition, producer.id)?;
         let Some(stored) = stored else { return Ok(()) };
         if producer.epoch < stored.epoch {
             return Err(BrokerError::InvalidProducerEpoch { found: producer.epoch.0, current: stored.epoch.0 });
@@ -123,7 +123,7 @@ async fn list(service: &TransactionService, replica: Arc<Replica>) -> ItemResult
 }
 
 pub(super) async fn rows(replica: &Replica) -> ItemResult<Vec<(TransactionalId, TransactionRow)>> {
-    disk_read::cold(|| reader::transactions(&*replica.tables())).await.map_err(storage)
+    Ok(disk_read::cold(|| reader::transactions(&*replica.tables())).await?)
 }
 
 fn view(

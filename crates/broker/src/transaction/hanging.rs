@@ -22,7 +22,7 @@ use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::replica::term::LeaderTerm;
-use crate::replica::{Replica, disk_read, storage};
+use crate::replica::{Replica, disk_read};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -61,7 +61,7 @@ pub(super) async fn check(
     if coordinators.is_empty() {
         return Err(BrokerError::CoordinatorLoading);
     }
-    let read = || async { disk_read::cold(|| open_transactions(&*replica.tables())).await.map_err(storage) };
+    let read = || async { disk_read::cold(|| open_transactions(&*replica.tables())).await.map_err(BrokerError::from) };
     let mut open = read().await?;
     open.retain(|transaction| suspects.is_none_or(|suspects| suspects.contains(transaction)));
     let mut hanging = open.clone();

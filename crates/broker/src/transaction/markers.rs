@@ -16,7 +16,6 @@ use super::calls::{CALL_TIMEOUT, WriteMarkers};
 use crate::api::ItemResult;
 use crate::clock::POLL_INTERVAL;
 use crate::partition::produce::{submit, wait};
-use crate::replica::storage;
 
 /// Sends the marker to all participants, and returns when each has applied it. It never gives up.
 pub(super) async fn send(
@@ -89,13 +88,13 @@ async fn may_exist(service: &TransactionService, partition: TopicPartition) -> I
         return Ok(true);
     }
     let system = service.replicas.system();
-    if reader::deleted_topic(&*system.tables(), partition.topic).map_err(storage)?.is_some() {
+    if reader::deleted_topic(&*system.tables(), partition.topic)?.is_some() {
         return Ok(false);
     }
-    let is_rebuilt = !reader::rebuilds(&*system.tables()).map_err(storage)?.is_empty();
+    let is_rebuilt = !reader::rebuilds(&*system.tables())?.is_empty();
     if !is_rebuilt || service.replicas.catch_up(&system, Instant::now() + CALL_TIMEOUT).await.is_none() {
         return Ok(true);
     }
-    let topic = reader::topic_by_id(&*system.tables(), partition.topic).map_err(storage)?;
+    let topic = reader::topic_by_id(&*system.tables(), partition.topic)?;
     Ok(topic.is_some_and(|topic| (partition.partition as usize) < topic.partitions.len()))
 }

@@ -40,7 +40,6 @@ use crate::metadata::cache::MetadataCache;
 use crate::metadata::routing::transaction_coordinator;
 use crate::partition::PartitionService;
 use crate::replica::manager::ReplicaManager;
-use crate::replica::storage;
 use crate::replica::term::LeaderTerm;
 
 /// Kafka transactions (KIP-98, KIP-890).
@@ -67,5 +66,5 @@ impl TransactionService {
 }
 
 fn applied_row(term: &LeaderTerm, id: &TransactionalId) -> ItemResult<Option<TransactionRow>> {
-    reader::transaction(&*term.replica.tables(), id).map_err(storage)
+    Ok(reader::transaction(&*term.replica.tables(), id)?)
 }

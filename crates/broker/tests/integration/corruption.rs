@@ -41,7 +41,7 @@ fn unreadable_batch_fails_fetch_and_is_marked_suspect() {
         "it may be repaired meanwhile, and the Java consumer does not back off"
     );
     assert!(
-        matches!(&rejected, BrokerError::Storage(cause) if cause.contains("the disk cannot read it")),
+        matches!(&rejected, BrokerError::Storage(cause) if cause.to_string().contains("the disk cannot read it")),
         "{rejected:?}"
     );
 

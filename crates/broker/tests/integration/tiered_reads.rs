@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::BrokerError;
 use duolog_broker::api::lite::{LITE_TOPIC_HEADER, LightPull, LightQueue, LiteAction, LiteSync};
 use duolog_broker::api::messages::{DeliveredMessage, Filter, Pull, Receive};
 use duolog_broker::api::search::{Criterion, Search};
 use duolog_broker::api::share::AcknowledgeType;
 use duolog_broker::api::{EpochCheck, ItemResult, OffsetQuery};
+use duolog_broker::{BrokerError, StorageError};
 use duolog_bucket::{Bucket, BucketError, Store};
 use duolog_record::{BatchBuilder, RecordBatch, RecordHeader};
 use duolog_test_broker::{DATA_GROUP, tier};
@@ -105,7 +105,7 @@ fn dead_letter(node: &Node, message: &DeliveredMessage) {
         match node.runtime.block_on(node.broker.pop().dead_letter(consumer(), message.receipt)) {
             Ok(()) => true,
             // Loading the run and writing to the dead-letter topic have fixed deadlines. Clients retry too.
-            Err(BrokerError::Storage(text)) if text.contains("is still loading") => false,
+            Err(BrokerError::Storage(StorageError::Loading(_))) => false,
             Err(BrokerError::RequestTimedOut(_)) => false,
             Err(error) => panic!("offset {}: {error:?}", message.record.offset.0),
         }
@@ -296,7 +296,7 @@ fn corrupt_or_missing_object_is_named_and_skips_no_record() {
                 node.receive_with(|_| {}).unwrap_err(),
             ];
             let names = |text: &str| text.contains(&objects.key(id)) && text.contains(cause);
-            errors.iter().all(|error| matches!(error, BrokerError::Storage(text) if names(text)))
+            errors.iter().all(|error| matches!(error, BrokerError::Storage(cause) if names(&cause.to_string())))
         });
     };
     let mut corrupt = intact.clone();

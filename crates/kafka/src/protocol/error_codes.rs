@@ -274,7 +274,7 @@ mod tests {
             (BrokerError::LeaderNotAvailable, 14),
             (BrokerError::NotLeader { leader: None, epoch: None }, 14),
             (BrokerError::RequestTimedOut("no quorum".to_owned()), 14),
-            (BrokerError::Storage("the disk is full".to_owned()), 14),
+            (BrokerError::Storage(duolog_broker::StorageError::Full(String::new())), 14),
         ] {
             assert_eq!(coordinator_error(&error).code(), expected, "{error}");
             for version in 0..=5 {

@@ -13,12 +13,13 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::{EpochCheck, EpochEnd, FoundOffset, ItemResult, OffsetQuery, TopicRef};
+use crate::error::BrokerError;
 use crate::partition::PartitionService;
 use crate::partition::read::reader::{EndOffsets, PartitionReader};
 use crate::partition::tiered::Part;
 use crate::replica::leader_log::TailBatch;
 use crate::replica::read::{self, BatchRef};
-use crate::replica::{PARK_MAX, disk_read, storage};
+use crate::replica::{PARK_MAX, disk_read};
 
 /// Consume queue pages per request of a search by name. The client continues with another request.
 const SEARCHED_PAGES_MAX: usize = 16;
@@ -41,14 +42,8 @@ impl PartitionService {
             let tables = reader.replica.tables();
             // Unapplied records were appended in this term.
             let is_current = matches!(query, OffsetQuery::Latest | OffsetQuery::LastStable)
-                || reader::log_end(&*tables, reader.partition)
-                    .map_err(storage)?
-                    .is_none_or(|applied| offset >= applied);
-            let stored = if is_current {
-                None
-            } else {
-                reader::epoch_of(&*tables, reader.partition, offset).map_err(storage)?
-            };
+                || reader::log_end(&*tables, reader.partition)?.is_none_or(|applied| offset >= applied);
+            let stored = if is_current { None } else { reader::epoch_of(&*tables, reader.partition, offset)? };
             Ok(FoundOffset { offset, timestamp, leader_epoch: stored.or(Some(offsets.term.leader_epoch())) })
         })
     }
@@ -84,7 +79,7 @@ impl TimedBatch {
         if batch.row.is_reference() {
             return Ok(Self::Reference(batch.base_offset, batch.row.max_timestamp));
         }
-        RecordBatch::parse(bytes.clone()).map(Self::Records).map_err(storage)
+        RecordBatch::parse(bytes.clone()).map(Self::Records).map_err(BrokerError::corrupt)
     }
 }
 
@@ -100,7 +95,7 @@ impl PartitionReader {
     /// The end of a leader epoch in a log that ends at `log_end` in `term`.
     pub(super) fn epoch_end(&self, epoch: LeaderEpoch, term: Term, log_end: Offset) -> ItemResult<Option<EpochEnd>> {
         let current = reader::CurrentEpoch { epoch: term.leader_epoch(), log_end };
-        let end = reader::epoch_end_offset(&*self.replica.tables(), self.partition, epoch, current).map_err(storage)?;
+        let end = reader::epoch_end_offset(&*self.replica.tables(), self.partition, epoch, current)?;
         Ok(end.map(|end| EpochEnd { epoch: end.epoch, end_offset: end.end_offset }))
     }
 
@@ -118,11 +113,9 @@ impl PartitionReader {
             OffsetQuery::Earliest => self.log_start()?,
             OffsetQuery::Latest => offsets.high_watermark,
             OffsetQuery::LastStable => offsets.last_stable_offset.max(self.log_start()?),
-            OffsetQuery::EarliestLocal => {
-                reader::local_start(&*self.replica.tables(), self.partition).map_err(storage)?
-            }
+            OffsetQuery::EarliestLocal => reader::local_start(&*self.replica.tables(), self.partition)?,
             OffsetQuery::LatestTiered | OffsetQuery::EarliestPendingUpload => {
-                let row = reader::partition_row(&*self.replica.tables(), self.partition).map_err(storage)?;
+                let row = reader::partition_row(&*self.replica.tables(), self.partition)?;
                 let Some(row) = row.filter(|_| self.topic.row.config.is_tiered()) else { return Ok(None) };
                 match (query, row.remote_end) {
                     (OffsetQuery::LatestTiered, Some(end)) => end.plus(-1),
@@ -166,7 +159,7 @@ impl PartitionReader {
         let Some(Range { start: mut from, end }) = self.tiered_from(Offset(0))? else { return Ok(None) };
         loop {
             let find = || reader::find_run_by_time(&*self.replica.tables(), self.partition, from, time);
-            let found = disk_read::cold(find).await.map_err(storage)?;
+            let found = disk_read::cold(find).await?;
             let Some(run) = found.filter(|run| run.base_offset < end) else { return Ok(None) };
             let loaded = self.load_run(run, Part::Whole).await?;
             for each in loaded.batches_from(from) {
@@ -209,7 +202,7 @@ impl PartitionReader {
         let last = last.filter(|last| local.is_none_or(|(_, time)| time <= last.running_max_timestamp));
         let (Some(first), Some(last)) = (first, last) else { return Ok(Vec::new()) };
         let found = reader::find_run_by_time(&*tables, partition, first.end_offset, last.running_max_timestamp);
-        let mut highest = found.map_err(storage)?.filter(|run| run.base_offset < tiered.end);
+        let mut highest = found?.filter(|run| run.base_offset < tiered.end);
         if highest.is_none() {
             // The maximum is in the first run or deleted. This is rare, so scan every run.
             let visit = |run: &RunRow| {
@@ -219,7 +212,7 @@ impl PartitionReader {
                 }
                 is_local
             };
-            reader::first_run(&*tables, partition, first.end_offset, visit).map_err(storage)?;
+            reader::first_run(&*tables, partition, first.end_offset, visit)?;
         }
         Ok([first].into_iter().chain(highest).collect())
     }
@@ -228,11 +221,10 @@ impl PartitionReader {
     fn arrived_since(&self, time: TimestampMs, tail: &Tail) -> ItemResult<Option<Stamp>> {
         let (tables, start, end) = (self.replica.tables(), self.log_start()?, tail.high_watermark);
         // A row that is applied during the search must not be taken for its result.
-        let applied_end = reader::log_end(&*tables, self.partition).map_err(storage)?.unwrap_or(start).min(end);
-        let from = reader::partition_point(&*tables, self.partition, start..applied_end, |row| row.arrival < time)
-            .map_err(storage)?;
+        let applied_end = reader::log_end(&*tables, self.partition)?.unwrap_or(start).min(end);
+        let from = reader::partition_point(&*tables, self.partition, start..applied_end, |row| row.arrival < time)?;
         if from < applied_end
-            && let Some(batch) = reader::scan_batches(&*tables, self.partition, from, 1).map_err(storage)?.pop()
+            && let Some(batch) = reader::scan_batches(&*tables, self.partition, from, 1)?.pop()
         {
             return Ok(Some((batch.base_offset.max(from), batch.row.arrival)));
         }
@@ -243,7 +235,7 @@ impl PartitionReader {
     /// The first local, visible record at or after a timestamp.
     fn at_or_after(&self, time: TimestampMs, tail: &Tail) -> ItemResult<Option<Stamp>> {
         let (tables, mut from) = (self.replica.tables(), self.log_start()?);
-        while let Some(batch) = reader::find_batch_by_time(&*tables, self.partition, from, time).map_err(storage)?
+        while let Some(batch) = reader::find_batch_by_time(&*tables, self.partition, from, time)?
             && batch.end_offset() <= tail.high_watermark
         {
             if let Some(stamp) = first_in(self.row_batch(&batch)?, from, time)? {
@@ -265,12 +257,12 @@ impl PartitionReader {
         let (tables, start, end) = (self.replica.tables(), self.log_start()?, tail.high_watermark);
         let (mut greatest, mut from) = (None, start);
         // If the log start splits a batch, its row still covers deleted records.
-        let first = reader::find_batch(&*tables, self.partition, start).map_err(storage)?;
+        let first = reader::find_batch(&*tables, self.partition, start)?;
         if let Some(batch) = first.filter(|batch| batch.base_offset < start && batch.end_offset() <= end) {
             greatest = greatest_in(self.row_batch(&batch)?, start)?;
             from = batch.end_offset();
         }
-        if let Some(batch) = reader::max_timestamp_batch(&*tables, self.partition, from, end).map_err(storage)? {
+        if let Some(batch) = reader::max_timestamp_batch(&*tables, self.partition, from, end)? {
             greatest = later(greatest, greatest_in(self.row_batch(&batch)?, start)?);
         }
         for batch in self.tail_batches(tail, start) {
@@ -320,14 +312,14 @@ fn later(known: Option<Stamp>, found: Option<Stamp>) -> Option<Stamp> {
 
 fn first_in(batch: TimedBatch, from: Offset, time: TimestampMs) -> ItemResult<Option<Stamp>> {
     match batch {
-        TimedBatch::Records(batch) => first_record_at_or_after(&batch, from, time).map_err(storage),
+        TimedBatch::Records(batch) => first_record_at_or_after(&batch, from, time).map_err(BrokerError::corrupt),
         TimedBatch::Reference(offset, at) => Ok((offset >= from && at >= time).then_some((offset, at))),
     }
 }
 
 fn greatest_in(batch: TimedBatch, from: Offset) -> ItemResult<Option<Stamp>> {
     match batch {
-        TimedBatch::Records(batch) => max_timestamp_record(&batch, from).map_err(storage),
+        TimedBatch::Records(batch) => max_timestamp_record(&batch, from).map_err(BrokerError::corrupt),
         TimedBatch::Reference(offset, at) => Ok((offset >= from).then_some((offset, at))),
     }
 }

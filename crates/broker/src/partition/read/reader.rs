@@ -28,7 +28,7 @@ use crate::replica::leader_log::LeaderLog;
 use crate::replica::purgatory::Registration;
 use crate::replica::read::{self, BatchRef};
 use crate::replica::term::LeaderTerm;
-use crate::replica::{PARK_MAX, Replica, Waiter, disk_read, storage};
+use crate::replica::{PARK_MAX, Replica, Waiter, disk_read};
 
 /// Rows of the consume queue that are read before the size of the batches is known.
 pub(super) const FIRST_ROWS: usize = 64;
@@ -181,9 +181,8 @@ impl PartitionReader {
     fn applied_offsets(&self) -> ItemResult<EndOffsets> {
         let tables = self.replica.tables();
         // The end is read first, so that every transaction below it is either open or has its outcome in the tables.
-        let end =
-            reader::log_end(&*tables, self.partition).map_err(storage)?.ok_or_else(|| self.replica.not_leader())?;
-        let open = reader::open_transactions(&*tables, self.partition).map_err(storage)?;
+        let end = reader::log_end(&*tables, self.partition)?.ok_or_else(|| self.replica.not_leader())?;
+        let open = reader::open_transactions(&*tables, self.partition)?;
         let last_stable_offset = open.iter().map(|transaction| transaction.first_offset).fold(end, Offset::min);
         let term = self.replica.leadership().term;
         Ok(EndOffsets { term, last_stable_offset, high_watermark: end, log_end: end, is_follower: true })
@@ -191,7 +190,7 @@ impl PartitionReader {
 
     /// The log start offset in the tables. Unlike [`Replica::log_start`], it never lags the deletion of rows.
     pub(crate) fn log_start(&self) -> ItemResult<Offset> {
-        reader::log_start(&*self.replica.tables(), self.partition).map_err(storage)
+        Ok(reader::log_start(&*self.replica.tables(), self.partition)?)
     }
 
     /// Checks that a consumer may be positioned at `offset`. Returns the log start offset. The error names the
@@ -249,7 +248,7 @@ impl PartitionReader {
 
     pub(super) fn record_failure(&self, offset: Offset, error: &BrokerError) {
         if let BrokerError::Storage(cause) = error
-            && self.replica.read_failures.record(self.partition, cause, Instant::now())
+            && self.replica.read_failures.record(self.partition, &cause.to_string(), Instant::now())
         {
             let (topic, partition) = (&self.topic.row.name, self.partition.partition);
             tracing::error!(%topic, partition, %offset, "consumers are stuck at unreadable records: {cause}");
@@ -346,7 +345,7 @@ impl PartitionReader {
             }
         }
         let tables = self.replica.tables();
-        let first = reader::find_batch(&*tables, partition, offset).map_err(storage)?;
+        let first = reader::find_batch(&*tables, partition, offset)?;
         if first.is_none()
             && let Some(tiered) = self.tiered_from(offset)?
         {
@@ -367,7 +366,7 @@ impl PartitionReader {
             // The gap may extend beyond the needed offsets.
             None => (offset..offsets.end, rows_max),
         };
-        let rest = reader::batches_in(&*tables, partition, rest, limit).map_err(storage)?;
+        let rest = reader::batches_in(&*tables, partition, rest, limit)?;
         // The local start may have passed some rows since the first one was read.
         let has_gap = first.is_none_or(|first| rest.first().is_some_and(|next| next.base_offset > first.end_offset()));
         if has_gap && let Some(tiered) = self.tiered_from(offset)? {
@@ -404,7 +403,7 @@ impl PartitionReader {
             }
             total <= bytes_max
         });
-        let verified = reader::verified_range(tables, self.partition, first, end, fitting).map_err(storage)?;
+        let verified = reader::verified_range(tables, self.partition, first, end, fitting)?;
         let Some((batches, end)) = verified else { return Ok(None) };
         let ended_by = if excess_offset == Some(end) {
             RangeEnd::ByteLimit
@@ -429,7 +428,7 @@ impl PartitionReader {
     ) -> ItemResult<Offset> {
         let (tables, mut reached) = (self.replica.tables(), offsets.start);
         // Many filters match most batches, and then one row decides.
-        let stops = match reader::find_batch(&*tables, self.partition, reached).map_err(storage)? {
+        let stops = match reader::find_batch(&*tables, self.partition, reached)? {
             Some(first) => may_match(&first),
             None => self.tiered_from(reached)?.is_some(),
         };
@@ -437,7 +436,7 @@ impl PartitionReader {
             return Ok(reached);
         }
         for _ in 0..pages_max {
-            let page = reader::scan_batches(&*tables, self.partition, reached, PAGE_ROWS).map_err(storage)?;
+            let page = reader::scan_batches(&*tables, self.partition, reached, PAGE_ROWS)?;
             if page.first().is_some_and(|first| first.base_offset > reached) && self.tiered_from(reached)?.is_some() {
                 break;
             }
@@ -468,15 +467,14 @@ impl PartitionReader {
         let Some(last) = views.clone().next_back() else { return Ok(Vec::new()) };
         let (tables, partition) = (self.replica.tables(), self.partition);
         let end = last.base_offset().plus(i64::from(last.last_offset_delta()) + 1);
-        let aborted = reader::aborted_transactions(&*tables, partition, offset..end).map_err(storage)?;
+        let aborted = reader::aborted_transactions(&*tables, partition, offset..end)?;
         // Compaction deletes an aborted transaction after its batches. So the list is complete if the batches still exist.
-        let gaps_end =
-            reader::partition_row(&*tables, partition).map_err(storage)?.map_or(Offset(0), |row| row.gaps_end);
+        let gaps_end = reader::partition_row(&*tables, partition)?.map_or(Offset(0), |row| row.gaps_end);
         for base_offset in views.filter(|view| !view.is_control()).map(|view| view.base_offset()) {
-            if base_offset < gaps_end
-                && reader::find_batch(&*tables, partition, base_offset).map_err(storage)?.is_none()
-            {
-                return Err(storage(format!("offset {base_offset} of {partition} was deleted during the read: retry")));
+            if base_offset < gaps_end && reader::find_batch(&*tables, partition, base_offset)?.is_none() {
+                return Err(BrokerError::storage_failed(format!(
+                    "offset {base_offset} of {partition} was deleted during the read: retry"
+                )));
             }
         }
         Ok(aborted)

@@ -18,7 +18,7 @@ use crate::error::BrokerError;
 use crate::filter::CompiledFilter;
 use crate::partition::read::reader::{BatchFacts, PartitionReader, ReadLimits};
 use crate::partition::tiered::{Access, ReadResult, until_loaded};
-use crate::replica::{Replica, storage};
+use crate::replica::Replica;
 
 /// Bytes per read.
 const READ_BYTES: usize = 256 << 10;
@@ -127,11 +127,11 @@ impl PartitionReader {
             return Ok((records, next));
         }
         for batch in self.read_batches(start..high_watermark, limits)?.records {
-            let batch = RecordBatch::parse(batch).map_err(storage)?;
+            let batch = RecordBatch::parse(batch).map_err(BrokerError::corrupt)?;
             let mut too_large = Vec::new();
             let skip = |index: u32, _| too_large.push(batch.view().base_offset().plus(i64::from(index)));
-            let batch_bytes =
-                decode_records(&batch, start..offsets.end, &mut records, usize::MAX, skip).map_err(storage)?;
+            let batch_bytes = decode_records(&batch, start..offsets.end, &mut records, usize::MAX, skip)
+                .map_err(BrokerError::corrupt)?;
             let last_of_part = records.last().filter(|_| batch_bytes > DECOMPRESSED_BYTES_MAX);
             next = last_of_part.map_or(batch.end_offset(), |last| last.offset.plus(1));
             records.extend(too_large.into_iter().filter(|offset| *offset >= start).map(without_content));
@@ -180,7 +180,7 @@ fn read_page(
         if count_before == records_max || decoded_bytes > DECOMPRESSED_BYTES_MAX {
             break;
         }
-        let batch = RecordBatch::parse(bytes).map_err(storage)?;
+        let batch = RecordBatch::parse(bytes).map_err(BrokerError::corrupt)?;
         page.end = page.end.max(batch.end_offset());
         has_transactions |= batch.view().is_transactional();
         let (producer_id, base_offset) = (batch.view().producer_id(), batch.view().base_offset());
@@ -195,7 +195,8 @@ fn read_page(
             let offset = batch.view().base_offset().plus(i64::from(index));
             tracing::warn!(%partition, %offset, size_bytes, "skipped a record that is too large for RocketMQ consumers");
         };
-        let bytes = decode_records(&batch, offsets.clone(), &mut page.records, records_max, skip).map_err(storage)?;
+        let bytes = decode_records(&batch, offsets.clone(), &mut page.records, records_max, skip)
+            .map_err(BrokerError::corrupt)?;
         decoded_bytes += bytes + skipped_bytes;
         for record in &mut page.records[count_before..] {
             record.arrival = arrival;
@@ -289,10 +290,10 @@ fn decode_records(
 fn add_check_times(replica: &Replica, partition: TopicPartition, record: &mut Record) -> ItemResult<()> {
     let tables = replica.tables();
     let offsets = record.offset..Offset(record.offset.0 + 1);
-    let Some((_, address)) = reader::references(&*tables, partition, offsets).map_err(storage)?.pop() else {
+    let Some((_, address)) = reader::references(&*tables, partition, offsets)?.pop() else {
         return Ok(());
     };
-    let checks = reader::deferred(&*tables, partition, address).map_err(storage)?.map_or(0, |row| row.state.checks());
+    let checks = reader::deferred(&*tables, partition, address)?.map_or(0, |row| row.state.checks());
     if checks > 0 {
         record.headers.push(RecordHeader::text(CHECK_TIMES, checks.to_string()));
     }

@@ -6,9 +6,9 @@ use duolog_record::{BatchView, Compression, RecordBatch, Retained};
 use duolog_types::{IsolationLevel, Offset, ShareStart, TimestampMs};
 
 use crate::api::{AbortedTransaction, ItemResult, OffsetQuery};
+use crate::error::BrokerError;
 use crate::partition::read::reader::{EndOffsets, PartitionReader, ReadLimits};
 use crate::partition::tiered::{Access, ReadResult};
-use crate::replica::storage;
 
 /// Removing records from a smaller batch costs more than sending them.
 const TRIMMED_BYTES_MIN: usize = 4 << 10;
@@ -71,7 +71,7 @@ impl PartitionReader {
                 acquisition.skip_to(self.log_start()?);
             }
             for batch in batches {
-                let view = BatchView::parse(&batch).map_err(storage)?;
+                let view = BatchView::parse(&batch).map_err(BrokerError::corrupt)?;
                 let offsets = view.base_offset()..view.base_offset().plus(i64::from(view.last_offset_delta()) + 1);
                 let has_batch = |transaction: &AbortedTransaction| {
                     transaction.producer_id == view.producer_id()

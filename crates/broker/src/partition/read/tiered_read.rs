@@ -16,7 +16,7 @@ use crate::api::{ItemResult, NameSearch};
 use crate::filter::CompiledFilter;
 use crate::partition::read::reader::{BatchFacts, Batches, PartitionReader, ReadLimits};
 use crate::partition::tiered::{Access, CachedRun, Part, ReadResult, Wanted};
-use crate::replica::{disk_read, storage};
+use crate::replica::disk_read;
 
 /// The most runs that one read skips by their tags, and that one search by name loads the index of.
 const SKIPPED_RUNS_MAX: usize = 32;
@@ -27,14 +27,13 @@ impl PartitionReader {
         if self.replica.group().injected_bugs().skipped_miss() {
             return Ok(None);
         }
-        let row = reader::partition_row(&*self.replica.tables(), self.partition).map_err(storage)?;
+        let row = reader::partition_row(&*self.replica.tables(), self.partition)?;
         Ok(row.map(|row| from.max(row.log_start)..row.local_start).filter(|offsets| !offsets.is_empty()))
     }
 
     /// The first runs that overlap `offsets`.
     pub(super) fn runs_in(&self, offsets: Range<Offset>, limit: usize) -> ItemResult<Vec<RunRow>> {
-        let mut runs =
-            reader::runs_from(&*self.replica.tables(), self.partition, offsets.start, limit).map_err(storage)?;
+        let mut runs = reader::runs_from(&*self.replica.tables(), self.partition, offsets.start, limit)?;
         runs.retain(|run| run.base_offset < offsets.end);
         Ok(runs)
     }
@@ -142,7 +141,7 @@ impl PartitionReader {
             let from = reader::run_partition_point(&*self.replica.tables(), self.partition, start, |run| {
                 run.last_arrival < time
             });
-            self.runs_in(from.map_err(storage)?..end, 1)
+            self.runs_in(from?..end, 1)
         };
         let Some(run) = disk_read::cold(find).await?.pop() else { return Ok(None) };
         if run.first_arrival >= time && run.base_offset >= start {

@@ -15,6 +15,7 @@ use super::RunCache;
 use super::policy::Request;
 use super::slot::{Part, Wanted};
 use crate::api::ItemResult;
+use crate::error::StorageError;
 use crate::replica::manager::ReplicaManager;
 
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,7 +49,7 @@ pub(crate) async fn run(cache: Arc<RunCache>, replicas: Arc<ReplicaManager>) {
 async fn load(cache: &RunCache, replicas: &ReplicaManager, request: Request) {
     let results = match read(replicas.cluster.objects(), &request).await {
         Ok(results) => results,
-        Err(cause) => request.slots.iter().map(|slot| Err(slot.wanted.error(&cause))).collect(),
+        Err(cause) => request.slots.iter().map(|slot| Err(slot.wanted.error(StorageError::Failed, &cause))).collect(),
     };
     let mut first_attempts = request.slots.iter().zip(&results).filter(|(slot, _)| !slot.is_retry());
     if let Some(error) = first_attempts.find_map(|(_, result)| result.as_ref().err()) {
@@ -72,7 +73,10 @@ async fn read(objects: Option<Objects>, request: &Request) -> Result<Vec<ItemRes
             let own = if runs.len() > 1 { Bytes::copy_from_slice(&own) } else { own };
             decode(wanted, &own).map_err(|cause| {
                 let key = objects.key(id);
-                wanted.error(&format!("object {key} is corrupt ({cause}): restore it, or delete these records"))
+                wanted.error(
+                    StorageError::Corrupt,
+                    &format!("object {key} is corrupt ({cause}): restore it, or delete these records"),
+                )
             })
         });
         Ok(results.collect())

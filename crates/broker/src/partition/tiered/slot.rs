@@ -3,13 +3,14 @@
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
+use duolog_state::StateError;
 use duolog_state::rows::RunRow;
 use duolog_state::tiered_run::RunBatch;
 use duolog_types::{Offset, TopicPartition};
 use tokio::sync::Notify;
 
 use crate::api::ItemResult;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, StorageError};
 
 /// How a reader moves through a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,11 +46,9 @@ impl Wanted {
         }
     }
 
-    pub(super) fn error(&self, cause: &str) -> BrokerError {
+    pub(super) fn error(&self, kind: fn(String) -> StorageError, cause: &str) -> BrokerError {
         let (RunRow { base_offset, end_offset, .. }, partition) = (self.run, self.partition);
-        BrokerError::Storage(format!(
-            "cannot read offsets {base_offset}..{end_offset} of {partition} from the bucket: {cause}"
-        ))
+        kind(format!("cannot read offsets {base_offset}..{end_offset} of {partition} from the bucket: {cause}")).into()
     }
 }
 
@@ -67,6 +66,12 @@ pub(crate) type ReadResult<T> = Result<T, ReadError>;
 impl From<BrokerError> for ReadError {
     fn from(error: BrokerError) -> Self {
         Self::Failed(error)
+    }
+}
+
+impl From<StateError> for ReadError {
+    fn from(error: StateError) -> Self {
+        Self::Failed(error.into())
     }
 }
 
@@ -141,7 +146,10 @@ impl Miss {
     pub(crate) fn timed_out(&self) -> BrokerError {
         let (wanted, id) = (&self.0.wanted, self.0.wanted.run.object.id);
         self.failure().unwrap_or_else(|| {
-            wanted.error(&format!("object {id} is still loading: retry, check the bucket, or raise bucket.cache_bytes"))
+            wanted.error(
+                StorageError::Loading,
+                &format!("object {id} is still loading: retry, check the bucket, or raise bucket.cache_bytes"),
+            )
         })
     }
 }

@@ -29,7 +29,6 @@ use crate::metadata::consumers;
 use crate::metadata::image::Topic;
 use crate::partition::read::reader::PartitionReader;
 use crate::pop::PopService;
-use crate::replica::storage;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::queues::Queue;
 
@@ -88,7 +87,7 @@ pub(super) async fn leave(
     let system = service.replicas.system();
     Box::pin(service.replicas.catch_up(&system, deadline)).await.ok_or(BrokerError::LeaderNotAvailable)?;
     let (group, _) = consumers::configured(&service.metadata.catalog(), queue.pop.group());
-    let newest = reader::group_config(&*system.tables(), &group).map_err(storage)?;
+    let newest = reader::group_config(&*system.tables(), &group)?;
     if newest.is_some_and(|row| Binding::of(&row.config, &partition.topic) == Binding::Subscribed) {
         return Err(BrokerError::LeaderNotAvailable);
     }
@@ -125,7 +124,7 @@ pub(super) fn progress(
     if !dropped.is_empty() {
         drop(term.update_queue(queue, dropped));
     }
-    let end = reader::log_end(&*term.replica.tables(), partition).map_err(storage)?.unwrap_or_default();
+    let end = reader::log_end(&*term.replica.tables(), partition)?.unwrap_or_default();
     let first_pending = |order| queue.pop.first_pending(order);
     let known = queue
         .pop
@@ -142,7 +141,7 @@ pub(super) fn add_offsets(partitions: &[PartitionReader], messages: &mut [Delive
         let (Some(partition), Some(name)) = (partition, text(&message.record, LITE_TOPIC_HEADER)) else { continue };
         let topic = LightQueue::lite(message.partition, name);
         let (tables, likely) = (partition.replica.tables(), next_offsets.get(&topic).copied());
-        message.lite_offset = find_offset(&*tables, &topic, message.record.offset, likely).map_err(storage)?;
+        message.lite_offset = find_offset(&*tables, &topic, message.record.offset, likely)?;
         if let Some(offset) = message.lite_offset {
             next_offsets.insert(topic, offset.plus(1));
         }

@@ -26,7 +26,7 @@ use crate::partition::read::reader::LongPoll;
 use crate::partition::read::records::{self, DECOMPRESSED_BYTES_MAX};
 use crate::partition::tiered::{LOAD_WAIT, ReadResult, until_loaded};
 use crate::pop::PopService;
-use crate::replica::{PARK_MAX, Replica, disk_read, storage};
+use crate::replica::{PARK_MAX, Replica, disk_read};
 
 /// Maximum index rows per read, and maximum deletions per command.
 const ROWS_MAX: usize = 1_024;
@@ -112,8 +112,8 @@ impl PopService {
         }
         let find = || -> ReadResult<Option<TimestampMs>> {
             let tables = replica.tables();
-            match reader::light_message(&*tables, queue, offset).map_err(storage)? {
-                Some(row) if super::retention::is_retained(&*tables, row).map_err(storage)? => {
+            match reader::light_message(&*tables, queue, offset)? {
+                Some(row) if super::retention::is_retained(&*tables, row)? => {
                     let source = self.partitions.reader_by_id(row.partition)?;
                     let stable_end = source.leader_offsets(term)?.last_stable_offset;
                     let record = if row.offset < stable_end { source.record_at(row.offset, stable_end)? } else { None };
@@ -136,7 +136,7 @@ impl PopService {
         group: &GroupId,
     ) -> ItemResult<Option<Offset>> {
         let (replica, _) = led(self, broker_group).await?;
-        Ok(committed(&*replica.tables(), queue, group).map_err(storage)?.map(|commit| commit.offset))
+        Ok(committed(&*replica.tables(), queue, group)?.map(|commit| commit.offset))
     }
 
     /// Commits the offset of a group of pull consumers. It stores nothing for a queue that does not exist, and ignores an
@@ -152,11 +152,11 @@ impl PopService {
         offset: Offset,
     ) -> ItemResult<()> {
         let (replica, _) = led(self, broker_group).await?;
-        let row = reader::light_queue(&*replica.tables(), queue).map_err(storage)?;
+        let row = reader::light_queue(&*replica.tables(), queue)?;
         let Some(seen) = row.filter(|row| (Offset(0)..=row.end).contains(&offset)) else { return Ok(()) };
         let (now, retention) = (replica.clock().now(), self.settings.offsets_retention);
         let fresh_from = now - REFRESH_INTERVAL.min(retention / 4);
-        let known = committed(&*replica.tables(), queue, group).map_err(storage)?;
+        let known = committed(&*replica.tables(), queue, group)?;
         if known.is_some_and(|known| known.offset == offset && known.at >= fresh_from) {
             return Ok(());
         }
@@ -179,7 +179,7 @@ impl PopService {
         running: &RunningConsumers,
     ) -> ItemResult<()> {
         let (replica, _) = led(self, broker_group).await?;
-        let Some(seen) = reader::light_queue(&*replica.tables(), queue).map_err(storage)? else { return Ok(()) };
+        let Some(seen) = reader::light_queue(&*replica.tables(), queue)? else { return Ok(()) };
         let (holders, redirects) = holders_of(group, running);
         let new = Some(LightCommit { offset, at: replica.clock().now(), redirects: Some(redirects) });
         let mut changes = Vec::new();
@@ -234,7 +234,7 @@ impl PopService {
                 let progress = group.map(|group| Progress::read(&*tables, parent, group)).transpose()?;
                 queues.map(|(queue, row)| view(&*tables, queue, row, progress.as_ref())).collect()
             };
-            disk_read::cold(list).await.map_err(storage)
+            Ok(disk_read::cold(list).await?)
         })
     }
 }
@@ -248,7 +248,7 @@ impl LeaderQuery for FindLightCommits {
     type Response = Vec<(LightQueue, LightQueueRow)>;
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
-        disk_read::cold(|| reader::light_queues_of_group(&*leader.replica.tables(), &self.0)).await.map_err(storage)
+        Ok(disk_read::cold(|| reader::light_queues_of_group(&*leader.replica.tables(), &self.0)).await?)
     }
 }
 
@@ -271,9 +271,9 @@ async fn propose(service: &PopService, host: BrokerGroupId, changes: Vec<LightCh
 async fn advance_reset(service: &PopService, replica: &Replica, pull: &LightPull) -> ItemResult<Option<Redirect>> {
     let own = pull.broadcasting_client.as_deref().map(|client| holder_of(&pull.group, client));
     let group = own.as_ref().unwrap_or(&pull.group);
-    let expected = committed(&*replica.tables(), &pull.queue, group).map_err(storage)?;
+    let expected = committed(&*replica.tables(), &pull.queue, group)?;
     let Some(LightCommit { offset, at, redirects: Some(count) }) = expected else { return Ok(None) };
-    let Some(seen) = reader::light_queue(&*replica.tables(), &pull.queue).map_err(storage)? else { return Ok(None) };
+    let Some(seen) = reader::light_queue(&*replica.tables(), &pull.queue)? else { return Ok(None) };
     let redirect = redirect_of(offset, count, pull.offset);
     let redirects = redirect.map(|_| count + 1);
     // A broadcasting consumer never commits, so its offset goes with the reset.
@@ -287,7 +287,7 @@ async fn advance_reset(service: &PopService, replica: &Replica, pull: &LightPull
 }
 
 fn offsets(replica: &Replica, queue: &LightQueue) -> ItemResult<Range<Offset>> {
-    let row = reader::light_queue(&*replica.tables(), queue).map_err(storage)?.unwrap_or_default();
+    let row = reader::light_queue(&*replica.tables(), queue)?.unwrap_or_default();
     Ok(row.start..row.end)
 }
 
@@ -353,11 +353,9 @@ fn fill(
 ) -> ReadResult<()> {
     let (tables, limit) = (replica.tables(), (pull.count_max as usize).clamp(1, ROWS_MAX));
     let mut pulled_bytes = 0;
-    for (queue_offset, row) in
-        reader::light_messages(&*tables, &pull.queue, pulled.next_offset, limit).map_err(storage)?
-    {
+    for (queue_offset, row) in reader::light_messages(&*tables, &pull.queue, pulled.next_offset, limit)? {
         // The index outlives deleted records until the next retention check.
-        if super::retention::is_retained(&*tables, row).map_err(storage)? {
+        if super::retention::is_retained(&*tables, row)? {
             let source = service.partitions.reader_by_id(row.partition)?;
             source.topic.check_readable(row.partition.partition)?;
             let stable_end = source.leader_offsets(term)?.last_stable_offset;

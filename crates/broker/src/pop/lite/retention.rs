@@ -13,7 +13,7 @@ use duolog_types::{Offset, TimestampMs, TopicPartition, millis};
 use crate::api::ItemResult;
 use crate::pop::PopService;
 use crate::replica::term::LeaderTerm;
-use crate::replica::{Replica, disk_read, storage};
+use crate::replica::{Replica, disk_read};
 
 /// Queues per read and per command.
 const PAGE_QUEUES: usize = 128;
@@ -28,7 +28,7 @@ pub(crate) async fn run(service: PopService, term: Arc<LeaderTerm>) {
 async fn check_all(service: &PopService, term: &LeaderTerm) -> ItemResult<()> {
     let (mut from, mut count) = (LightQueue { parent: None, name: String::new() }, 0);
     loop {
-        let page = reader::light_queues(&*term.replica.tables(), &from, PAGE_QUEUES).map_err(storage)?;
+        let page = reader::light_queues(&*term.replica.tables(), &from, PAGE_QUEUES)?;
         let Some((last, _)) = page.last() else {
             term.light_queue_count.store(count, Ordering::Relaxed);
             break;
@@ -41,7 +41,7 @@ async fn check_all(service: &PopService, term: &LeaderTerm) -> ItemResult<()> {
                 .filter_map(|(queue, row)| change(service, &term.replica, queue, row, now).transpose())
                 .collect()
         };
-        let changes = disk_read::cold(check).await.map_err(storage)?;
+        let changes = disk_read::cold(check).await?;
         if !changes.is_empty() {
             count -= changes.iter().filter(|change| change.action == LightAction::Expire).count() as u64;
             let command = Command::Partitions(PartitionCommand::LightQueues(changes));

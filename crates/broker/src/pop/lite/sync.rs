@@ -17,7 +17,7 @@ use crate::api::lite::{LiteAction, LiteStart, LiteSync, LiteSynced};
 use crate::error::BrokerError;
 use crate::metadata::image::Topic;
 use crate::pop::{PopService, start_position};
-use crate::replica::{PARK_MAX, disk_read, storage};
+use crate::replica::{PARK_MAX, disk_read};
 
 impl PopService {
     /// Changes a consumer's subscriptions on this node. The caller tells every node, so that they survive a leader change.
@@ -160,7 +160,7 @@ async fn reset(
     let find = || -> Result<Vec<Offset>, StateError> {
         names.iter().map(|name| position(&*replica.tables(), &queue.pop, name, start, ends.log_end)).collect()
     };
-    let offsets = disk_read::cold(find).await.map_err(storage)?;
+    let offsets = disk_read::cold(find).await?;
     let mut update = PopUpdate::new(group.clone(), partition);
     for (name, offset) in names.iter().zip(offsets) {
         if service.lite.note_reset(subscriber, name, start) {

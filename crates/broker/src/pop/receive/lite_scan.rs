@@ -9,7 +9,6 @@ use crate::api::ItemResult;
 use crate::partition::read::records::{self, DECOMPRESSED_BYTES_MAX};
 use crate::partition::tiered::ReadResult;
 use crate::pop::lite::{self, Candidate, LiteSubscriptions, Subscriber};
-use crate::replica::storage;
 use crate::replica::term::queues::Queue;
 
 /// The cost of reading a record. Looking up a lite topic costs 1.
@@ -78,9 +77,9 @@ impl QueueScan<'_> {
         }
         let (tables, topic) = (self.reader.replica.tables(), LightQueue::lite(self.reader.partition, &candidate.name));
         loop {
-            let from = lite::cursor(&*tables, &queue.pop, &topic.name).map_err(storage)?.max(log_start);
+            let from = lite::cursor(&*tables, &queue.pop, &topic.name)?.max(log_start);
             let limit = self.acquisition.room() + 1;
-            let page = reader::lite_messages(&*tables, &topic, from, limit).map_err(storage)?;
+            let page = reader::lite_messages(&*tables, &topic, from, limit)?;
             for &offset in &page {
                 if offset >= self.stable_end || !self.has_room(*cost) {
                     return Ok(Some(offset));

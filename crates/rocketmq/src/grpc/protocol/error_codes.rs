@@ -153,7 +153,7 @@ mod tests {
             (BrokerError::RequestTimedOut("x".to_owned()), Code::MasterPersistenceTimeout, false),
             (BrokerError::MessageTooLarge { found: 2, limit: 1 }, Code::MessageBodyTooLarge, false),
             (BrokerError::InvalidReceipt("used".to_owned()), Code::InvalidReceiptHandle, false),
-            (BrokerError::Storage("full".to_owned()), Code::InternalServerError, false),
+            (BrokerError::Storage(duolog_broker::StorageError::Full(String::new())), Code::InternalServerError, false),
         ] {
             let rejection = RequestError::from(error.clone());
             assert_eq!((rejection.code(), rejection.is_transient()), (code, is_transient), "{error:?}");
