@@ -33,7 +33,7 @@ pub use cluster::debug::DebugCommand;
 pub use cluster::verify::ReplicaComparison;
 pub use connection::check_ready;
 pub use dev::DevCommand;
-pub use group::GroupCommand;
+pub use group::ConsumerGroupCommand;
 pub use profile::ProfileCommand;
 pub use records::bench::BenchCommand;
 pub use records::consume::ConsumeCommand;

@@ -12,9 +12,9 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use duolog_cli::{
-    AclCommand, BenchCommand, CertCommand, ClusterCommand, ConsumeCommand, DebugCommand, DevCommand, DurabilityCommand,
-    Exit, GroupCommand, MessageCommand, Out, OutputClosed, ProduceCommand, ProfileCommand, QuotaCommand, TopicCommand,
-    TransactionCommand, UserCommand,
+    AclCommand, BenchCommand, CertCommand, ClusterCommand, ConsumeCommand, ConsumerGroupCommand, DebugCommand,
+    DevCommand, DurabilityCommand, Exit, MessageCommand, Out, OutputClosed, ProduceCommand, ProfileCommand,
+    QuotaCommand, TopicCommand, TransactionCommand, UserCommand,
 };
 use duolog_types::{VERSION, quick_build_notice};
 
@@ -72,7 +72,7 @@ Environment variables override the keys in the file: see docs/reference/config.m
     Consume(ConsumeCommand),
     /// Consumer groups: list, describe, seek, delete.
     #[command(subcommand)]
-    Group(GroupCommand),
+    Group(ConsumerGroupCommand),
     /// The cluster: status, health, members, recovery after an accepted loss.
     #[command(subcommand)]
     Cluster(ClusterCommand),

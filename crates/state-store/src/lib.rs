@@ -1,7 +1,7 @@
 //! The RocksDB implementation of the `duolog-state` table traits.
 //!
 //! Each broker group has one RocksDB, with one column family per table and **no write-ahead log**: the commit log
-//! serves as one. Each applied run is one atomic `WriteBatch`, and `atomic_flush` is on, so the disk always holds the
+//! serves as one. Each applied chunk is one atomic `WriteBatch`, and `atomic_flush` is on, so the disk always holds the
 //! state at one applied index.
 //!
 //! ```text

@@ -273,7 +273,7 @@ impl Store {
 
     /// Queries RocksDB, which takes the database mutex. A property that cannot be read counts as a stall.
     fn is_write_stalled(&self) -> bool {
-        // Every run writes the meta table and flushes are atomic, so no table has more unflushed memtables.
+        // Every chunk writes the meta table and flushes are atomic, so no table has more unflushed memtables.
         let meta = self.handle(TableId::Meta);
         let limits = [
             // The write that fills a memtable is itself stopped if that memtable is the last one.

@@ -29,7 +29,7 @@ pub use check_back::{CheckBackCounts, ExpiringIdRow, PreparedIdRow};
 pub use compaction::{CompactionRow, Horizon, RewrittenRow};
 pub use deferred::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
 pub use light::{DeferredQueuesRow, LightCommit, LightCommitsRow, LightMessageRow, LightQueueRow, LiteCursorRow};
-pub use tiering::RunRow;
+pub use tiering::TieredRunRow;
 pub use transactions::{
     AbortedTransaction, LastMarker, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, Participant, Participants,
     PauseRow, PauseState, PendingOffset, PendingOffsetsRow, TransactionPhase, TransactionRow,
@@ -266,7 +266,7 @@ impl PartitionRow {
         self.remote_end.map_or(self.log_start, |end| end.max(self.log_start))
     }
 
-    /// Whether the partition has a [`RunRow`].
+    /// Whether the partition has a [`TieredRunRow`].
     #[must_use]
     pub fn has_runs(&self) -> bool {
         self.log_start < self.upload_start()

@@ -1,4 +1,4 @@
-//! The format of a tiered run. An object of tiered storage is a sequence of runs, and [`RunRow`]s locate them.
+//! The format of a tiered run. An object of tiered storage is a sequence of runs, and [`TieredRunRow`]s locate them.
 //!
 //! ```text
 //! index     one value of `codec`: per batch, its consume queue row and its number of transaction checks
@@ -17,14 +17,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, versioned};
 use crate::reader::{Batch, StoredBatch};
-use crate::rows::{BatchRow, RunRow};
+use crate::rows::{BatchRow, TieredRunRow};
 
 /// Smaller batches are copied together. Each would cost a write, and would keep the larger buffer that it was read in.
 const SHARED_BYTES_MIN: usize = 8 << 10;
 
 /// A batch of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RunBatch {
+pub struct TieredBatch {
     /// Its offset and its consume queue row. The log may no longer have the entry that the row names.
     pub batch: Batch,
     /// The transaction checks of a half message; otherwise 0.
@@ -71,7 +71,7 @@ impl ObjectBuilder {
     ///
     /// # Panics
     /// If the batches have a gap, or differ in size from their rows.
-    pub fn push(&mut self, partition: TopicPartition, batches: Vec<RunBatch>) {
+    pub fn push(&mut self, partition: TopicPartition, batches: Vec<TieredBatch>) {
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return };
         let index =
             codec::encode(&RunIndex(batches.iter().map(|each| (each.batch.row, each.checks)).collect()), self.level);
@@ -89,7 +89,7 @@ impl ObjectBuilder {
         };
         self.chunks.push(index.into());
         let mut next = run.first.base_offset;
-        for RunBatch { batch, bytes, .. } in &batches {
+        for TieredBatch { batch, bytes, .. } in &batches {
             assert_eq!((batch.base_offset, batch.row.size_bytes as usize), (next, bytes.len()), "a run of {partition}");
             next = batch.end_offset();
             run.batch_bytes += bytes.len() as u64;
@@ -125,8 +125,8 @@ impl ObjectBuilder {
 
     /// The rows of the runs in the uploaded object.
     #[must_use]
-    pub fn into_rows(self, object: ObjectRef) -> Vec<(TopicPartition, RunRow)> {
-        let row = |run: &AddedRun| RunRow {
+    pub fn into_rows(self, object: ObjectRef) -> Vec<(TopicPartition, TieredRunRow)> {
+        let row = |run: &AddedRun| TieredRunRow {
             base_offset: run.first.base_offset,
             end_offset: run.last.end_offset(),
             object,
@@ -147,11 +147,11 @@ impl ObjectBuilder {
     }
 }
 
-/// Verifies the [`RunRow::byte_range`] of a run. Returns all its batches, as slices of `bytes`.
+/// Verifies the [`TieredRunRow::byte_range`] of a run. Returns all its batches, as slices of `bytes`.
 ///
 /// # Errors
 /// A description of the corruption. The caller names the object.
-pub fn decode(partition: TopicPartition, run: &RunRow, bytes: &Bytes) -> Result<Vec<RunBatch>, String> {
+pub fn decode(partition: TopicPartition, run: &TieredRunRow, bytes: &Bytes) -> Result<Vec<TieredBatch>, String> {
     let expected_bytes = run.index_bytes + run.batch_bytes;
     if bytes.len() as u64 != expected_bytes {
         return Err(format!("the run at byte {} has {} bytes, expected {expected_bytes}", run.start, bytes.len()));
@@ -163,21 +163,21 @@ pub fn decode(partition: TopicPartition, run: &RunRow, bytes: &Bytes) -> Result<
         let verified = StoredBatch { base_offset, leader_epoch, ..StoredBatch::of_row(partition, &batch) }
             .verify(bytes.slice(start..end))
             .map_err(|error| format!("the batch at byte {}: {error}", run.start + start as u64))?;
-        batches.push(RunBatch { batch, checks, bytes: verified.into_bytes() });
+        batches.push(TieredBatch { batch, checks, bytes: verified.into_bytes() });
         start = end;
     }
     Ok(batches)
 }
 
-/// Verifies the [`RunRow::index_range`] of a run, with which `bytes` begin. Returns its consume queue rows.
+/// Verifies the [`TieredRunRow::index_range`] of a run, with which `bytes` begin. Returns its consume queue rows.
 ///
 /// # Errors
 /// As [`decode`].
-pub fn decode_rows(run: &RunRow, bytes: &[u8]) -> Result<Vec<Batch>, String> {
+pub fn decode_rows(run: &TieredRunRow, bytes: &[u8]) -> Result<Vec<Batch>, String> {
     Ok(decode_index(run, bytes)?.into_iter().map(|(batch, _)| batch).collect())
 }
 
-fn decode_index(run: &RunRow, bytes: &[u8]) -> Result<Vec<(Batch, u32)>, String> {
+fn decode_index(run: &TieredRunRow, bytes: &[u8]) -> Result<Vec<(Batch, u32)>, String> {
     let bytes = bytes.get(..run.index_bytes as usize).unwrap_or(bytes);
     let (found, expected) = (crc32c(bytes), run.index_checksum);
     if found != expected {

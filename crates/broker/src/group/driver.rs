@@ -9,11 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_coordinator::groups::{
-    Event, GroupCommand, GroupConfig, GroupMachine, GroupProposal, Output, ProposalFailure, ProposalId, Reply,
+    CoordinatorConfig, Event, GroupChange, GroupMachine, GroupProposal, Output, ProposalFailure, ProposalId, Reply,
     ReplyBody, RequestId,
 };
-use duolog_record::consumer_group::ShareReset;
-use duolog_record::group::{GroupId, GroupRecord, GroupState, OffsetCommit};
+use duolog_record::group::{GroupRecord, GroupState, OffsetCommit};
 use duolog_replication::ProposeError;
 use duolog_state::command::{Command, GroupCommand, TransactionCommand};
 use duolog_state::{Response, StateError, TableReader, reader};
@@ -46,7 +45,7 @@ const NO_DEADLINE: Duration = Duration::from_secs(3_600);
 /// How a proposal ended.
 struct Outcome {
     id: ProposalId,
-    command: GroupCommand,
+    command: GroupChange,
     result: Result<(), ProposalFailure>,
 }
 
@@ -94,7 +93,7 @@ pub(crate) async fn run(
     term: Arc<LeaderTerm>,
     replicas: Arc<ReplicaManager>,
     metadata: Arc<MetadataCache>,
-    config: GroupConfig,
+    config: CoordinatorConfig,
     mut requests: mpsc::Receiver<GroupRequest>,
 ) {
     let mut ticks = tokio::time::interval(LEARN_INTERVAL);
@@ -259,7 +258,7 @@ impl Driver {
         match outcome.result {
             Ok(()) => {
                 self.machine.replay(&outcome.command);
-                if let GroupCommand::Group(GroupRecord::Tombstone(group)) = &outcome.command {
+                if let GroupChange::Group(GroupRecord::Tombstone(group)) = &outcome.command {
                     // A share group may have hidden a RocketMQ group with its id.
                     self.term.groups.note_committing(group);
                 }
@@ -301,14 +300,14 @@ impl Driver {
         }
         let submitted = self.term.submit(proposal).await;
         let bugs = self.term.replica.group().injected_bugs();
-        let is_early = (bugs.offset_commits() && matches!(command, GroupCommand::Offsets(_)))
-            || (bugs.assignments() && matches!(command, GroupCommand::ConsumerGroup(_)));
+        let is_early = (bugs.offset_commits() && matches!(command, GroupChange::Offsets(_)))
+            || (bugs.assignments() && matches!(command, GroupChange::ConsumerGroup(_)));
         self.outcomes.push_back(Box::pin(async move {
             if is_early {
                 return Outcome { id, command, result: Ok(()) };
             }
             let result = match (tokio::time::timeout(PROPOSAL_TIMEOUT, submitted.applied()).await, &command) {
-                (Ok(Ok(Response::Unchanged)), GroupCommand::PendingOffsets { .. }) => {
+                (Ok(Ok(Response::Unchanged)), GroupChange::PendingOffsets { .. }) => {
                     Err(ProposalFailure::TransactionEnded)
                 }
                 (Ok(Ok(_)), _) => Ok(()),
@@ -321,28 +320,28 @@ impl Driver {
 }
 
 /// Loads all applied groups for a new machine, including those with only committed offsets.
-fn load(tables: &dyn TableReader) -> Result<Vec<GroupCommand>, StateError> {
+fn load(tables: &dyn TableReader) -> Result<Vec<GroupChange>, StateError> {
     let known = reader::groups_with_offsets(tables)?;
-    let offsets = known.into_iter().map(|group| GroupCommand::Offsets(OffsetCommit { group, offsets: Vec::new() }));
-    let snapshots = reader::groups(tables)?.into_iter().map(|group| GroupCommand::Group(GroupRecord::Snapshot(group)));
-    let consumer_groups = reader::consumer_groups(tables)?.into_iter().map(GroupCommand::ConsumerGroup);
+    let offsets = known.into_iter().map(|group| GroupChange::Offsets(OffsetCommit { group, offsets: Vec::new() }));
+    let snapshots = reader::groups(tables)?.into_iter().map(|group| GroupChange::Group(GroupRecord::Snapshot(group)));
+    let consumer_groups = reader::consumer_groups(tables)?.into_iter().map(GroupChange::ConsumerGroup);
     Ok(offsets.chain(snapshots).chain(consumer_groups).collect())
 }
 
 /// An empty snapshot is written when the last member leaves, so the group is empty as of now.
-fn entry(command: GroupCommand, now: TimestampMs) -> Command {
+fn entry(command: GroupChange, now: TimestampMs) -> Command {
     Command::Groups(match command {
-        GroupCommand::Group(GroupRecord::Snapshot(metadata)) if metadata.state == GroupState::Empty => {
-            command::GroupCommand::EmptyGroup { metadata, since: now }
+        GroupChange::Group(GroupRecord::Snapshot(metadata)) if metadata.state == GroupState::Empty => {
+            GroupCommand::EmptyGroup { metadata, since: now }
         }
-        GroupCommand::Group(record) => command::GroupCommand::PutGroup(record),
-        GroupCommand::ConsumerGroup(update) => command::GroupCommand::UpdateConsumerGroup(update),
-        GroupCommand::Offsets(commit) => command::GroupCommand::CommitOffsets(commit),
-        GroupCommand::PendingOffsets { producer_id, number, commit } => {
+        GroupChange::Group(record) => GroupCommand::PutGroup(record),
+        GroupChange::ConsumerGroup(update) => GroupCommand::UpdateConsumerGroup(update),
+        GroupChange::Offsets(commit) => GroupCommand::CommitOffsets(commit),
+        GroupChange::PendingOffsets { producer_id, number, commit } => {
             return Command::Transactions(TransactionCommand::StageOffsets { producer_id, number, commit });
         }
-        GroupCommand::DeleteOffsets { group, partitions } => command::GroupCommand::DeleteOffsets { group, partitions },
-        GroupCommand::ExpireOffsets { group, offsets } => command::GroupCommand::ExpireOffsets { group, seen: offsets },
+        GroupChange::DeleteOffsets { group, partitions } => GroupCommand::DeleteOffsets { group, partitions },
+        GroupChange::ExpireOffsets { group, offsets } => GroupCommand::ExpireOffsets { group, seen: offsets },
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use duolog_coordinator::groups::GroupConfig;
+use duolog_coordinator::groups::CoordinatorConfig;
 
 use crate::controller::reconciler;
 use crate::node::broker::Services;
@@ -20,10 +20,10 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
     }
     term.spawn("reconciler", |term| reconciler::reconcile(controller.clone(), term));
 
-    let config = GroupConfig {
+    let config = CoordinatorConfig {
         initial_rebalance_delay_ms: u32::try_from(settings.group_initial_rebalance_delay.as_millis())
             .unwrap_or(u32::MAX),
-        ..GroupConfig::default()
+        ..CoordinatorConfig::default()
     };
     term.spawn("group-coordinator", |term| {
         group::driver::run(term, replicas.clone(), metadata.clone(), config, receivers.groups)

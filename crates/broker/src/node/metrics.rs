@@ -306,7 +306,7 @@ impl Broker {
         let collected_bytes = self.bucket().local.collected_bytes.load(Ordering::Relaxed);
         let has_other_writer = u64::from(self.0.replicas.has_other_writer());
         let unreadable = self.bucket().unreadable_partitions().len() as u64;
-        let cache = self.0.partitions.run_cache.stats();
+        let cache = self.0.partitions.tiered_cache.stats();
         for (name, kind, help, value) in [
             ("bucket_failures", Counter, "Requests to the bucket that failed.", stats.failures),
             ("bucket_uploaded_bytes", Counter, "Bytes written to the bucket.", stats.uploaded_bytes),

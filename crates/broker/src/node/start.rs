@@ -28,7 +28,7 @@ use crate::node::replicas::{OpenReplica, prepare};
 use crate::partition::append::AppendBatch;
 use crate::partition::read::boundary::FindBoundary;
 use crate::partition::share_state::{DescribeShares, ResetShares};
-use crate::partition::tiered::{self, RunCache};
+use crate::partition::tiered::{self, TieredCache};
 use crate::partition::{PartitionService, compaction, leader_query};
 use crate::pop::trace::{self, Traces};
 use crate::pop::{FindLightCommits, FindStarts, LiteSubscriptions, PopService};
@@ -42,16 +42,16 @@ use crate::transaction::{self, TransactionService};
 struct Parts {
     data_dir: PathBuf,
     lite: Arc<LiteSubscriptions>,
-    run_cache: Arc<RunCache>,
+    tiered_cache: Arc<TieredCache>,
     opened: mpsc::UnboundedReceiver<OpenReplica>,
 }
 
 impl Parts {
     fn new(settings: &Settings, options: &ClusterOptions, store: impl StateStore) -> (Self, PrepareReplica) {
         let lite = Arc::new(LiteSubscriptions::default());
-        let run_cache = Arc::new(RunCache::new(settings.bucket_cache_bytes));
+        let tiered_cache = Arc::new(TieredCache::new(settings.bucket_cache_bytes));
         let (prepare, opened) = prepare(options.node_id, store, lite.clone());
-        (Self { data_dir: options.data_dir.clone(), lite, run_cache, opened }, prepare)
+        (Self { data_dir: options.data_dir.clone(), lite, tiered_cache, opened }, prepare)
     }
 }
 
@@ -94,7 +94,7 @@ impl Broker {
 
     fn assemble(settings: Settings, parts: Parts, cluster: Cluster, handle: &tokio::runtime::Handle) -> Self {
         let _runtime = handle.enter();
-        let Parts { data_dir, lite, run_cache, mut opened } = parts;
+        let Parts { data_dir, lite, tiered_cache, mut opened } = parts;
         let recovered: Vec<_> = std::iter::from_fn(|| opened.try_recv().ok()).collect();
         let settings = Arc::new(settings);
         let replicas = Arc::new(ReplicaManager::new(data_dir, cluster, recovered[0].replica.clone()));
@@ -112,7 +112,7 @@ impl Broker {
             metadata: metadata.clone(),
             counters: Arc::default(),
             read_ahead: Arc::default(),
-            run_cache: run_cache.clone(),
+            tiered_cache: tiered_cache.clone(),
         };
         let groups = GroupCoordinator {
             replicas: replicas.clone(),
@@ -167,7 +167,7 @@ impl Broker {
         tasks.spawn("metadata-loader", None, loader::load_metadata(metadata.clone()));
         tasks.spawn("subscription-expiry", None, pop.clone().expire_subscriptions());
         tasks.spawn("liveness", None, liveness::watch(metadata.clone()));
-        tasks.spawn("run-loader", None, tiered::loader::run(run_cache, replicas.clone()));
+        tasks.spawn("run-loader", None, tiered::loader::run(tiered_cache, replicas.clone()));
         tasks.spawn("trace-writer", None, trace::run(pop.clone(), trace_events));
         let interval = settings.compaction_check_interval;
         tasks.spawn(

@@ -25,7 +25,7 @@ use crate::activity::{NodeCounters, Volume};
 use crate::metadata::cache::MetadataCache;
 use crate::partition::read::read_ahead::ReadAhead;
 use crate::partition::read::reader::PartitionReader;
-use crate::partition::tiered::RunCache;
+use crate::partition::tiered::TieredCache;
 use crate::replica::manager::ReplicaManager;
 
 /// The service that writes and reads partitions.
@@ -35,7 +35,7 @@ pub struct PartitionService {
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) counters: Arc<NodeCounters>,
     pub(crate) read_ahead: Arc<ReadAhead>,
-    pub(crate) run_cache: Arc<RunCache>,
+    pub(crate) tiered_cache: Arc<TieredCache>,
 }
 
 impl PartitionService {

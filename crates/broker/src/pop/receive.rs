@@ -162,7 +162,7 @@ fn led_partitions(service: &PopService, request: &Receive) -> ItemResult<Vec<Par
                 topic: at.topic,
                 partition: at.partition,
                 replica,
-                run_cache: service.partitions.run_cache.clone(),
+                tiered_cache: service.partitions.tiered_cache.clone(),
             }));
         }
     }

@@ -45,7 +45,7 @@ pub trait StoredTables: TableWriter + 'static {
     /// A handle that flushes the tables concurrently with writes.
     fn files(&self) -> Arc<dyn StateFiles>;
 
-    /// Whether the next write may block or be delayed. It does no I/O and is cheap enough to call before every run.
+    /// Whether the next write may block or be delayed. It does no I/O and is cheap enough to call before every chunk.
     fn is_write_stalled(&self) -> bool {
         false
     }
@@ -127,8 +127,8 @@ fn mark(applied: Applied) -> Mark {
 }
 
 /// Whether applying these entries may take more than a few milliseconds.
-fn is_slow(run: &[AppliedEntry]) -> bool {
-    let bodies = |kind| run.iter().filter(move |entry| entry.kind == kind).map(|entry| &entry.body[..]);
+fn is_slow(chunk: &[AppliedEntry]) -> bool {
+    let bodies = |kind| chunk.iter().filter(move |entry| entry.kind == kind).map(|entry| &entry.body[..]);
     let batches: u64 = bodies(EntryKind::Batches).filter_map(EntryView::peek_slot_count).map(u64::from).sum();
     batches > SHARD_BATCHES_MAX || bodies(EntryKind::Command).any(Command::may_be_slow)
 }
@@ -160,9 +160,9 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
         Ok(reader::tiered_objects(self.machine.tables())?)
     }
 
-    fn apply(&mut self, run: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>> {
-        let applied = self.machine.apply(run)?;
-        if let Some((last, sink)) = run.last().zip(self.sink.as_ref().and_then(Weak::upgrade)) {
+    fn apply(&mut self, chunk: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>> {
+        let applied = self.machine.apply(chunk)?;
+        if let Some((last, sink)) = chunk.last().zip(self.sink.as_ref().and_then(Weak::upgrade)) {
             sink.applied(last.index, &applied.events);
         }
         self.released.extend(applied.released);
@@ -173,8 +173,8 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
         Ok(applied.responses.into_iter().map(CommandResponse).collect())
     }
 
-    fn may_block(&self, run: &[AppliedEntry]) -> bool {
-        is_slow(run) || self.machine.tables().is_write_stalled()
+    fn may_block(&self, chunk: &[AppliedEntry]) -> bool {
+        is_slow(chunk) || self.machine.tables().is_write_stalled()
     }
 
     fn take_released(&mut self) -> Vec<RangeInclusive<LogIndex>> {

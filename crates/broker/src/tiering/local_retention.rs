@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_bucket::{BucketError, Objects};
-use duolog_state::rows::RunRow;
+use duolog_state::rows::TieredRunRow;
 use duolog_state::{StateError, reader};
 use duolog_types::bucket::{ObjectId, ObjectRef};
 use duolog_types::{Offset, TopicPartition};
@@ -151,7 +151,7 @@ fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateErro
 }
 
 /// The first runs with local batches below `end`.
-fn next_runs(replica: &Replica, partition: TopicPartition, end: Offset) -> Result<Vec<RunRow>, StateError> {
+fn next_runs(replica: &Replica, partition: TopicPartition, end: Offset) -> Result<Vec<TieredRunRow>, StateError> {
     let tables = replica.tables();
     let mut runs = reader::runs_from(&*tables, partition, reader::local_start(&*tables, partition)?, STEP_RUNS_MAX)?;
     runs.retain(|run| run.base_offset < end);

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use duolog_state::Response;
 use duolog_state::command::{Command, TierCommand};
-use duolog_state::rows::RunRow;
+use duolog_state::rows::TieredRunRow;
 use duolog_types::TopicPartition;
 use duolog_types::bucket::ObjectId;
 use tokio::time::{Instant, sleep, timeout};
@@ -108,7 +108,7 @@ async fn upload(
     term: &LeaderTerm,
     backlog: &mut Backlog,
     unreadable: &mut Option<String>,
-) -> Result<Vec<(TopicPartition, RunRow)>, String> {
+) -> Result<Vec<(TopicPartition, TieredRunRow)>, String> {
     let _turn = replicas.upload_turn.lock().await;
     let (objects, epoch) = replicas.upload_target().await?;
     let mut object = object::read(&term.replica, backlog, unreadable).await;

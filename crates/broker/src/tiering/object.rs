@@ -5,7 +5,7 @@ use std::ops::Range;
 use duolog_record::entry::Address;
 use duolog_state::reader::{self, Batch};
 use duolog_state::rows::{PartitionRow, TopicRow};
-use duolog_state::tiered_run::{ObjectBuilder, RunBatch};
+use duolog_state::tiered_run::{ObjectBuilder, TieredBatch};
 use duolog_state::{StateError, TableReader};
 use duolog_types::{Offset, TopicPartition};
 
@@ -72,14 +72,14 @@ fn read_run(
     partition: TopicPartition,
     offsets: Range<Offset>,
     start: fn(&PartitionRow) -> Offset,
-) -> ItemResult<Vec<RunBatch>> {
+) -> ItemResult<Vec<TieredBatch>> {
     let tables = replica.tables();
     let rows = run_rows(&*tables, partition, offsets, start)?;
     let located: Vec<_> = rows.iter().map(|batch| BatchRef::of_row(partition, batch)).collect();
     let mut run = Vec::with_capacity(rows.len());
     for (batch, bytes) in rows.into_iter().zip(read_all(replica, &located)) {
         match bytes {
-            Ok(bytes) => run.push(RunBatch { batch, checks: checks(&*tables, partition, &batch)?, bytes }),
+            Ok(bytes) => run.push(TieredBatch { batch, checks: checks(&*tables, partition, &batch)?, bytes }),
             // The next run starts at the unreadable batch.
             Err(_) if !run.is_empty() => break,
             // It was deleted during the read.

@@ -15,7 +15,7 @@ use crate::terminal::run;
 
 /// Manages consumer groups.
 #[derive(Debug, Subcommand)]
-pub enum GroupCommand {
+pub enum ConsumerGroupCommand {
     /// Lists all consumer groups and share groups with their lag.
     #[command(visible_alias = "ls")]
     List(list::ListCommand),
@@ -34,7 +34,7 @@ pub enum GroupCommand {
     Delete(delete::DeleteCommand),
 }
 
-impl GroupCommand {
+impl ConsumerGroupCommand {
     /// Runs the command.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 
 /// Limits and timeouts. Consumer groups take their timeouts from their group configs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupConfig {
+pub struct CoordinatorConfig {
     /// How long an empty group waits for more members after the first; `group.initial.rebalance.delay.ms`, 3000.
     pub initial_rebalance_delay_ms: u32,
     /// Shortest session timeout accepted; `group.min.session.timeout.ms`, 6000.
@@ -17,7 +17,7 @@ pub struct GroupConfig {
     pub offset_metadata_bytes_max: usize,
 }
 
-impl Default for GroupConfig {
+impl Default for CoordinatorConfig {
     fn default() -> Self {
         Self {
             initial_rebalance_delay_ms: 3_000,

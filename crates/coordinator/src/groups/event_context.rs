@@ -9,7 +9,7 @@ use duolog_types::{ProducerId, TimestampMs, TopicId, TopicPartition, Transaction
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Catalog;
-use super::config::GroupConfig;
+use super::config::CoordinatorConfig;
 use super::error::{GroupError, JoinRejection};
 use super::event::{ProposalId, RequestId};
 
@@ -32,12 +32,12 @@ pub struct GroupProposal {
     /// The id with which to report the outcome.
     pub id: ProposalId,
     /// The command.
-    pub command: GroupCommand,
+    pub command: GroupChange,
 }
 
 /// A replicated group command, as proposed and replayed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum GroupCommand {
+pub enum GroupChange {
     /// A snapshot or a tombstone.
     Group(GroupRecord),
     /// A change of a consumer group.
@@ -212,7 +212,7 @@ pub(super) struct Proposals {
 /// The context of one event: the time, the config, the catalog and the output.
 pub(super) struct EventContext<'a> {
     pub now: u64,
-    pub config: &'a GroupConfig,
+    pub config: &'a CoordinatorConfig,
     pub catalog: &'a Catalog,
     pub proposals: &'a mut Proposals,
     pub out: &'a mut Output,
@@ -231,7 +231,7 @@ impl EventContext<'_> {
         self.reply(to, ReplyBody::Join(Err(JoinRejection { error, member_id })));
     }
 
-    pub fn propose(&mut self, group: &GroupId, command: GroupCommand, purpose: Purpose) -> ProposalId {
+    pub fn propose(&mut self, group: &GroupId, command: GroupChange, purpose: Purpose) -> ProposalId {
         self.proposals.last += 1;
         let id = ProposalId(self.proposals.last);
         self.proposals.open.insert(id, (group.clone(), purpose));

@@ -8,7 +8,7 @@ use super::consumer::{ConsumerGroup, ConsumerPhase};
 use super::embedded::CONSUMER;
 use super::error::GroupError;
 use super::event::{ConsumerHeartbeatRequest, HeartbeatRequest, JoinRequest, LeavingMember, RequestId, SyncRequest};
-use super::event_context::{EventContext, GroupCommand, Purpose, ReplyBody};
+use super::event_context::{EventContext, GroupChange, Purpose, ReplyBody};
 use super::migration;
 use super::subscription::Subscription;
 
@@ -146,7 +146,7 @@ impl Group {
             }
             Self::Consumer(group) => group.mark_dead()?,
         }
-        let tombstone = GroupCommand::Group(GroupRecord::Tombstone(self.id().clone()));
+        let tombstone = GroupChange::Group(GroupRecord::Tombstone(self.id().clone()));
         context.propose(self.id(), tombstone, Purpose::Delete { reply_to });
         Ok(())
     }

@@ -8,11 +8,11 @@ use duolog_types::Term;
 
 use super::catalog::Catalog;
 use super::classic::{ClassicGroup, GroupDescription, Phase};
-use super::config::GroupConfig;
+use super::config::CoordinatorConfig;
 use super::consumer::{ConsumerGroup, ConsumerGroupDescription, DurableConsumerGroup};
 use super::error::{GroupError, JoinRejection};
 use super::event::{Event, Expired, JoinRequest, ProposalFailure, ProposalId, RequestId, ShareOffsetsChange};
-use super::event_context::{EventContext, GroupCommand, Output, Proposals, Purpose, ReplyBody};
+use super::event_context::{EventContext, GroupChange, Output, Proposals, Purpose, ReplyBody};
 use super::group::{Group, GroupListing};
 use super::offset_expiry::{ExpiryRule, StoredOffset};
 use super::outcome;
@@ -33,7 +33,7 @@ enum Durable {
 /// - `now_ms` is monotonic and restarts with the process.
 #[derive(Debug)]
 pub struct GroupMachine {
-    config: GroupConfig,
+    config: CoordinatorConfig,
     catalog: Catalog,
     /// Committed state; `None` for a group that only has committed offsets.
     durable: BTreeMap<GroupId, Option<Durable>>,
@@ -49,7 +49,7 @@ pub struct GroupMachine {
 impl GroupMachine {
     /// Creates an empty machine that is not the leader.
     #[must_use]
-    pub fn new(config: GroupConfig) -> Self {
+    pub fn new(config: CoordinatorConfig) -> Self {
         Self {
             config,
             catalog: Catalog::default(),
@@ -71,12 +71,12 @@ impl GroupMachine {
     }
 
     /// Applies a committed command. Only this changes the durable state, from which a new leader loads its groups.
-    pub fn replay(&mut self, command: &GroupCommand) {
+    pub fn replay(&mut self, command: &GroupChange) {
         match command {
-            GroupCommand::Group(GroupRecord::Snapshot(metadata)) => {
+            GroupChange::Group(GroupRecord::Snapshot(metadata)) => {
                 self.durable.insert(metadata.group.clone(), Some(Durable::Classic(metadata.clone())));
             }
-            GroupCommand::ConsumerGroup(update) => {
+            GroupChange::ConsumerGroup(update) => {
                 let durable = self.durable.entry(update.header.group.clone()).or_default();
                 let before = match durable.take() {
                     Some(Durable::Consumer(group)) => Some(group),
@@ -84,14 +84,14 @@ impl GroupMachine {
                 };
                 *durable = Some(Durable::Consumer(DurableConsumerGroup::updated(before, update)));
             }
-            GroupCommand::Group(GroupRecord::Tombstone(group)) => {
+            GroupChange::Group(GroupRecord::Tombstone(group)) => {
                 self.durable.remove(group);
             }
-            GroupCommand::Offsets(commit) | GroupCommand::PendingOffsets { commit, .. } => {
+            GroupChange::Offsets(commit) | GroupChange::PendingOffsets { commit, .. } => {
                 self.durable.entry(commit.group.clone()).or_insert(None);
             }
             // A group without offsets still exists until its tombstone.
-            GroupCommand::DeleteOffsets { .. } | GroupCommand::ExpireOffsets { .. } => {}
+            GroupChange::DeleteOffsets { .. } | GroupChange::ExpireOffsets { .. } => {}
         }
     }
 
@@ -217,7 +217,7 @@ impl GroupMachine {
         self.with(&id, now, out, |group, context| {
             let is_deleted = removes_group && group.delete(context, None).is_ok();
             if !is_deleted && !offsets.is_empty() {
-                context.propose(&id, GroupCommand::ExpireOffsets { group: id.clone(), offsets }, Purpose::Expired);
+                context.propose(&id, GroupChange::ExpireOffsets { group: id.clone(), offsets }, Purpose::Expired);
             }
         });
     }

@@ -33,7 +33,7 @@ mod subscription;
 
 pub use catalog::{Catalog, CatalogTopic};
 pub use classic::{GroupDescription, MemberDescription, Phase};
-pub use config::GroupConfig;
+pub use config::CoordinatorConfig;
 pub use consumer::{ConsumerGroupDescription, ConsumerPhase, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 pub use error::{GroupError, JoinRejection};
 pub use event::{
@@ -42,7 +42,7 @@ pub use event::{
     ShareHeartbeatRequest, ShareOffsetsChange, SyncRequest,
 };
 pub use event_context::{
-    ConsumerHeartbeatReply, GroupCommand, GroupProposal, JoinReply, JoinedMember, OffsetResults, Output, Reply,
+    ConsumerHeartbeatReply, GroupChange, GroupProposal, JoinReply, JoinedMember, OffsetResults, Output, Reply,
     ReplyBody, SyncReply,
 };
 pub use group::{GroupListing, GroupStatus};

@@ -8,7 +8,7 @@ use super::classic::{ClassicGroup, Phase};
 use super::consumer::ConsumerGroup;
 use super::error::GroupError;
 use super::event::{OffsetCommitRequest, OffsetDeleteRequest, RequestId};
-use super::event_context::{EventContext, GroupCommand, OffsetResults, Purpose, ReplyBody};
+use super::event_context::{EventContext, GroupChange, OffsetResults, Purpose, ReplyBody};
 use super::group::Group;
 
 impl Group {
@@ -33,8 +33,8 @@ impl Group {
         }
         let commit = OffsetCommit { group: self.id().clone(), offsets };
         let command = match transaction {
-            Some((producer_id, number)) => GroupCommand::PendingOffsets { producer_id, number, commit },
-            None => GroupCommand::Offsets(commit),
+            Some((producer_id, number)) => GroupChange::PendingOffsets { producer_id, number, commit },
+            None => GroupChange::Offsets(commit),
         };
         context.propose(self.id(), command, Purpose::Offsets { reply_to, results });
     }
@@ -59,7 +59,7 @@ impl Group {
         if partitions.is_empty() {
             return context.reply(reply_to, ReplyBody::DeleteOffsets(Ok(results)));
         }
-        let command = GroupCommand::DeleteOffsets { group: self.id().clone(), partitions };
+        let command = GroupChange::DeleteOffsets { group: self.id().clone(), partitions };
         context.propose(self.id(), command, Purpose::DeleteOffsets { reply_to, results });
     }
 

@@ -29,7 +29,7 @@ fn join_and_sync_are_replicated_before_response() {
     assert!(w.parked(before_leader) && w.parked(of_leader), "no response before the commit");
     w.commit_next();
     assert_eq!((w.assignment(of_leader), w.assignment(before_leader)), ("p0".into(), "p1".into()));
-    let GroupCommand::Group(GroupRecord::Snapshot(snapshot)) = &w.committed[0] else { panic!() };
+    let GroupChange::Group(GroupRecord::Snapshot(snapshot)) = &w.committed[0] else { panic!() };
     assert_eq!((snapshot.state, snapshot.generation, snapshot.members.len()), (GroupState::Stable, 1, 2));
     assert_eq!(snapshot.members[1].assignment, "p1");
     let again = w.sync(sync("b-1", 1, &[]));
@@ -235,7 +235,7 @@ fn session_timeout_triggers_rebalance() {
     assert_eq!((w.joined(a).generation, w.joined(a).members.len()), (2, 1));
     w.pass(u64::from(REBALANCE_MS + SESSION_MS));
     assert_eq!(w.phase(), Some(Phase::Empty));
-    let Some(GroupCommand::Group(GroupRecord::Snapshot(last))) = w.committed.last() else { panic!() };
+    let Some(GroupChange::Group(GroupRecord::Snapshot(last))) = w.committed.last() else { panic!() };
     assert_eq!((last.state, last.generation, last.members.len()), (GroupState::Empty, 3, 0));
 }
 
@@ -338,7 +338,7 @@ fn an_administrator_removes_static_members_by_instance_id() {
 
 #[test]
 fn group_max_size_is_enforced() {
-    let mut w = World::with(GroupConfig { group_size_max: 2, ..GroupConfig::default() });
+    let mut w = World::with(CoordinatorConfig { group_size_max: 2, ..CoordinatorConfig::default() });
     let joins = [join("a", ""), join("b", ""), join("c", "")].map(|request| w.join(request));
     assert_eq!(w.error_of(joins[2]), GroupError::GroupMaxSizeReached);
     w.pass(2 * DELAY_MS);

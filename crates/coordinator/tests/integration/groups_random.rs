@@ -86,7 +86,7 @@ struct Run {
 
 impl Run {
     fn new() -> Self {
-        let mut world = World::with(GroupConfig { group_size_max: 4, ..GroupConfig::default() });
+        let mut world = World::with(CoordinatorConfig { group_size_max: 4, ..CoordinatorConfig::default() });
         world.log = Log::Waits;
         Self { world, clients: vec![Client::default(); CLIENTS], joins: Vec::new(), uuid: 0, generation: None }
     }
@@ -241,12 +241,12 @@ impl Run {
 
     fn durable(&self) -> Option<&GroupMetadata> {
         let last = self.world.committed.iter().rev().find_map(|command| match command {
-            GroupCommand::Group(record) => Some(record),
-            GroupCommand::Offsets(_)
-            | GroupCommand::PendingOffsets { .. }
-            | GroupCommand::ConsumerGroup(_)
-            | GroupCommand::DeleteOffsets { .. }
-            | GroupCommand::ExpireOffsets { .. } => None,
+            GroupChange::Group(record) => Some(record),
+            GroupChange::Offsets(_)
+            | GroupChange::PendingOffsets { .. }
+            | GroupChange::ConsumerGroup(_)
+            | GroupChange::DeleteOffsets { .. }
+            | GroupChange::ExpireOffsets { .. } => None,
         });
         match last? {
             GroupRecord::Snapshot(metadata) => Some(metadata),
@@ -268,16 +268,16 @@ impl Run {
         let mut generation = 0;
         for command in &self.world.committed {
             match command {
-                GroupCommand::Group(GroupRecord::Snapshot(now)) => {
+                GroupChange::Group(GroupRecord::Snapshot(now)) => {
                     assert!(now.generation >= generation, "the log goes back from {generation}: {now:?}");
                     generation = now.generation;
                 }
-                GroupCommand::Group(GroupRecord::Tombstone(_)) => generation = 0,
-                GroupCommand::Offsets(_)
-                | GroupCommand::PendingOffsets { .. }
-                | GroupCommand::ConsumerGroup(_)
-                | GroupCommand::DeleteOffsets { .. }
-                | GroupCommand::ExpireOffsets { .. } => {}
+                GroupChange::Group(GroupRecord::Tombstone(_)) => generation = 0,
+                GroupChange::Offsets(_)
+                | GroupChange::PendingOffsets { .. }
+                | GroupChange::ConsumerGroup(_)
+                | GroupChange::DeleteOffsets { .. }
+                | GroupChange::ExpireOffsets { .. } => {}
             }
         }
     }

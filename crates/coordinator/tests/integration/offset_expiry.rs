@@ -117,11 +117,11 @@ fn expiry_proposes_observed_offsets_and_deletes_group_with_last() {
     let mut w = empty();
     let event = |removes_group| Event::Expire(Expired { group: group(), offsets: seen.clone(), removes_group });
     w.on(event(false));
-    let expected = GroupCommand::ExpireOffsets { group: group(), offsets: seen.clone() };
+    let expected = GroupChange::ExpireOffsets { group: group(), offsets: seen.clone() };
     assert_eq!(w.committed.last(), Some(&expected));
     assert_eq!(w.phase(), Some(Phase::Empty));
     w.on(event(true));
-    assert_eq!(w.committed.last(), Some(&GroupCommand::Group(GroupRecord::Tombstone(group()))));
+    assert_eq!(w.committed.last(), Some(&GroupChange::Group(GroupRecord::Tombstone(group()))));
     assert_eq!(w.phase(), None);
     let commands = w.committed.len();
     w.on(event(true));
@@ -144,7 +144,7 @@ fn admin_deletes_only_unsubscribed_offsets() {
     assert_eq!(World::new().delete_offsets("read"), Err(GroupError::GroupIdNotFound));
     let mut w = empty();
     assert_eq!(w.delete_offsets("read"), done(Ok(())));
-    let deleted = GroupCommand::DeleteOffsets { group: group(), partitions: vec![partition()] };
+    let deleted = GroupChange::DeleteOffsets { group: group(), partitions: vec![partition()] };
     assert_eq!(w.committed.last(), Some(&deleted));
     assert_eq!(offsets_only().delete_offsets("read"), done(Ok(())));
 

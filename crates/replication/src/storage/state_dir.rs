@@ -25,7 +25,7 @@ use crate::model::type_config::{
 use crate::model::watermarks::Mark;
 use crate::storage::log_store::truncate_durably;
 use crate::storage::snapshot::{Scratch, SnapshotPoint, SnapshotSource};
-use crate::storage::state_machine::{RUN_BYTES_MAX, RUN_ENTRIES_MAX};
+use crate::storage::state_machine::{APPLY_BYTES_MAX, APPLY_ENTRIES_MAX};
 use crate::transport::codec;
 use crate::util::blocking::blocking;
 use crate::util::files;
@@ -33,7 +33,7 @@ use crate::util::files;
 /// A file in the directory of a state: the state cannot advance from this replica's log.
 const COPY_REQUIRED: &str = "COPY_REQUIRED";
 
-/// The state of one replica: applies committed entries, one atomic run at a time.
+/// The state of one replica: applies committed entries, one atomic chunk at a time.
 pub trait ReplicatedState: Send + 'static {
     /// The last entry that was applied.
     fn applied(&self) -> Option<Mark>;
@@ -66,8 +66,8 @@ pub trait ReplicatedState: Send + 'static {
     ///
     /// # Errors
     /// The state is corrupt or cannot be written. The replica stops.
-    fn apply(&mut self, run: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>>;
-    /// Whether applying this run may wait for the disk or take long. It is then applied on a blocking thread.
+    fn apply(&mut self, chunk: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>>;
+    /// Whether applying this chunk may wait for the disk or take long. It is then applied on a blocking thread.
     fn may_block(&self, _: &[AppliedEntry]) -> bool {
         false
     }
@@ -271,8 +271,8 @@ impl StateDir {
         let mut state = self.factory.open_copy(self.group, dir)?;
         let mut next = state.applied().map_or(0, |mark| mark.index + 1);
         while next < end {
-            let (mut run, mut bytes) = (Vec::new(), 0);
-            while next < end && run.len() < RUN_ENTRIES_MAX && bytes < RUN_BYTES_MAX {
+            let (mut chunk, mut bytes) = (Vec::new(), 0);
+            while next < end && chunk.len() < APPLY_ENTRIES_MAX && bytes < APPLY_BYTES_MAX {
                 let entry = self.log.read_any(LogIndex(next)).map_err(io::Error::other)?;
                 let LogEntry { index, term, kind, body, .. } = entry.ok_or_else(|| {
                     io::Error::other(format!("broker group {}: the log lacks entry {next}", self.group))
@@ -280,10 +280,10 @@ impl StateDir {
                 let kind = EntryKind::from_byte(kind)
                     .ok_or_else(|| io::Error::other(format!("entry {index} has the unknown kind {kind}")))?;
                 bytes += body.len();
-                run.push(AppliedEntry { index, term, kind, body });
+                chunk.push(AppliedEntry { index, term, kind, body });
                 next += 1;
             }
-            state.apply(&run)?;
+            state.apply(&chunk)?;
         }
         state.files().make_durable()?;
         Ok(state)

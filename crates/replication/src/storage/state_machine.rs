@@ -32,9 +32,9 @@ use crate::storage::state_dir::StateDir;
 use crate::transport::codec::to_log_entry;
 use crate::util::blocking::blocking;
 
-/// Maximum entries and bytes of one applied run.
-pub(crate) const RUN_ENTRIES_MAX: usize = 256;
-pub(crate) const RUN_BYTES_MAX: usize = 4 << 20;
+/// Maximum entries and bytes of one applied chunk.
+pub(crate) const APPLY_ENTRIES_MAX: usize = 256;
+pub(crate) const APPLY_BYTES_MAX: usize = 4 << 20;
 
 /// The state machine that openraft drives.
 pub(crate) struct StateMachine {
@@ -97,13 +97,13 @@ impl StateMachine {
             .map_err(|_| io::Error::other("the log was closed"))
     }
 
-    async fn apply_run(&mut self, run: &mut Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
-        let Some((last, _)) = run.last() else { return Ok(()) };
+    async fn apply_chunk(&mut self, chunk: &mut Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        let Some((last, _)) = chunk.last() else { return Ok(()) };
         let last = Mark { term: term_of(&last.log_id), index: last.log_id.index };
         if !self.injected_bugs.apply() {
             self.wait_flushed(LogIndex(last.index)).await?;
         }
-        let entries: Vec<AppliedEntry> = run.iter().map(|(entry, _)| applied_entry(entry)).collect();
+        let entries: Vec<AppliedEntry> = chunk.iter().map(|(entry, _)| applied_entry(entry)).collect();
         self.unflushed_bytes += entries.iter().map(|entry| entry.body.len() as u64).sum::<u64>();
         let evicted = self.eviction.add(&entries).filter(|_| (self.is_follower)());
         let (cell, may_block) = (self.cell.clone(), self.cell.may_block(&entries));
@@ -119,7 +119,7 @@ impl StateMachine {
             self.unflushed_bytes = 0;
             self.flush_request.notify_one();
         }
-        for ((_, responder), response) in run.drain(..).zip(responses) {
+        for ((_, responder), response) in chunk.drain(..).zip(responses) {
             if let Some(responder) = responder {
                 responder.send(response);
             }
@@ -174,20 +174,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         // The same commit releases producers, who do not wait for apply.
         run_after_ready_tasks().await;
-        let mut run = Vec::new();
+        let mut chunk = Vec::new();
         let mut bytes = 0;
         while let Some(item) = entries.next().await {
             let item = item?;
             bytes += entry_bytes(&item.0);
-            run.push(item);
-            if run.len() >= RUN_ENTRIES_MAX || bytes >= RUN_BYTES_MAX {
-                self.apply_run(&mut run).await?;
+            chunk.push(item);
+            if chunk.len() >= APPLY_ENTRIES_MAX || bytes >= APPLY_BYTES_MAX {
+                self.apply_chunk(&mut chunk).await?;
                 bytes = 0;
                 // A long backlog must not delay the shard's heartbeats.
                 tokio::task::yield_now().await;
             }
         }
-        self.apply_run(&mut run).await
+        self.apply_chunk(&mut chunk).await
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {

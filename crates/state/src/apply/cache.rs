@@ -1,6 +1,6 @@
 //! Caches of partition ends and idempotent producers, so that applying a batch reads no table.
 //!
-//! Between applied runs the caches match the tables. Within a run, cached producers are ahead of the overlay, because
+//! Between applied chunks the caches match the tables. Within a chunk, cached producers are ahead of the overlay, because
 //! they are written once at its end.
 
 use std::collections::btree_map::Entry;
@@ -69,7 +69,7 @@ impl Caches {
         self.partitions.remove(&tp);
     }
 
-    /// A producer to modify. It is written at the end of the run.
+    /// A producer to modify. It is written at the end of the chunk.
     pub(super) fn producer_mut(
         &mut self,
         tables: &dyn TableReader,
@@ -84,7 +84,7 @@ impl Caches {
         })
     }
 
-    /// A producer as the run sees it.
+    /// A producer as the chunk sees it.
     pub(super) fn producer(
         &self,
         tables: &dyn TableReader,
@@ -119,7 +119,7 @@ impl Caches {
         }
     }
 
-    /// Keeps the caches within their limits, between two runs.
+    /// Keeps the caches within their limits, between two chunks.
     pub(super) fn trim(&mut self) {
         // The cursor descends. Producers tend to visit partitions in ascending order, and an ascending cursor could stay just
         // ahead of them.

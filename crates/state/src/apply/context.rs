@@ -1,4 +1,4 @@
-//! State shared by the handlers of one applied run: overlay, caches and events.
+//! State shared by the handlers of one applied chunk: overlay, caches and events.
 
 use std::ops::RangeInclusive;
 
@@ -11,13 +11,13 @@ use crate::tables::{Overlay, TableId, TableReader, WriteSet};
 use crate::{StateError, keys};
 
 pub(super) struct Context<'a> {
-    /// The tables as the run sees them. Producer rows may be stale; see [`Caches`].
+    /// The tables as the chunk sees them. Producer rows may be stale; see [`Caches`].
     pub(super) tables: Overlay<'a>,
     pub(super) caches: &'a mut Caches,
     /// The broker group's level. A rule that differs between releases MUST depend on it.
     pub(super) level: FeatureLevel,
     events: Vec<StateEvent>,
-    /// See [`super::AppliedRun::released`].
+    /// See [`super::ApplyOutcome::released`].
     pub(super) released: Vec<RangeInclusive<LogIndex>>,
 }
 
@@ -42,7 +42,7 @@ impl<'a> Context<'a> {
     pub(super) fn raise_level(&mut self, level: FeatureLevel) -> Result<(), StateError> {
         if level > self.level {
             level.check("the broker group")?;
-            // On another replica, the run may have ended before this entry.
+            // On another replica, the chunk may have ended before this entry.
             self.caches.write_producers(&mut self.tables, self.level);
             self.level = level;
             self.put(TableId::Meta, keys::FEATURE_LEVEL.to_vec(), &level);
@@ -54,7 +54,7 @@ impl<'a> Context<'a> {
         self.events.push(event);
     }
 
-    /// Writes the producers of the run, once each, and closes the run.
+    /// Writes the producers of the chunk, once each, and closes the chunk.
     pub(super) fn finish(mut self) -> (WriteSet, Vec<StateEvent>) {
         self.caches.write_producers(&mut self.tables, self.level);
         (self.tables.into_changes(), self.events)

@@ -1,8 +1,8 @@
-//! The state machine, which turns a run of log entries into one atomic write set.
+//! The state machine, which turns a chunk of log entries into one atomic write set.
 //!
 //! Invariants, after every [`Machine::apply`]:
-//! - the tables' applied index is the index of the run's last entry; it grows by exactly one per entry;
-//! - the tables are a pure function of the log up to that index, however the log was split into runs;
+//! - the tables' applied index is the index of the chunk's last entry; it grows by exactly one per entry;
+//! - the tables are a pure function of the log up to that index, however the log was split into chunks;
 //! - the feature level is at least that of every applied command and barrier;
 //! - the caches match the tables.
 
@@ -42,9 +42,9 @@ use crate::{StateError, keys, reader};
 use cache::Caches;
 use context::Context;
 
-/// The result of applying a run of entries.
+/// The result of applying a chunk of entries.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct AppliedRun {
+pub struct ApplyOutcome {
     /// One response per entry, in order.
     pub responses: Vec<Response>,
     /// The changes, in log order.
@@ -124,26 +124,26 @@ impl<T: TableWriter> Machine<T> {
     /// Applies entries in order and writes all their changes atomically.
     ///
     /// # Errors
-    /// `Gap`, `TermWentBack`, undecodable input or failing tables. Nothing of the run is written, every later call
+    /// `Gap`, `TermWentBack`, undecodable input or failing tables. Nothing of the chunk is written, every later call
     /// returns `Stopped`, and the replica must stop serving.
-    pub fn apply(&mut self, run: &[AppliedEntry]) -> Result<AppliedRun, StateError> {
+    pub fn apply(&mut self, chunk: &[AppliedEntry]) -> Result<ApplyOutcome, StateError> {
         if self.has_failed {
             return Err(StateError::Stopped);
         }
-        let applied = self.try_apply(run);
+        let applied = self.try_apply(chunk);
         self.has_failed = applied.is_err();
         applied
     }
 
-    fn try_apply(&mut self, run: &[AppliedEntry]) -> Result<AppliedRun, StateError> {
-        let Some(last) = run.last() else {
-            return Ok(AppliedRun::default());
+    fn try_apply(&mut self, chunk: &[AppliedEntry]) -> Result<ApplyOutcome, StateError> {
+        let Some(last) = chunk.last() else {
+            return Ok(ApplyOutcome::default());
         };
         let before = self.validator;
         let mut context = Context::new(Overlay::new(&self.tables), &mut self.caches, self.level);
-        let mut responses = Vec::with_capacity(run.len());
+        let mut responses = Vec::with_capacity(chunk.len());
         let mut applied = self.applied;
-        for entry in run {
+        for entry in chunk {
             check_follows(applied, entry)?;
             responses.push(apply_entry(&mut context, &mut self.validator, entry)?);
             applied = Some(Applied { term: entry.term, index: entry.index });
@@ -151,7 +151,7 @@ impl<T: TableWriter> Machine<T> {
         let position = Applied { term: last.term, index: last.index };
         context.put(TableId::Meta, keys::APPLIED.to_vec(), &position);
         let level = context.level;
-        // Otherwise the level of this row would depend on where the run began.
+        // Otherwise the level of this row would depend on where the chunk began.
         if let Some(open) = self.validator.open().filter(|_| self.validator != before || level != self.level) {
             context.put(TableId::Meta, keys::RUN.to_vec(), &open);
         }
@@ -164,7 +164,7 @@ impl<T: TableWriter> Machine<T> {
         }
         self.applied = Some(position);
         self.level = level;
-        Ok(AppliedRun { responses, events, released })
+        Ok(ApplyOutcome { responses, events, released })
     }
 }
 

@@ -1,7 +1,7 @@
 //! The locations of the newest batches. The log cleaner measures new entries by them, because a search of the rows costs
 //! seeks in every partition.
 //!
-//! Invariant: between applied runs, the list holds exactly the live batches of the entries from `first` on.
+//! Invariant: between applied chunks, the list holds exactly the live batches of the entries from `first` on.
 
 use std::collections::VecDeque;
 use std::ops::Range;

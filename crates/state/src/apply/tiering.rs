@@ -10,7 +10,7 @@ use super::context::Context;
 use super::partitions;
 use crate::command::{Response, TierCommand};
 use crate::event::StateEvent;
-use crate::rows::{Counter, PartitionRow, RunRow};
+use crate::rows::{Counter, PartitionRow, TieredRunRow};
 use crate::tables::TableId;
 use crate::{StateError, keys, reader};
 
@@ -27,7 +27,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: TierCommand) -> Result<R
     }
 }
 
-fn commit_upload(context: &mut Context<'_>, runs: &[(TopicPartition, RunRow)]) -> Result<Response, StateError> {
+fn commit_upload(context: &mut Context<'_>, runs: &[(TopicPartition, TieredRunRow)]) -> Result<Response, StateError> {
     let (epoch, mut response) = (reader::bucket_epoch(&context.tables)?, Response::Unchanged);
     for &(tp, run) in runs.iter().filter(|(_, run)| !run.object.id.is_fenced(epoch)) {
         let Some(state) = reader::partition_state(&context.tables, tp)? else { continue };
@@ -53,14 +53,14 @@ fn commit_upload(context: &mut Context<'_>, runs: &[(TopicPartition, RunRow)]) -
 fn replace_runs(
     context: &mut Context<'_>,
     lost: ObjectId,
-    runs: &[(TopicPartition, RunRow)],
+    runs: &[(TopicPartition, TieredRunRow)],
 ) -> Result<Response, StateError> {
     let (epoch, mut response) = (reader::bucket_epoch(&context.tables)?, Response::Unchanged);
     for &(tp, run) in runs.iter().filter(|(_, run)| !run.object.id.is_fenced(epoch)) {
         let old = reader::find_run(&context.tables, tp, run.base_offset)?;
         let Some(old) = old.filter(|old| old.object.id == lost && old.end_offset == run.end_offset) else { continue };
         if old.base_offset.max(reader::log_start(&context.tables, tp)?) < run.base_offset {
-            let rest = RunRow { end_offset: run.base_offset, ..old };
+            let rest = TieredRunRow { end_offset: run.base_offset, ..old };
             context.put(TableId::TieredRuns, keys::tiered_run(tp, rest.end_offset.plus(-1)), &rest);
         }
         context.put(TableId::TieredRuns, keys::tiered_run(tp, run.end_offset.plus(-1)), &run);

@@ -4,7 +4,7 @@ use duolog_types::bucket::ObjectId;
 use duolog_types::{Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
 
-use crate::rows::RunRow;
+use crate::rows::TieredRunRow;
 
 /// A change to the tiered storage of a data group. Each can be repeated or arrive late without harm.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ pub enum TierCommand {
     /// the log start.
     CommitUpload {
         /// The runs with their partitions.
-        runs: Vec<(TopicPartition, RunRow)>,
+        runs: Vec<(TopicPartition, TieredRunRow)>,
     },
     /// Advances a partition's local start, at most to the remote end. It never moves back.
     AdvanceLocalStart {
@@ -37,6 +37,6 @@ pub enum TierCommand {
         /// The missing or corrupt object. It keeps the offsets that the new runs lack.
         lost: ObjectId,
         /// The new runs with their partitions.
-        runs: Vec<(TopicPartition, RunRow)>,
+        runs: Vec<(TopicPartition, TieredRunRow)>,
     },
 }

@@ -14,7 +14,7 @@ use duolog_types::bucket::ObjectRef;
 use duolog_types::{Offset, TieringConfig, TimestampMs, TopicPartition};
 
 use super::{PAGE_ROWS, for_each, get, partition_row};
-use crate::rows::{Counter, RunRow};
+use crate::rows::{Counter, TieredRunRow};
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
 
@@ -49,7 +49,11 @@ pub fn remote_end(tables: &dyn TableReader, tp: TopicPartition) -> Result<Option
 }
 
 /// The run that holds `offset`.
-pub fn find_run(tables: &dyn TableReader, tp: TopicPartition, offset: Offset) -> Result<Option<RunRow>, StateError> {
+pub fn find_run(
+    tables: &dyn TableReader,
+    tp: TopicPartition,
+    offset: Offset,
+) -> Result<Option<TieredRunRow>, StateError> {
     Ok(runs_from(tables, tp, offset, 1)?.pop().filter(|run| run.base_offset <= offset))
 }
 
@@ -59,13 +63,13 @@ pub fn runs_from(
     tp: TopicPartition,
     from: Offset,
     limit: usize,
-) -> Result<Vec<RunRow>, StateError> {
+) -> Result<Vec<TieredRunRow>, StateError> {
     let rows = tables.scan(TABLE, &keys::tiered_run(tp, from.max(Offset(0))), Some(&keys::partition_end(tp)), limit)?;
     rows.iter().map(|(_, value)| codec::decode(value)).collect()
 }
 
 /// The last run that is kept.
-pub fn last_run(tables: &dyn TableReader, tp: TopicPartition) -> Result<Option<RunRow>, StateError> {
+pub fn last_run(tables: &dyn TableReader, tp: TopicPartition) -> Result<Option<TieredRunRow>, StateError> {
     tables
         .last(TABLE, &keys::partition(tp), &keys::partition_end(tp))?
         .map(|(_, value)| codec::decode(&value))
@@ -78,7 +82,7 @@ pub fn run_partition_point(
     tables: &dyn TableReader,
     tp: TopicPartition,
     from: Offset,
-    predicate: impl Fn(&RunRow) -> bool,
+    predicate: impl Fn(&TieredRunRow) -> bool,
 ) -> Result<Offset, StateError> {
     let (mut low, mut high) = (from, remote_end(tables, tp)?.unwrap_or(from));
     while low < high {
@@ -98,7 +102,7 @@ pub fn find_run_by_time(
     tp: TopicPartition,
     from: Offset,
     time: TimestampMs,
-) -> Result<Option<RunRow>, StateError> {
+) -> Result<Option<TieredRunRow>, StateError> {
     let from = run_partition_point(tables, tp, from, |run| run.running_max_timestamp < time)?;
     first_run(tables, tp, from, |run| run.max_timestamp >= time)
 }
@@ -108,8 +112,8 @@ pub fn first_run(
     tables: &dyn TableReader,
     tp: TopicPartition,
     mut from: Offset,
-    mut predicate: impl FnMut(&RunRow) -> bool,
-) -> Result<Option<RunRow>, StateError> {
+    mut predicate: impl FnMut(&TieredRunRow) -> bool,
+) -> Result<Option<TieredRunRow>, StateError> {
     // Most scans stop at the first run.
     let mut page_rows = 1;
     loop {
@@ -128,7 +132,7 @@ pub fn first_run(
 pub fn tiered_objects(tables: &dyn TableReader) -> Result<Vec<ObjectRef>, StateError> {
     let mut objects = BTreeMap::new();
     for_each(tables, TABLE, Vec::new(), None, |_, value| {
-        let object = codec::decode::<RunRow>(value)?.object;
+        let object = codec::decode::<TieredRunRow>(value)?.object;
         objects.insert(object.id, object);
         Ok(())
     })?;

@@ -11,7 +11,7 @@ use crate::codec::versioned;
 
 /// A tiered run: consecutive batches of a partition in an object of the bucket. It has no gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RunRow {
+pub struct TieredRunRow {
     /// The offset of its first record. The log start may have passed it.
     pub base_offset: Offset,
     /// The offset after its last record. If another run has replaced its last batches, only this field is lowered: the bytes
@@ -45,7 +45,7 @@ pub struct RunRow {
     pub tags: TagFilter,
 }
 
-impl RunRow {
+impl TieredRunRow {
     /// Its bytes in the object.
     #[must_use]
     pub fn byte_range(&self) -> Range<u64> {
@@ -65,4 +65,4 @@ impl RunRow {
     }
 }
 
-versioned!(RunRow);
+versioned!(TieredRunRow);

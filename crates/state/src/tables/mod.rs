@@ -1,4 +1,4 @@
-//! The state's tables: traits with in-memory and RocksDB implementations, and the overlay of one applied run.
+//! The state's tables: traits with in-memory and RocksDB implementations, and the overlay of one applied chunk.
 
 mod memory;
 mod overlay;
@@ -141,7 +141,7 @@ pub trait TableReader: Send + Sync {
     ) -> Result<Vec<Row>, StateError>;
 }
 
-/// Tables that can be written: one [`WriteSet`] per applied run.
+/// Tables that can be written: one [`WriteSet`] per applied chunk.
 pub trait TableWriter: TableReader {
     /// Writes all changes atomically. They MUST be visible to every reader on return. They need not be durable, because
     /// the commit log is the write-ahead log, but the durable state MUST be a prefix of the write sets.

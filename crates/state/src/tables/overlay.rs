@@ -1,6 +1,6 @@
-//! The changes of one applied run, buffered over the tables so that the run's own reads see them.
+//! The changes of one applied chunk, buffered over the tables so that the chunk's own reads see them.
 //!
-//! A range deletion removes stored rows *and* the run's earlier puts, but not later puts. A write set therefore writes
+//! A range deletion removes stored rows *and* the chunk's earlier puts, but not later puts. A write set therefore writes
 //! all range deletions first, then all puts and deletions.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::{Row, TableId, TableReader};
 use crate::StateError;
 
-/// The changes of one applied run: range deletions first, then puts (`Some`) and deletions (`None`).
+/// The changes of one applied chunk: range deletions first, then puts (`Some`) and deletions (`None`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteSet {
     ranges: Vec<(TableId, Vec<u8>, Vec<u8>)>,
@@ -116,7 +116,7 @@ impl<'a> Overlay<'a> {
         self.changes
     }
 
-    /// The last row of the base in `from .. to_exclusive` that the run has neither deleted nor overwritten.
+    /// The last row of the base in `from .. to_exclusive` that the chunk has neither deleted nor overwritten.
     fn last_of_base(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
         let mut below = to_exclusive.to_vec();
         while let Some((key, value)) = self.base.last(table, from, &below)? {
@@ -131,7 +131,7 @@ impl<'a> Overlay<'a> {
         Ok(None)
     }
 
-    /// The last row in `from .. to_exclusive` that the run has put.
+    /// The last row in `from .. to_exclusive` that the chunk has put.
     fn last_put(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Option<Row> {
         let rows = self.changes.rows.range(..(table, to_exclusive.to_vec())).rev();
         rows.take_while(|((id, key), _)| *id == table && key.as_slice() >= from)
@@ -171,7 +171,7 @@ impl TableReader for Overlay<'_> {
         while rows.len() < limit {
             let page = self.base.scan(table, &next, to_exclusive, limit)?;
             let is_last = page.len() < limit;
-            // Merge the run's puts up to the page's last key, or to the end after the last page.
+            // Merge the chunk's puts up to the page's last key, or to the end after the last page.
             let page_end = if is_last { None } else { page.last().map(|(key, _)| key.clone()) };
             self.merge(table, &next, page_end.as_deref(), to_exclusive, page, &mut rows);
             match page_end {

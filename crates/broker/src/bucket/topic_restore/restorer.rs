@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use duolog_bucket::{BucketError, ErrorKind, Objects};
 use duolog_record::RecordBatch;
 use duolog_replication::backup::{GroupManifest, Manifest, Progress};
-use duolog_state::rows::{Participant, RunRow};
+use duolog_state::rows::{Participant, TieredRunRow};
 use duolog_state::{TableReader, reader, tiered_run};
 use duolog_types::{BrokerGroupId, Offset, ProducerId, TopicId, TopicPartition, TransactionOutcome};
 use futures_util::future::{BoxFuture, try_join_all};
@@ -124,7 +124,11 @@ impl Restorer<'_> {
     }
 
     /// `None` if the run is lost.
-    async fn read_run(&self, source: TopicPartition, run: RunRow) -> Result<Option<Vec<SourceBatch>>, BackupError> {
+    async fn read_run(
+        &self,
+        source: TopicPartition,
+        run: TieredRunRow,
+    ) -> Result<Option<Vec<SourceBatch>>, BackupError> {
         let read = retrying(|| self.objects.read(run.object.id, run.byte_range())).await.and_then(|bytes| {
             tiered_run::decode(source, &run, &bytes).map_err(|cause| {
                 let key = self.objects.key(run.object.id);

@@ -6,8 +6,8 @@ use std::ops::Range;
 
 use duolog_record::{NameSearch, RecordBatch, first_record_at_or_after, max_timestamp_record};
 use duolog_state::reader;
-use duolog_state::rows::RunRow;
-use duolog_state::tiered_run::RunBatch;
+use duolog_state::rows::TieredRunRow;
+use duolog_state::tiered_run::TieredBatch;
 use duolog_types::{LeaderEpoch, Offset, Term, TimestampMs};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
@@ -75,7 +75,7 @@ enum TimedBatch {
 }
 
 impl TimedBatch {
-    fn of_run(RunBatch { batch, bytes, .. }: &RunBatch) -> ItemResult<Self> {
+    fn of_run(TieredBatch { batch, bytes, .. }: &TieredBatch) -> ItemResult<Self> {
         if batch.row.is_reference() {
             return Ok(Self::Reference(batch.base_offset, batch.row.max_timestamp));
         }
@@ -195,7 +195,7 @@ impl PartitionReader {
     }
 
     /// The first run, whose row may cover deleted records, and the first of the others with their greatest timestamp.
-    fn greatest_runs(&self, tiered: Range<Offset>, local: Option<Stamp>) -> ItemResult<Vec<RunRow>> {
+    fn greatest_runs(&self, tiered: Range<Offset>, local: Option<Stamp>) -> ItemResult<Vec<TieredRunRow>> {
         let (tables, partition) = (self.replica.tables(), self.partition);
         let first = self.runs_in(tiered.clone(), 1)?.pop();
         let last = self.runs_in(tiered.end.plus(-1)..tiered.end, 1)?.pop();
@@ -205,7 +205,7 @@ impl PartitionReader {
         let mut highest = found?.filter(|run| run.base_offset < tiered.end);
         if highest.is_none() {
             // The maximum is in the first run or deleted. This is rare, so scan every run.
-            let visit = |run: &RunRow| {
+            let visit = |run: &TieredRunRow| {
                 let is_local = run.base_offset >= tiered.end;
                 if !is_local && highest.is_none_or(|highest| run.max_timestamp > highest.max_timestamp) {
                     highest = Some(*run);

@@ -23,7 +23,7 @@ use crate::api::{AbortedTransaction, EpochCheck, ItemResult, TopicRef};
 use crate::error::BrokerError;
 use crate::metadata::image::{PartitionLocation, Topic};
 use crate::partition::PartitionService;
-use crate::partition::tiered::{Access, LOAD_WAIT, Miss, ReadError, ReadResult, RunCache};
+use crate::partition::tiered::{Access, LOAD_WAIT, Miss, ReadError, ReadResult, TieredCache};
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::purgatory::Registration;
 use crate::replica::read::{self, BatchRef};
@@ -44,7 +44,7 @@ pub(crate) struct PartitionReader {
     pub(crate) topic: Arc<Topic>,
     pub(crate) partition: TopicPartition,
     pub(crate) replica: Arc<Replica>,
-    pub(crate) run_cache: Arc<RunCache>,
+    pub(crate) tiered_cache: Arc<TieredCache>,
 }
 
 /// The end offsets of a partition at this replica: `last_stable_offset <= high_watermark <= log_end`.
@@ -114,7 +114,12 @@ enum RangeEnd {
 impl PartitionService {
     pub(crate) fn reader(&self, topic: &TopicRef, partition: i32) -> ItemResult<PartitionReader> {
         let PartitionLocation { topic, partition, group, .. } = self.metadata.locate(topic, partition)?;
-        Ok(PartitionReader { topic, partition, replica: self.replicas.get(group)?, run_cache: self.run_cache.clone() })
+        Ok(PartitionReader {
+            topic,
+            partition,
+            replica: self.replicas.get(group)?,
+            tiered_cache: self.tiered_cache.clone(),
+        })
     }
 
     pub(crate) fn reader_by_id(&self, partition: TopicPartition) -> ItemResult<PartitionReader> {

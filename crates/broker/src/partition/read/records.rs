@@ -309,7 +309,7 @@ mod tests {
 
     use super::*;
     use crate::metadata::image::Topic;
-    use crate::partition::tiered::RunCache;
+    use crate::partition::tiered::TieredCache;
     use crate::replica::LightQueueListener;
 
     struct NoListener;
@@ -339,7 +339,7 @@ mod tests {
             topic: Topic::new(partition.topic, row, Arc::default()).into(),
             partition,
             replica,
-            run_cache: RunCache::new(0).into(),
+            tiered_cache: TieredCache::new(0).into(),
         };
         assert!(reader.record_at(Offset(5), Offset(5)).is_err());
     }

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use duolog_state::reader;
-use duolog_state::rows::RunRow;
+use duolog_state::rows::TieredRunRow;
 use duolog_types::{Offset, TimestampMs};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
@@ -32,15 +32,15 @@ impl PartitionReader {
     }
 
     /// The first runs that overlap `offsets`.
-    pub(super) fn runs_in(&self, offsets: Range<Offset>, limit: usize) -> ItemResult<Vec<RunRow>> {
+    pub(super) fn runs_in(&self, offsets: Range<Offset>, limit: usize) -> ItemResult<Vec<TieredRunRow>> {
         let mut runs = reader::runs_from(&*self.replica.tables(), self.partition, offsets.start, limit)?;
         runs.retain(|run| run.base_offset < offsets.end);
         Ok(runs)
     }
 
-    /// See [`crate::partition::tiered::RunCache::load`].
-    pub(super) async fn load_run(&self, run: RunRow, part: Part) -> ItemResult<CachedRun> {
-        let loaded = self.run_cache.load(&Wanted { partition: self.partition, run, part }).await;
+    /// See [`crate::partition::tiered::TieredCache::load`].
+    pub(super) async fn load_run(&self, run: TieredRunRow, part: Part) -> ItemResult<CachedRun> {
+        let loaded = self.tiered_cache.load(&Wanted { partition: self.partition, run, part }).await;
         loaded.inspect_err(|error| self.record_failure(run.base_offset, error))
     }
 
@@ -52,7 +52,7 @@ impl PartitionReader {
         limits: ReadLimits,
         mut facts: Option<&mut Vec<BatchFacts>>,
     ) -> ReadResult<Batches> {
-        let (cache, partition) = (&self.run_cache, self.partition);
+        let (cache, partition) = (&self.tiered_cache, self.partition);
         let (mut read, mut next) = (Batches::default(), tiered.start);
         // Retention may have passed the offsets that were asked for.
         let needed_end = limits.needed_end.max(next.plus(1)).min(tiered.end);

@@ -6,14 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_bucket::Objects;
 use duolog_replication::blocking;
-use duolog_state::tiered_run::{self, RunBatch};
+use duolog_state::tiered_run::{self, TieredBatch};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
-use super::RunCache;
+use super::TieredCache;
+use super::attempt::{Part, Wanted};
 use super::policy::Request;
-use super::slot::{Part, Wanted};
 use crate::api::ItemResult;
 use crate::error::StorageError;
 use crate::replica::manager::ReplicaManager;
@@ -23,7 +23,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 const BLOCKED_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs until the node stops. It has no timer while the cache is empty.
-pub(crate) async fn run(cache: Arc<RunCache>, replicas: Arc<ReplicaManager>) {
+pub(crate) async fn run(cache: Arc<TieredCache>, replicas: Arc<ReplicaManager>) {
     let (mut loads, mut expired_at) = (FuturesUnordered::new(), Instant::now());
     loop {
         let (is_empty, has_queued) = {
@@ -46,12 +46,14 @@ pub(crate) async fn run(cache: Arc<RunCache>, replicas: Arc<ReplicaManager>) {
     }
 }
 
-async fn load(cache: &RunCache, replicas: &ReplicaManager, request: Request) {
+async fn load(cache: &TieredCache, replicas: &ReplicaManager, request: Request) {
     let results = match read(replicas.cluster.objects(), &request).await {
         Ok(results) => results,
-        Err(cause) => request.slots.iter().map(|slot| Err(slot.wanted.error(StorageError::Failed, &cause))).collect(),
+        Err(cause) => {
+            request.attempts.iter().map(|attempt| Err(attempt.wanted.error(StorageError::Failed, &cause))).collect()
+        }
     };
-    let mut first_attempts = request.slots.iter().zip(&results).filter(|(slot, _)| !slot.is_retry());
+    let mut first_attempts = request.attempts.iter().zip(&results).filter(|(attempt, _)| !attempt.is_retry());
     if let Some(error) = first_attempts.find_map(|(_, result)| result.as_ref().err()) {
         tracing::warn!(%error, "a read from the bucket failed; it is retried while a client needs it");
     }
@@ -59,8 +61,8 @@ async fn load(cache: &RunCache, replicas: &ReplicaManager, request: Request) {
 }
 
 /// Reads and verifies the runs of a request.
-async fn read(objects: Option<Objects>, request: &Request) -> Result<Vec<ItemResult<Vec<RunBatch>>>, String> {
-    let runs: Vec<Wanted> = request.slots.iter().map(|slot| slot.wanted).collect();
+async fn read(objects: Option<Objects>, request: &Request) -> Result<Vec<ItemResult<Vec<TieredBatch>>>, String> {
+    let runs: Vec<Wanted> = request.attempts.iter().map(|attempt| attempt.wanted).collect();
     let (id, first) = (runs[0].run.object.id, request.range.start);
     let objects =
         objects.ok_or_else(|| format!("this node has no bucket for object {id}: set bucket.url in its config"))?;
@@ -84,8 +86,8 @@ async fn read(objects: Option<Objects>, request: &Request) -> Result<Vec<ItemRes
     blocking(verify).await.map_err(|error| format!("object {id}: {error}"))
 }
 
-fn decode(Wanted { partition, run, part }: &Wanted, bytes: &Bytes) -> Result<Vec<RunBatch>, String> {
-    let without_bytes = |batch| RunBatch { batch, checks: 0, bytes: Bytes::new() };
+fn decode(Wanted { partition, run, part }: &Wanted, bytes: &Bytes) -> Result<Vec<TieredBatch>, String> {
+    let without_bytes = |batch| TieredBatch { batch, checks: 0, bytes: Bytes::new() };
     match part {
         Part::Index => Ok(tiered_run::decode_rows(run, bytes)?.into_iter().map(without_bytes).collect()),
         Part::Whole => tiered_run::decode(*partition, run, bytes),

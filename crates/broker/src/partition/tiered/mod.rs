@@ -5,23 +5,23 @@
 //!
 //! A response holds a copy of its batches. With slices, a client that stops reading would keep whole runs in memory and block all loads.
 
+mod attempt;
 pub(crate) mod loader;
 mod policy;
-mod slot;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_state::rows::RunRow;
-use duolog_state::tiered_run::RunBatch;
+use duolog_state::rows::TieredRunRow;
+use duolog_state::tiered_run::TieredBatch;
 use duolog_types::TopicPartition;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
+pub(crate) use self::attempt::{Access, CachedRun, Miss, Part, ReadError, ReadResult, Wanted};
 use self::policy::Policy;
-pub(crate) use self::slot::{Access, CachedRun, Miss, Part, ReadError, ReadResult, Wanted};
 use crate::api::ItemResult;
 
 /// How long a request waits for tiered records, if an empty response would be misleading.
@@ -45,7 +45,7 @@ pub(crate) struct CacheStats {
 }
 
 /// The cache of a node.
-pub(crate) struct RunCache {
+pub(crate) struct TieredCache {
     policy: Mutex<Policy>,
     /// Wakes the loader.
     changed: Notify,
@@ -71,7 +71,7 @@ impl Drop for ResponseBuffer {
     }
 }
 
-impl RunCache {
+impl TieredCache {
     /// A quarter of `memory_bytes` is left for the buffers of the HTTP client and the allocator's free blocks.
     pub(crate) fn new(memory_bytes: usize) -> Self {
         let capacity_bytes = memory_bytes / 4 * 3;
@@ -111,13 +111,13 @@ impl RunCache {
     }
 
     /// Queues the runs that a consumer needs next, in order.
-    pub(crate) fn read_ahead(&self, partition: TopicPartition, runs: &[RunRow]) {
+    pub(crate) fn read_ahead(&self, partition: TopicPartition, runs: &[TieredRunRow]) {
         self.policy.lock().read_ahead(partition, runs, Instant::now());
         self.changed.notify_one();
     }
 
     /// Copies the leading batches that fit `bytes_max` and the share of the responses.
-    pub(crate) fn copy(&self, batches: &[RunBatch], bytes_max: usize, at_least_one: bool) -> Vec<Bytes> {
+    pub(crate) fn copy(&self, batches: &[TieredBatch], bytes_max: usize, at_least_one: bool) -> Vec<Bytes> {
         let mut response_bytes = self.response_bytes.lock();
         let free_bytes = self.response_bytes_max.saturating_sub(*response_bytes);
         let bytes_max = bytes_max.min(if at_least_one { free_bytes.max(RESPONSE_BYTES_MIN) } else { free_bytes });

@@ -15,14 +15,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_state::rows::RunRow;
-use duolog_state::tiered_run::RunBatch;
+use duolog_state::rows::TieredRunRow;
+use duolog_state::tiered_run::TieredBatch;
 use duolog_types::TopicPartition;
 use duolog_types::bucket::ObjectId;
 use tokio::time::Instant;
 
 use super::CacheStats;
-use super::slot::{Access, CachedRun, Part, ReadError, ReadResult, Slot, Wanted};
+use super::attempt::{Access, Attempt, CachedRun, Part, ReadError, ReadResult, Wanted};
 use crate::api::ItemResult;
 
 /// How long a needed run is kept after its load or its last read, and how long an abandoned load stays queued.
@@ -56,7 +56,7 @@ fn key_of(wanted: &Wanted) -> Key {
 
 fn cost_bytes(wanted: &Wanted) -> u64 {
     let Range { start, end } = wanted.byte_range();
-    ENTRY_BYTES + (end - start) + u64::from(wanted.run.batch_count) * size_of::<RunBatch>() as u64
+    ENTRY_BYTES + (end - start) + u64::from(wanted.run.batch_count) * size_of::<TieredBatch>() as u64
 }
 
 /// The lowest is loaded first.
@@ -81,7 +81,7 @@ enum Phase {
 }
 
 struct Entry {
-    slot: Arc<Slot>,
+    attempt: Arc<Attempt>,
     phase: Phase,
     used_at: Instant,
     /// When a consumer began to read it; `None` again once it is read to its end.
@@ -93,14 +93,14 @@ struct Entry {
 
 impl Entry {
     fn has_handle(&self) -> bool {
-        Arc::strong_count(&self.slot) > 1
+        Arc::strong_count(&self.attempt) > 1
     }
 }
 
 /// A range read of one object. It must end with [`Policy::complete`].
 pub(super) struct Request {
     pub(super) range: Range<u64>,
-    pub(super) slots: Vec<Arc<Slot>>,
+    pub(super) attempts: Vec<Arc<Attempt>>,
     /// Reserved for the buffer from which several runs are copied.
     shared_bytes: u64,
 }
@@ -137,7 +137,7 @@ impl Policy {
             Access::Lookup => self.want(wanted, Priority::Lookup, 0, now),
             Access::Sequential => self.want(wanted, Priority::Consumer, AHEAD_RUNS_MIN, now),
         };
-        let (found, has_consumer) = (entry.slot.read(), entry.ahead_count > 0);
+        let (found, has_consumer) = (entry.attempt.read(), entry.ahead_count > 0);
         if matches!(found, Err(ReadError::Miss(_))) && !std::mem::replace(&mut entry.was_missed, true) {
             self.stats.misses += 1;
         }
@@ -158,7 +158,7 @@ impl Policy {
         ahead_count
     }
 
-    pub(super) fn read_ahead(&mut self, partition: TopicPartition, runs: &[RunRow], now: Instant) {
+    pub(super) fn read_ahead(&mut self, partition: TopicPartition, runs: &[TieredRunRow], now: Instant) {
         let (ahead_count, mut total_bytes) = ((4 * runs.len()).min(AHEAD_RUNS_MAX), 0);
         for (distance, &run) in runs.iter().enumerate() {
             if total_bytes >= AHEAD_BYTES_MAX || (distance > 0 && self.queue.len() >= QUEUED_MAX) {
@@ -172,8 +172,8 @@ impl Policy {
     /// Starts the next load, if there is room for it. The queue keeps its order, so that a large run does not starve.
     pub(super) fn next_request(&mut self, now: Instant) -> Option<Request> {
         let &(priority, _, key) = self.queue.first().filter(|_| self.requests < REQUESTS_MAX)?;
-        let slot = self.entry(key).slot.clone();
-        let bytes = cost_bytes(&slot.wanted);
+        let attempt = self.entry(key).attempt.clone();
+        let bytes = cost_bytes(&attempt.wanted);
         let has_room = match priority {
             Priority::Lookup | Priority::Consumer => self.make_room(bytes, Some(now)) || self.stats.used_bytes == 0,
             // A quarter stays available for the loads that a reader waits for.
@@ -187,24 +187,24 @@ impl Policy {
         }
         self.set(key, Phase::Loading);
         self.requests += 1;
-        let mut request = Request { range: slot.wanted.byte_range(), slots: vec![slot], shared_bytes: 0 };
+        let mut request = Request { range: attempt.wanted.byte_range(), attempts: vec![attempt], shared_bytes: 0 };
         self.add_neighbours(key, &mut request);
         Some(request)
     }
 
-    /// Takes the result of each slot of the request.
-    pub(super) fn complete(&mut self, request: Request, results: Vec<ItemResult<Vec<RunBatch>>>, now: Instant) {
+    /// Takes the result of each attempt of the request.
+    pub(super) fn complete(&mut self, request: Request, results: Vec<ItemResult<Vec<TieredBatch>>>, now: Instant) {
         self.requests -= 1;
         self.stats.used_bytes -= request.shared_bytes;
         if results.iter().any(Result::is_ok) {
             self.stats.loaded_bytes += request.range.end - request.range.start;
         }
-        for (slot, result) in request.slots.into_iter().zip(results) {
-            let (key, loaded) = (key_of(&slot.wanted), Phase::Loaded { is_needed: true, held_until: now + HOLD });
+        for (attempt, result) in request.attempts.into_iter().zip(results) {
+            let (key, loaded) = (key_of(&attempt.wanted), Phase::Loaded { is_needed: true, held_until: now + HOLD });
             self.stats.failures += u64::from(result.is_err());
             self.set(key, if result.is_ok() { loaded } else { Phase::Failed(now) });
             self.entry(key).used_at = now;
-            slot.complete(result);
+            attempt.complete(result);
         }
     }
 
@@ -223,15 +223,15 @@ impl Policy {
         let (key, queued) = (key_of(wanted), Phase::Queued(priority, now));
         let entry = self.entries.entry(key).or_insert_with(|| {
             self.queue.insert((priority, now, key));
-            let slot = Slot::new(*wanted, None);
-            Entry { slot, phase: queued, used_at: now, entered_at: None, ahead_count, was_missed: false }
+            let attempt = Attempt::new(*wanted, None);
+            Entry { attempt, phase: queued, used_at: now, entered_at: None, ahead_count, was_missed: false }
         });
         (entry.used_at, entry.ahead_count) = (now, entry.ahead_count.max(ahead_count));
         match entry.phase {
             Phase::Queued(before, _) if priority < before => self.set(key, queued),
             Phase::Failed(at) if now >= at + RETRY_PAUSE => {
-                let Err(ReadError::Failed(error)) = entry.slot.read() else { unreachable!("the load has failed") };
-                entry.slot = Slot::new(*wanted, Some(error));
+                let Err(ReadError::Failed(error)) = entry.attempt.read() else { unreachable!("the load has failed") };
+                entry.attempt = Attempt::new(*wanted, Some(error));
                 self.set(key, queued);
             }
             Phase::Queued(..) | Phase::Loading | Phase::Loaded { .. } | Phase::Failed(_) => {}
@@ -244,25 +244,25 @@ impl Policy {
         let (object, part, start) = key;
         let queued = |(_, entry): (&Key, &Entry)| {
             // A run that has failed must not take others with it.
-            (matches!(entry.phase, Phase::Queued(..)) && !entry.slot.is_retry()).then(|| entry.slot.clone())
+            (matches!(entry.phase, Phase::Queued(..)) && !entry.attempt.is_retry()).then(|| entry.attempt.clone())
         };
         let after = self.entries.range(key..(object, part, start + SHARED_BYTES_MAX));
         let before = self.entries.range((object, part, start.saturating_sub(SHARED_BYTES_MAX))..key).rev();
-        let neighbours: Vec<Arc<Slot>> = after.chain(before).filter_map(queued).collect();
-        for slot in neighbours {
-            let (own, range) = (slot.wanted.byte_range(), &request.range);
+        let neighbours: Vec<Arc<Attempt>> = after.chain(before).filter_map(queued).collect();
+        for attempt in neighbours {
+            let (own, range) = (attempt.wanted.byte_range(), &request.range);
             let joined = own.start.min(range.start)..own.end.max(range.end);
             let is_near = own.start <= range.end + GAP_BYTES_MAX && range.start <= own.end + GAP_BYTES_MAX;
             let shared_bytes = joined.end - joined.start;
             let added_bytes = shared_bytes - request.shared_bytes;
             if is_near
                 && shared_bytes <= SHARED_BYTES_MAX
-                && self.make_room(cost_bytes(&slot.wanted) + added_bytes, None)
+                && self.make_room(cost_bytes(&attempt.wanted) + added_bytes, None)
             {
                 self.stats.used_bytes += added_bytes;
-                self.set(key_of(&slot.wanted), Phase::Loading);
+                self.set(key_of(&attempt.wanted), Phase::Loading);
                 (request.range, request.shared_bytes) = (joined, shared_bytes);
-                request.slots.push(slot);
+                request.attempts.push(attempt);
             }
         }
     }
@@ -306,7 +306,7 @@ impl Policy {
     /// Takes an entry out of the indexes and the sums. Returns its cost.
     fn leave_phase(&mut self, key: Key) -> u64 {
         let entry = &self.entries[&key];
-        let bytes = cost_bytes(&entry.slot.wanted);
+        let bytes = cost_bytes(&entry.attempt.wanted);
         match entry.phase {
             Phase::Queued(priority, since) => drop(self.queue.remove(&(priority, since, key))),
             Phase::Loading => self.stats.used_bytes -= bytes,
@@ -337,7 +337,7 @@ mod tests {
     /// A run of a partition. The runs with the same number share an object.
     fn wanted(partition: usize, number: u64, run_bytes: u64) -> Wanted {
         let time = TimestampMs(0);
-        let run = RunRow {
+        let run = TieredRunRow {
             base_offset: Offset(0),
             end_offset: Offset(1),
             object: ObjectRef { id: ObjectId { epoch: 1, random: number.into() }, size_bytes: 0, checksum: 0 },
@@ -359,7 +359,7 @@ mod tests {
     }
 
     fn succeed(policy: &mut Policy, request: Request, now: Instant) {
-        let results = request.slots.iter().map(|_| Ok(Vec::new())).collect();
+        let results = request.attempts.iter().map(|_| Ok(Vec::new())).collect();
         policy.complete(request, results, now);
     }
 
@@ -373,7 +373,10 @@ mod tests {
         while positions.iter().any(|position| *position < runs * reads_per_run) {
             let now = start + Duration::from_millis(elapsed_ms);
             while let Some((_, request)) = in_flight.pop_front_if(|(due_ms, _)| *due_ms <= elapsed_ms) {
-                assert!(request.slots.iter().all(|slot| loaded.insert(key_of(&slot.wanted))), "a run was loaded twice");
+                assert!(
+                    request.attempts.iter().all(|attempt| loaded.insert(key_of(&attempt.wanted))),
+                    "a run was loaded twice"
+                );
                 succeed(&mut policy, request, now);
             }
             for (consumer, position) in positions.iter_mut().enumerate() {
@@ -434,7 +437,7 @@ mod tests {
         for elapsed in (0..=HOLD_MAX.as_secs()).map(Duration::from_secs) {
             let run = policy.get(&slow, Access::Sequential, start + elapsed).unwrap();
             policy.advance(run, false, false, start + elapsed);
-            let next = policy.next_request(start + elapsed).map(|request| key_of(&request.slots[0].wanted));
+            let next = policy.next_request(start + elapsed).map(|request| key_of(&request.attempts[0].wanted));
             assert_eq!(next, (elapsed == HOLD_MAX).then(|| key_of(&lookup)));
         }
     }

@@ -51,7 +51,7 @@ impl PopService {
         Box::pin(async move {
             let (session, fetched) = self.share_sessions.enter(connection.id(self), &request)?;
             let fetch = request.fetch.as_ref().filter(|_| !fetched.is_empty());
-            let mut slots = slots(request.partitions, fetched);
+            let mut items = items(request.partitions, fetched);
             let mut call = Call {
                 service: self,
                 authorize,
@@ -67,13 +67,13 @@ impl PopService {
                 misses: Vec::new(),
                 unsent: Unsent { service: self, deliveries: Vec::new() },
             };
-            call.poll(&mut slots, fetch.map_or(Duration::ZERO, |fetch| fetch.wait_max)).await;
+            call.poll(&mut items, fetch.map_or(Duration::ZERO, |fetch| fetch.wait_max)).await;
             if request.session_epoch == CLOSE_SESSION_EPOCH {
                 release(self, &call.session.key, self.share_sessions.close(&call.session)).await;
             }
             let mut partitions = Vec::new();
-            for slot in slots {
-                partitions.extend(slot.finish().await);
+            for item in items {
+                partitions.extend(item.finish().await);
             }
             partitions.sort_unstable_by_key(|response| response.partition);
             call.unsent.deliveries.clear();
@@ -89,7 +89,7 @@ impl PopService {
 }
 
 /// A partition of a request.
-struct Slot {
+struct Item {
     response: SharePartitionResponse,
     /// Whether the request names it.
     is_named: bool,
@@ -105,12 +105,12 @@ struct Slot {
 }
 
 /// The partitions that are only acknowledged come first, so that no read delays them.
-fn slots(named: Vec<(SharePartition, Vec<AcknowledgementBatch>)>, fetched: Vec<SharePartition>) -> Vec<Slot> {
+fn items(named: Vec<(SharePartition, Vec<AcknowledgementBatch>)>, fetched: Vec<SharePartition>) -> Vec<Item> {
     let mut by_partition = BTreeMap::<_, Vec<_>>::new();
     for (partition, batches) in named {
         by_partition.entry(partition).or_default().extend(batches);
     }
-    let slot = |partition, is_fetched, batches: Option<Vec<_>>| Slot {
+    let item = |partition, is_fetched, batches: Option<Vec<_>>| Item {
         response: SharePartitionResponse { partition, acknowledged: Ok(()), fetched: Ok(ShareRecords::default()) },
         is_named: batches.is_some(),
         is_fetched,
@@ -120,11 +120,11 @@ fn slots(named: Vec<(SharePartition, Vec<AcknowledgementBatch>)>, fetched: Vec<S
         latest: None,
     };
     let fetched: Vec<_> =
-        fetched.into_iter().map(|partition| slot(partition, true, by_partition.remove(&partition))).collect();
-    by_partition.into_iter().map(|(partition, batches)| slot(partition, false, Some(batches))).chain(fetched).collect()
+        fetched.into_iter().map(|partition| item(partition, true, by_partition.remove(&partition))).collect();
+    by_partition.into_iter().map(|(partition, batches)| item(partition, false, Some(batches))).chain(fetched).collect()
 }
 
-impl Slot {
+impl Item {
     fn fail(&mut self, error: BrokerError) {
         if !std::mem::take(&mut self.acknowledgements).is_empty() {
             self.response.acknowledged = Err(error.clone().into());
@@ -174,16 +174,16 @@ struct Call<'a> {
 
 impl Call<'_> {
     /// Visits the partitions until one has records. It waits for no commit, so the commits of all partitions overlap.
-    async fn poll(&mut self, slots: &mut [Slot], wait_max: Duration) {
+    async fn poll(&mut self, items: &mut [Item], wait_max: Duration) {
         let (name, started_at) = (poll_name(&self.session.key.0), Instant::now());
         let mut poll = LongPoll::new(wait_max, Some(&name));
         loop {
             let mut readers = Vec::new();
-            for slot in slots.iter_mut() {
-                if (slot.is_fetched || !slot.acknowledgements.is_empty())
-                    && let Err(error) = self.locate_and_visit(slot, &mut readers).await
+            for item in items.iter_mut() {
+                if (item.is_fetched || !item.acknowledgements.is_empty())
+                    && let Err(error) = self.locate_and_visit(item, &mut readers).await
                 {
-                    slot.fail(error);
+                    item.fail(error);
                 }
             }
             poll.set_misses(std::mem::take(&mut self.misses), MISS_WAIT);
@@ -191,10 +191,10 @@ impl Call<'_> {
                 poll.shorten(age / LOCK_AGE_PER_WAIT);
             }
             // Other errors wait like an empty partition, because the Java consumer retries without backoff.
-            let has_error = slots.iter().any(|slot| slot.response.fetched.is_err());
-            let has_moved = slots
+            let has_error = items.iter().any(|item| item.response.fetched.is_err());
+            let has_moved = items
                 .iter()
-                .any(|slot| matches!(slot.response.fetched, Err(BrokerError::NotLeader { leader: Some(_), .. })));
+                .any(|item| matches!(item.response.fetched, Err(BrokerError::NotLeader { leader: Some(_), .. })));
             if !self.unsent.deliveries.is_empty()
                 || poll.has_expired()
                 || has_moved
@@ -216,24 +216,24 @@ impl Call<'_> {
         }
     }
 
-    async fn locate_and_visit(&mut self, slot: &mut Slot, readers: &mut Vec<PartitionReader>) -> ItemResult<()> {
-        let SharePartition { topic, partition } = slot.response.partition;
+    async fn locate_and_visit(&mut self, item: &mut Item, readers: &mut Vec<PartitionReader>) -> ItemResult<()> {
+        let SharePartition { topic, partition } = item.response.partition;
         (self.authorize)(topic)?;
         let reader = self.service.partitions.reader(&TopicRef::Id(topic), partition)?;
-        let result = self.visit(slot, &reader).await.map_err(|error| match error {
+        let result = self.visit(item, &reader).await.map_err(|error| match error {
             // A new or removed replica does not know the leader.
             BrokerError::NotLeader { .. } => self.service.replicas.not_leader(reader.replica.id()),
             error => error,
         });
-        readers.extend(slot.is_fetched.then_some(reader));
+        readers.extend(item.is_fetched.then_some(reader));
         result
     }
 
     /// Acknowledges and acquires in one partition, with one update.
-    async fn visit(&mut self, slot: &mut Slot, reader: &PartitionReader) -> ItemResult<()> {
+    async fn visit(&mut self, item: &mut Item, reader: &PartitionReader) -> ItemResult<()> {
         let (replica, led) = (&reader.replica, ShareQueue::of(self.service, reader, &self.session.key.0).await?);
         let mut queue = led.handle.lock().await;
-        if slot.is_fetched && !slot.had_start && !queue.pop.has_start() {
+        if item.is_fetched && !item.had_start && !queue.pop.has_start() {
             let state_epoch = queue.pop.state_epoch();
             // The lookup of a time may wait for the bucket.
             drop(queue);
@@ -243,11 +243,11 @@ impl Call<'_> {
                 queue.pop.start_at(start);
             }
         }
-        slot.had_start = true;
+        item.had_start = true;
         let end = reader.leader_offsets(led.term.number)?.readable_end(self.config.isolation);
         let may_acquire =
-            slot.is_fetched && self.records_left > 0 && reader.topic.access(reader.partition.partition).kafka.may_read;
-        let first = match (may_acquire, slot.acknowledgements.is_empty()) {
+            item.is_fetched && self.records_left > 0 && reader.topic.access(reader.partition.partition).kafka.may_read;
+        let first = match (may_acquire, item.acknowledgements.is_empty()) {
             (false, _) => None,
             (true, true) => queue.pop.first_available(end, &self.config, replica.clock().now()),
             (true, false) => Some(queue.pop.progress()),
@@ -257,20 +257,20 @@ impl Call<'_> {
             let now = replica.clock().now();
             let early_ms = if replica.group().injected_bugs().share_locks() { self.config.lock_ms / 4 * 3 } else { 0 };
             queue.pop.expire_locks(&self.config, TimestampMs(now.0 + i64::from(early_ms)));
-            let has_acknowledged = self.acknowledge(slot, &mut queue, now);
+            let has_acknowledged = self.acknowledge(item, &mut queue, now);
             let acquired =
                 if may_acquire { self.acquire(reader, &mut queue, end, now) } else { Ok(ShareRecords::default()) };
             let has_records = acquired.as_ref().is_ok_and(|records| !records.acquired.is_empty());
-            slot.response.fetched = acquired;
+            item.response.fetched = acquired;
             let commit = publish(self.service, &led.term, &mut queue, now);
             if commit.is_some() {
                 led.wake_member(reader, &queue, &self.config, now);
             }
             if has_acknowledged {
                 // A repeated acknowledgement changes nothing, and waits for the first one.
-                slot.acknowledged = Some(commit.unwrap_or_else(|| barrier(&led.term, &mut queue, now)));
+                item.acknowledged = Some(commit.unwrap_or_else(|| barrier(&led.term, &mut queue, now)));
             } else if commit.is_some() {
-                slot.latest = commit;
+                item.latest = commit;
             }
             has_records.then_some(queue.pop.last_delivery())
         };
@@ -299,18 +299,18 @@ impl Call<'_> {
         reader.share_start(self.config.start).await
     }
 
-    /// Returns whether the slot had valid acknowledgements.
-    fn acknowledge(&self, slot: &mut Slot, queue: &mut Queue, now: TimestampMs) -> bool {
-        let (batches, (_, member)) = (std::mem::take(&mut slot.acknowledgements), &self.session.key);
+    /// Returns whether the item had valid acknowledgements.
+    fn acknowledge(&self, item: &mut Item, queue: &mut Queue, now: TimestampMs) -> bool {
+        let (batches, (_, member)) = (std::mem::take(&mut item.acknowledgements), &self.session.key);
         if batches.is_empty() {
             return false;
         }
-        slot.response.acknowledged = ranges(&batches, self.is_renewal, &self.config)
+        item.response.acknowledged = ranges(&batches, self.is_renewal, &self.config)
             .and_then(|ranges| queue.pop.acknowledge_ranges(&member.0, &ranges, &self.config, now).map_err(rejection));
         if self.is_renewal {
             self.service.share_sessions.hold(&self.session, queue.pop.partition(), queue.pop.last_delivery());
         }
-        slot.response.acknowledged.is_ok()
+        item.response.acknowledged.is_ok()
     }
 
     /// Acquires the readable records below `end`. It reports an error only if there are none.

@@ -7,7 +7,7 @@ use super::group::{ClassicGroup, Phase};
 use super::member::Member;
 use crate::groups::error::GroupError;
 use crate::groups::event::{JoinRequest, RequestId};
-use crate::groups::event_context::{EventContext, GroupCommand, Purpose, ReplyBody};
+use crate::groups::event_context::{EventContext, GroupChange, Purpose, ReplyBody};
 
 /// Maximum protocols per member. Clients send one per assignor, and the names are compared across all members.
 const PROTOCOLS_MAX: usize = 64;
@@ -178,7 +178,7 @@ impl ClassicGroup {
         let snapshot = self.snapshot(|m| m.assignment.clone());
         let instance = self.members[&id].durable.instance_id.clone().expect("a static member has an instance id");
         let purpose = Purpose::StaticRejoin { reply_to, instance, reply };
-        context.propose(&self.id, GroupCommand::Group(GroupRecord::Snapshot(snapshot)), purpose);
+        context.propose(&self.id, GroupChange::Group(GroupRecord::Snapshot(snapshot)), purpose);
     }
 }
 

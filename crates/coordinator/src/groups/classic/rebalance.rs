@@ -4,7 +4,7 @@ use duolog_record::group::{GroupRecord, MemberId};
 
 use super::group::{ClassicGroup, InitialDelay, Phase};
 use crate::groups::error::GroupError;
-use crate::groups::event_context::{EventContext, GroupCommand, Purpose};
+use crate::groups::event_context::{EventContext, GroupChange, Purpose};
 
 impl ClassicGroup {
     /// Starts a rebalance, or advances the running one.
@@ -114,7 +114,7 @@ impl ClassicGroup {
         self.phase = Phase::Empty;
         self.protocol_name = None;
         let snapshot = self.snapshot(|m| m.assignment.clone());
-        context.propose(&self.id, GroupCommand::Group(GroupRecord::Snapshot(snapshot)), Purpose::Emptied);
+        context.propose(&self.id, GroupChange::Group(GroupRecord::Snapshot(snapshot)), Purpose::Emptied);
     }
 
     fn next_generation(&mut self, context: &mut EventContext<'_>) {

@@ -8,7 +8,7 @@ use duolog_record::group::{GroupRecord, MemberId};
 use super::group::{ClassicGroup, Phase};
 use crate::groups::error::GroupError;
 use crate::groups::event::{RequestId, SyncRequest};
-use crate::groups::event_context::{EventContext, GroupCommand, Purpose, ReplyBody};
+use crate::groups::event_context::{EventContext, GroupChange, Purpose, ReplyBody};
 
 impl ClassicGroup {
     pub fn sync(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, request: SyncRequest) {
@@ -54,7 +54,7 @@ impl ClassicGroup {
             self.members.keys().map(|id| (id.clone(), given.remove(id).unwrap_or_default())).collect();
         let snapshot = self.snapshot(|m| assignments[&m.member_id].clone());
         let purpose = Purpose::Assignment { generation: self.generation, assignments };
-        let proposal = context.propose(&self.id, GroupCommand::Group(GroupRecord::Snapshot(snapshot)), purpose);
+        let proposal = context.propose(&self.id, GroupChange::Group(GroupRecord::Snapshot(snapshot)), purpose);
         self.assignment_in_flight = Some(proposal);
     }
 }

@@ -13,7 +13,7 @@ use duolog_types::GroupTiming;
 use super::target::NO_TOPICS_HASH;
 use crate::groups::error::GroupError;
 use crate::groups::event::RequestId;
-use crate::groups::event_context::{EventContext, GroupCommand, Purpose, Reply, ReplyBody};
+use crate::groups::event_context::{EventContext, GroupChange, Purpose, Reply, ReplyBody};
 
 /// A loaded group resumes its reset after this time. A failed proposal reloads the group, so this also paces the retries.
 const RESUME_DELAY_MS: u32 = 100;
@@ -258,7 +258,7 @@ impl ConsumerGroup {
         match self.in_flight {
             InFlight::Update => {}
             InFlight::Nothing if !self.is_committed() => {
-                let update = GroupCommand::ConsumerGroup(self.take_update());
+                let update = GroupChange::ConsumerGroup(self.take_update());
                 let replies = take(&mut self.held);
                 context.propose(self.id(), update, Purpose::ConsumerGroup { replies });
                 self.in_flight = InFlight::Update;

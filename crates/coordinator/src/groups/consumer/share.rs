@@ -21,7 +21,7 @@ use super::heartbeat::LEAVE_EPOCH;
 use crate::groups::catalog::Catalog;
 use crate::groups::error::GroupError;
 use crate::groups::event::{ConsumerHeartbeatRequest, RequestId, ShareHeartbeatRequest, ShareOffsetsChange};
-use crate::groups::event_context::{EventContext, GroupCommand, Purpose, Reply, ReplyBody};
+use crate::groups::event_context::{EventContext, GroupChange, Purpose, Reply, ReplyBody};
 
 impl ShareHeartbeatRequest {
     /// Validation that needs no group state.
@@ -163,7 +163,7 @@ impl ConsumerGroup {
         let reply = self.reset_reply.take();
         if deletes_group {
             self.mark_dead().expect("a group does not change while its deletion is pushed");
-            let tombstone = GroupCommand::Group(GroupRecord::Tombstone(self.id().clone()));
+            let tombstone = GroupChange::Group(GroupRecord::Tombstone(self.id().clone()));
             context.propose(self.id(), tombstone, Purpose::Delete { reply_to: reply.map(|reply| reply.to) });
         } else {
             self.share_header().reset = None;

@@ -25,14 +25,14 @@ pub struct World {
     pub machine: GroupMachine,
     pub now: u64,
     pub log: Log,
-    pub committed: Vec<GroupCommand>,
+    pub committed: Vec<GroupChange>,
     pub waiting: Vec<GroupProposal>,
     pub pushes: Vec<ShareReset>,
     term: u64,
     pub deadline: Option<u64>,
     pub request_count: u64,
     pub replies: BTreeMap<RequestId, ReplyBody>,
-    pub config: GroupConfig,
+    pub config: CoordinatorConfig,
     pub catalog: Catalog,
 }
 
@@ -112,10 +112,10 @@ pub fn partition() -> TopicPartition {
 
 impl World {
     pub fn new() -> Self {
-        Self::with(GroupConfig::default())
+        Self::with(CoordinatorConfig::default())
     }
 
-    pub fn with(config: GroupConfig) -> Self {
+    pub fn with(config: CoordinatorConfig) -> Self {
         let mut world = Self {
             machine: GroupMachine::new(config.clone()),
             now: 1_000,
@@ -291,7 +291,7 @@ impl World {
     }
 
     pub fn snapshots(&self) -> usize {
-        self.committed.iter().filter(|c| matches!(c, GroupCommand::Group(GroupRecord::Snapshot(_)))).count()
+        self.committed.iter().filter(|c| matches!(c, GroupChange::Group(GroupRecord::Snapshot(_)))).count()
     }
 
     /// Members join an empty group together and sync; generation 1. The first is the leader, each is assigned its id.

@@ -6,7 +6,7 @@ use duolog_types::{Offset, TimestampMs};
 
 use super::{SampleLog, compaction};
 use crate::command::{Command, TierCommand};
-use crate::rows::RunRow;
+use crate::rows::TieredRunRow;
 
 impl SampleLog {
     /// Some uploads are void: their object is fenced, or they leave a gap or overlap another run.
@@ -48,9 +48,9 @@ impl SampleLog {
     }
 }
 
-fn run(base: i64, end: i64, id: ObjectId) -> RunRow {
+fn run(base: i64, end: i64, id: ObjectId) -> TieredRunRow {
     let time = TimestampMs(0);
-    RunRow {
+    TieredRunRow {
         base_offset: Offset(base),
         end_offset: Offset(end),
         object: ObjectRef { id, size_bytes: 0, checksum: 0 },

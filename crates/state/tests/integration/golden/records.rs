@@ -7,7 +7,7 @@ use duolog_record::{BatchBuilder, KEYS_HEADER, MESSAGE_ID_HEADER, RecordBatch, R
 use duolog_state::command::{
     CheckBack, CheckOutcome, DeferredCommand, LightAction, LightChange, PartitionCommand, Rewrite, TierCommand,
 };
-use duolog_state::rows::{CompactionRow, Horizon, LightCommit, RunRow};
+use duolog_state::rows::{CompactionRow, Horizon, LightCommit, TieredRunRow};
 use duolog_state::{Command, reader};
 use duolog_types::{
     Durability, FeatureLevel, LeaderEpoch, Offset, TimestampMs, TopicPartition, TransactionNumber, TransactionOutcome,
@@ -163,7 +163,7 @@ pub fn compaction(script: &mut Script) {
 }
 
 pub fn tiering(script: &mut Script) {
-    let run = RunRow {
+    let run = TieredRunRow {
         base_offset: Offset(0),
         end_offset: Offset(3),
         object: OBJECT,
@@ -189,7 +189,7 @@ pub fn tiering(script: &mut Script) {
         ],
     );
     if script.level >= FeatureLevel::SECOND {
-        let mut run = RunRow { base_offset: Offset(2), ..run };
+        let mut run = TieredRunRow { base_offset: Offset(2), ..run };
         run.object.id.random += 1;
         script.command(Command::Tier(TierCommand::ReplaceRuns { lost: OBJECT.id, runs: vec![(TIERED, run)] }));
     }

@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use duolog_record::entry::EntryView;
 use duolog_state::command::TierCommand;
-use duolog_state::rows::RunRow;
-use duolog_state::tiered_run::{self, ObjectBuilder, RunBatch};
+use duolog_state::rows::TieredRunRow;
+use duolog_state::tiered_run::{self, ObjectBuilder, TieredBatch};
 use duolog_types::bucket::{ObjectId, ObjectRef};
 use duolog_types::{FeatureLevel, TieringConfig};
 
@@ -37,18 +37,18 @@ impl Log {
         });
     }
 
-    fn run_batches(&self, offsets: Range<i64>) -> Vec<RunBatch> {
+    fn run_batches(&self, offsets: Range<i64>) -> Vec<TieredBatch> {
         let rows = reader::batches_in(self.tables(), TP, Offset(offsets.start)..Offset(offsets.end), 99).unwrap();
         let with_bytes = |batch: reader::Batch| {
             let entry = EntryView::parse(self.bodies[batch.row.index.0 as usize].clone()).unwrap();
             let slot = entry.slots().next().unwrap();
-            RunBatch { batch, checks: 3, bytes: entry.batch(&slot).into_bytes() }
+            TieredBatch { batch, checks: 3, bytes: entry.batch(&slot).into_bytes() }
         };
         rows.into_iter().map(with_bytes).collect()
     }
 
     /// An object with the runs between these offsets.
-    fn upload(&self, boundaries: &[i64]) -> (Vec<u8>, Vec<(TopicPartition, RunRow)>) {
+    fn upload(&self, boundaries: &[i64]) -> (Vec<u8>, Vec<(TopicPartition, TieredRunRow)>) {
         let mut object = ObjectBuilder::new(FeatureLevel::LATEST);
         for pair in boundaries.windows(2) {
             object.push(TP, self.run_batches(pair[0]..pair[1]));
@@ -56,7 +56,7 @@ impl Log {
         (object.take_chunks().concat(), object.into_rows(OBJECT))
     }
 
-    fn commit(&mut self, runs: Vec<(TopicPartition, RunRow)>) {
+    fn commit(&mut self, runs: Vec<(TopicPartition, TieredRunRow)>) {
         self.apply(EntryKind::Command, Command::Tier(TierCommand::CommitUpload { runs }).encode(FeatureLevel::LATEST));
     }
 
@@ -79,7 +79,7 @@ fn runs_round_trip_and_every_corrupt_byte_is_detected() {
         log.append(1, value_bytes);
     }
     let (object, runs) = log.upload(&[0, 4, 6]);
-    let bytes_of = |run: &RunRow| object[run.byte_range().start as usize..run.byte_range().end as usize].to_vec();
+    let bytes_of = |run: &TieredRunRow| object[run.byte_range().start as usize..run.byte_range().end as usize].to_vec();
     for ((_, run), offsets) in runs.iter().zip([0..4, 4..6]) {
         assert_eq!(tiered_run::decode(TP, run, &bytes_of(run).into()), Ok(log.run_batches(offsets)));
     }

@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use duolog_state::StateError;
-use duolog_state::rows::RunRow;
-use duolog_state::tiered_run::RunBatch;
+use duolog_state::rows::TieredRunRow;
+use duolog_state::tiered_run::TieredBatch;
 use duolog_types::{Offset, TopicPartition};
 use tokio::sync::Notify;
 
@@ -33,7 +33,7 @@ pub(crate) enum Part {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Wanted {
     pub(crate) partition: TopicPartition,
-    pub(crate) run: RunRow,
+    pub(crate) run: TieredRunRow,
     pub(crate) part: Part,
 }
 
@@ -47,7 +47,7 @@ impl Wanted {
     }
 
     pub(super) fn error(&self, kind: fn(String) -> StorageError, cause: &str) -> BrokerError {
-        let (RunRow { base_offset, end_offset, .. }, partition) = (self.run, self.partition);
+        let (TieredRunRow { base_offset, end_offset, .. }, partition) = (self.run, self.partition);
         kind(format!("cannot read offsets {base_offset}..{end_offset} of {partition} from the bucket: {cause}")).into()
     }
 }
@@ -77,15 +77,15 @@ impl From<StateError> for ReadError {
 
 /// One attempt to load a run.
 #[derive(Debug)]
-pub(super) struct Slot {
+pub(super) struct Attempt {
     pub(super) wanted: Wanted,
     /// The error of the previous attempt.
     failure: Option<BrokerError>,
-    result: OnceLock<ItemResult<Vec<RunBatch>>>,
+    result: OnceLock<ItemResult<Vec<TieredBatch>>>,
     done: Notify,
 }
 
-impl Slot {
+impl Attempt {
     pub(super) fn new(wanted: Wanted, failure: Option<BrokerError>) -> Arc<Self> {
         Arc::new(Self { wanted, failure, result: OnceLock::new(), done: Notify::new() })
     }
@@ -94,8 +94,8 @@ impl Slot {
         self.failure.is_some()
     }
 
-    pub(super) fn complete(&self, result: ItemResult<Vec<RunBatch>>) {
-        assert!(self.result.set(result).is_ok(), "a slot is loaded once");
+    pub(super) fn complete(&self, result: ItemResult<Vec<TieredBatch>>) {
+        assert!(self.result.set(result).is_ok(), "a attempt is loaded once");
         self.done.notify_waiters();
     }
 
@@ -109,11 +109,11 @@ impl Slot {
 }
 
 /// A loaded and verified run.
-pub(crate) struct CachedRun(pub(super) Arc<Slot>);
+pub(crate) struct CachedRun(pub(super) Arc<Attempt>);
 
 impl CachedRun {
     /// The batches from the one that holds `offset`, or from the first one after it.
-    pub(crate) fn batches_from(&self, offset: Offset) -> &[RunBatch] {
+    pub(crate) fn batches_from(&self, offset: Offset) -> &[TieredBatch] {
         let batches = self.0.result.get().and_then(|result| result.as_ref().ok()).expect("the run is loaded");
         &batches[batches.partition_point(|each| each.batch.end_offset() <= offset)..]
     }
@@ -121,7 +121,7 @@ impl CachedRun {
 
 /// A run whose load is queued or in flight. The load continues if this is dropped.
 #[derive(Debug, Clone)]
-pub(crate) struct Miss(Arc<Slot>);
+pub(crate) struct Miss(Arc<Attempt>);
 
 impl Miss {
     /// Whether the load has succeeded or failed.
