@@ -152,7 +152,7 @@ pub enum BrokerError {
     CoordinatorNotAvailable,
     /// The group coordinator rejected the request.
     #[error(transparent)]
-    Group(#[from] duolog_coordinator::groups::GroupError),
+    Group(#[from] duolog_leader::groups::GroupError),
     /// A request of a Kafka transaction was rejected.
     #[error(transparent)]
     Transaction(#[from] duolog_types::TransactionError),

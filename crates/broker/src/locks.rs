@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::locks::{Decision, LOCKS_MAX, LOCKS_PER_PARTITION_MAX, LockTable};
+use duolog_leader::locks::{Decision, LOCKS_MAX, LOCKS_PER_PARTITION_MAX, LockTable};
 use duolog_record::group::GroupId;
 use duolog_record::light::lock_host;
 use duolog_state::command::{Command, LockChange};
@@ -51,7 +51,7 @@ impl LockService {
     ///
     /// A lock expires 60 s after its last renewal. Its owner is replicated, and a new leader counts that time from the
     /// start of its term. A partition that does not exist is not held, and neither is one beyond the limits of
-    /// [`duolog_coordinator::locks`].
+    /// [`duolog_leader::locks`].
     ///
     /// # Errors
     /// `NotLeader`, `LeaderNotAvailable`, `RequestTimedOut`.

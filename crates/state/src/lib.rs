@@ -10,7 +10,7 @@
 //!                                  └─▶ Response per entry, StateEvents          reader::* (over any TableReader)
 //! ```
 //!
-//! Not handled here: the log, leadership, and entries in flight (see the sequencer in `duolog-coordinator`).
+//! Not handled here: the log, leadership, and entries in flight (see the sequencer in `duolog-leader`).
 #![warn(missing_docs)]
 
 mod apply;

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-pub use duolog_coordinator::pop::ConnectionId;
+pub use duolog_leader::pop::ConnectionId;
 use duolog_record::Record;
 use duolog_record::entry::Address;
 use duolog_record::group::GroupId;

@@ -29,12 +29,12 @@ use crate::error::BrokerError;
 pub use access::{Signer, UserError, VerifierChanges};
 pub use configs::{BrokerConfigValue, ConfigChange, ConfigEdit};
 pub use delay_levels::DelayLevels;
-pub use duolog_coordinator::groups::{
+pub use duolog_leader::groups::{
     ConsumerGroupDescription, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, ConsumerPhase, GroupDescription,
     GroupError, GroupListing, GroupStatus, HeartbeatRequest, JoinReply, JoinRequest, JoinedMember, LEAVE_EPOCH,
     LeaveRequest, LeavingMember, MemberDescription, Phase, ShareHeartbeatRequest, SyncReply, SyncRequest,
 };
-pub use duolog_coordinator::pattern::Pattern;
+pub use duolog_leader::pattern::Pattern;
 pub use duolog_record::consumer_group::{Assignor, ConsumerMember, Partitions};
 pub use duolog_record::group::{CommittedOffset, GroupId, InstanceId, MemberId, MemberProtocol};
 pub use duolog_record::{NameFilter, NameSearch};

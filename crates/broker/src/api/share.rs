@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::BrokerError;
 
-pub use duolog_coordinator::pop::{AcknowledgeType, AcquireMode, AcquiredRange, DeadLetterCause};
+pub use duolog_leader::pop::{AcknowledgeType, AcquireMode, AcquiredRange, DeadLetterCause};
 
 /// The session epoch of the fetch that opens a share session.
 pub const OPEN_SESSION_EPOCH: i32 = 0;

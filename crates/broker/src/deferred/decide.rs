@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use duolog_coordinator::sequencer::BatchSteps;
+use duolog_leader::sequencer::BatchSteps;
 use duolog_record::BatchBuilder;
 use duolog_record::check_back::Verdict;
 use duolog_state::reader;

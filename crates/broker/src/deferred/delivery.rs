@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::sequencer::DeferredEnd;
+use duolog_leader::sequencer::DeferredEnd;
 use duolog_record::entry::Address;
 use duolog_state::StateError;
 use duolog_state::keys::TimerKind;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::sequencer::{DeferredEnd, EndItem};
+use duolog_leader::sequencer::{DeferredEnd, EndItem};
 use duolog_state::reader;
 use duolog_types::{LogIndex, TimestampMs};
 use futures_util::future::BoxFuture;

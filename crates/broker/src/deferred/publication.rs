@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::sequencer::{DeferredEnd, EndItem};
+use duolog_leader::sequencer::{DeferredEnd, EndItem};
 use duolog_state::keys::TimerKind;
 use duolog_state::reader;
 use duolog_types::{Durability, FlushPolicy};

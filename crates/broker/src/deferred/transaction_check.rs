@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::sequencer::DeferredEnd;
+use duolog_leader::sequencer::DeferredEnd;
 use duolog_record::Record;
 use duolog_state::command::{CheckBack, Command, DeferredCommand};
 use duolog_state::keys::TimerKind;

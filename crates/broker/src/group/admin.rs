@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_coordinator::groups::{Event, GroupDescription, GroupListing, OffsetDeleteRequest, ReplyBody};
+use duolog_leader::groups::{Event, GroupDescription, GroupListing, OffsetDeleteRequest, ReplyBody};
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, TopicPartition};
 use futures_util::future::{BoxFuture, try_join_all};

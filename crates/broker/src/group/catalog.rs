@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_coordinator::groups::{Catalog, CatalogTopic, Event};
+use duolog_leader::groups::{Catalog, CatalogTopic, Event};
 use duolog_types::{AclResourceType, BrokerGroupId};
 
 use crate::metadata::cache::MetadataCache;

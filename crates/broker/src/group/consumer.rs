@@ -1,6 +1,6 @@
 //! Requests of the consumer protocol (KIP-848).
 
-use duolog_coordinator::groups::{
+use duolog_leader::groups::{
     ConsumerGroupDescription, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, Event, ReplyBody,
 };
 use duolog_record::group::{GroupId, MemberId};

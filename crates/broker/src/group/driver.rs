@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::groups::{
+use duolog_leader::groups::{
     CoordinatorConfig, Event, GroupChange, GroupMachine, GroupProposal, Output, ProposalFailure, ProposalId, Reply,
     ReplyBody, RequestId,
 };

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_coordinator::groups::PartitionCommit;
+use duolog_leader::groups::PartitionCommit;
 use duolog_record::group::GroupId;
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{BrokerGroupId, LeaderEpoch, Offset, TopicPartition};

@@ -27,7 +27,7 @@ pub(crate) mod stored_offsets;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::groups::{
+use duolog_leader::groups::{
     Event, GroupMachine, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, ReplyBody, RequestId, SyncReply,
     SyncRequest,
 };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_coordinator::groups::{Event, OffsetCommitRequest, PartitionCommit, ReplyBody};
+use duolog_leader::groups::{Event, OffsetCommitRequest, PartitionCommit, ReplyBody};
 use duolog_types::{ProducerId, TopicPartition, TransactionNumber};
 use futures_util::future::BoxFuture;
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::groups::{Event, Expired, ExpiryRule, GroupMachine, StoredOffset};
+use duolog_leader::groups::{Event, Expired, ExpiryRule, GroupMachine, StoredOffset};
 use duolog_record::group::{GroupId, GroupState};
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{TimestampMs, TopicId, millis};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use duolog_coordinator::groups::{
+use duolog_leader::groups::{
     ConsumerGroupDescription, ConsumerHeartbeatReply, Event, GroupError, ReplyBody, ShareHeartbeatRequest,
     ShareOffsetsChange,
 };

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::groups::Event;
+use duolog_leader::groups::Event;
 use duolog_record::consumer_group::ShareReset;
 use duolog_record::group::GroupId;
 use duolog_state::reader;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use duolog_coordinator::groups::GroupError;
+use duolog_leader::groups::GroupError;
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, Endpoint, NodeId, Protocol, TopicId, TopicPartition, TransactionalId, fnv1a};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use duolog_coordinator::groups::CoordinatorConfig;
+use duolog_leader::groups::CoordinatorConfig;
 
 use crate::controller::reconciler;
 use crate::node::broker::Services;

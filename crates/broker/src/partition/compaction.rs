@@ -1,12 +1,12 @@
 //! The compaction task. It compacts the partitions that this node leads, one at a time, so a node has one key map.
 //!
-//! [`duolog_coordinator::compaction`] makes the decisions. A failed compaction starts again at the next check.
+//! [`duolog_leader::compaction`] makes the decisions. A failed compaction starts again at the next check.
 
 use std::hash::RandomState;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::compaction::{Compaction, Plan};
+use duolog_leader::compaction::{Compaction, Plan};
 use duolog_record::RecordBatch;
 use duolog_replication::DiskState;
 use duolog_state::command::{Command, Rewrite};

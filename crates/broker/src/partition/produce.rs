@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_coordinator::sequencer::{Item, ProduceItem, TransactionalWrite};
+use duolog_leader::sequencer::{Item, ProduceItem, TransactionalWrite};
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{RecordBatch, ValidationRules, validate_produced};
 use duolog_replication::DiskState;

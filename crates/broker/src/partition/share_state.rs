@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use duolog_coordinator::pop::{PopQueue, QueueKind};
+use duolog_leader::pop::{PopQueue, QueueKind};
 use duolog_record::group::GroupId;
 use duolog_state::reader;
 use duolog_types::{Offset, Term, TopicPartition};

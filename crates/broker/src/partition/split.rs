@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use duolog_coordinator::sequencer::BatchSteps;
+use duolog_leader::sequencer::BatchSteps;
 use duolog_record::entry::Deferred;
 use duolog_record::entry::DeferredReason;
 use duolog_record::{BatchBuilder, Record, RecordBatch, RecordHeader};

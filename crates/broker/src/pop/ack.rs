@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::pop::{ConnectionId, PopQueue, Renewal};
+use duolog_leader::pop::{ConnectionId, PopQueue, Renewal};
 use duolog_record::group::GroupId;
 use duolog_state::command::PopUpdate;
 use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition, millis};

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::pop::PopUpdate;
+use duolog_leader::pop::PopUpdate;
 use duolog_replication::ProposeError;
 use duolog_state::command::Command;
 use tokio::sync::{mpsc, oneshot};

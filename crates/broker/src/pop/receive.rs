@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use duolog_coordinator::pop::{Acquisition, NewDelivery, Offer, QUEUE_ORDER, Taken, order_of};
+use duolog_leader::pop::{Acquisition, NewDelivery, Offer, QUEUE_ORDER, Taken, order_of};
 use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_types::{ConsumptionOrder, DeliveryId, MessageType, Offset, TimestampMs, TopicConfig, TopicPartition};

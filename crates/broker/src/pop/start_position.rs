@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use duolog_coordinator::pop::{PopQueue, PopUpdate, QueueKind};
+use duolog_leader::pop::{PopQueue, PopUpdate, QueueKind};
 use duolog_record::group::GroupId;
 use duolog_state::command::{Command, GroupCommand, Progress};
 use duolog_state::reader;

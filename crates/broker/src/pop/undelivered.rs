@@ -1,6 +1,6 @@
 //! Drop guard for deliveries whose request is cancelled before the response.
 
-use duolog_coordinator::pop::PopQueue;
+use duolog_leader::pop::PopQueue;
 use duolog_record::group::GroupId;
 
 use super::ack::{make_visible, postpone};

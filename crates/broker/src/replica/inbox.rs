@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use duolog_coordinator::sequencer::{Item, WaiterId};
+use duolog_leader::sequencer::{Item, WaiterId};
 use duolog_types::{AckPoint, limits};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -159,7 +159,7 @@ impl Inbox {
 
 #[cfg(test)]
 mod tests {
-    use duolog_coordinator::sequencer::{DeferredEnd, EndItem};
+    use duolog_leader::sequencer::{DeferredEnd, EndItem};
     use duolog_record::entry::Address;
     use duolog_types::{Durability, FlushPolicy, LogIndex, Term, TimestampMs, TopicId, TopicPartition};
     use futures_util::FutureExt;

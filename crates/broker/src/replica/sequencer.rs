@@ -13,7 +13,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::sequencer::{
+use duolog_leader::sequencer::{
     Acknowledgement, Item, ItemOutcome, Output, ProduceError, ProposedEntry, Reply, Sequencer, SequencerProposal,
     TableState, WaiterId,
 };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_coordinator::sequencer::{Item, MarkerItem};
+use duolog_leader::sequencer::{Item, MarkerItem};
 use duolog_record::entry::MARKER_BATCH_BYTES;
 use duolog_state::command::{Command, TransactionCommand};
 use duolog_state::reader;

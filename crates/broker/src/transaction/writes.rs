@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use duolog_coordinator::sequencer::TransactionalWrite;
+use duolog_leader::sequencer::TransactionalWrite;
 use duolog_state::command::TransactionAction;
 use duolog_state::reader;
 use duolog_state::rows::{Participant, Participants};

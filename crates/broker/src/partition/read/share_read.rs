@@ -1,7 +1,7 @@
 //! The reads of a share group. Batches are sent as stored, unless most of their records are not acquired.
 
 use bytes::Bytes;
-use duolog_coordinator::pop::ShareAcquisition;
+use duolog_leader::pop::ShareAcquisition;
 use duolog_record::{BatchView, Compression, RecordBatch, Retained};
 use duolog_types::{IsolationLevel, Offset, ShareStart, TimestampMs};
 

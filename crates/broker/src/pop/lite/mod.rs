@@ -14,7 +14,7 @@ mod sync;
 
 use std::collections::BTreeMap;
 
-use duolog_coordinator::pop::{PopQueue, order_of};
+use duolog_leader::pop::{PopQueue, order_of};
 use duolog_record::group::CommittedOffset;
 use duolog_record::light::{LITE_TOPIC_HEADER, LightQueue};
 use duolog_state::{StateError, TableReader, reader};

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::pop::order_of;
+use duolog_leader::pop::order_of;
 use duolog_record::group::GroupId;
 use duolog_state::command::{Command, LightAction, LightChange, PartitionCommand};
 use duolog_state::rows::{LightCommit, LightQueueRow};

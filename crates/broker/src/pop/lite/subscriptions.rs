@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::pop::order_of;
+use duolog_leader::pop::order_of;
 use duolog_record::group::GroupId;
 use duolog_record::light::LightQueue;
 use duolog_types::{Offset, TopicId, TopicPartition, fnv1a};

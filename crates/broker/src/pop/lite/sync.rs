@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use duolog_coordinator::pop::{PopQueue, PopUpdate, order_of};
+use duolog_leader::pop::{PopQueue, PopUpdate, order_of};
 use duolog_record::group::GroupId;
 use duolog_record::light::{LightQueue, invalid_lite_topic, is_lite_topic_name};
 use duolog_state::{StateError, TableReader, reader};

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use duolog_coordinator::pop::AcknowledgeError;
+use duolog_leader::pop::AcknowledgeError;
 use duolog_types::{Offset, ShareConfig};
 
 use crate::api::share::{AcknowledgeType, AcknowledgementBatch, ShareError};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_coordinator::pop::Outcomes;
+use duolog_leader::pop::Outcomes;
 use duolog_record::group::{GroupId, MemberId};
 use duolog_types::{DeliveryId, TopicPartition};
 use parking_lot::Mutex;

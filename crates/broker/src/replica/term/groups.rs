@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use duolog_coordinator::groups::{Event, GroupMachine, ReplyBody, RequestId};
+use duolog_leader::groups::{Event, GroupMachine, ReplyBody, RequestId};
 use duolog_record::group::GroupId;
 use duolog_types::{LeaderEpoch, Offset, Term, TopicPartition};
 use parking_lot::Mutex;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
-use duolog_coordinator::pop::{PopQueue, PopUpdate, QueueKind};
+use duolog_leader::pop::{PopQueue, PopUpdate, QueueKind};
 use duolog_record::group::GroupId;
 use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition};
 use parking_lot::Mutex;
@@ -280,7 +280,7 @@ impl ShareTimers {
 
 #[cfg(test)]
 mod tests {
-    use duolog_coordinator::pop::NewDelivery;
+    use duolog_leader::pop::NewDelivery;
     use duolog_state::reader;
     use duolog_types::TopicId;
 

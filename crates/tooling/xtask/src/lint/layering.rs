@@ -17,11 +17,11 @@ const BELOW: &[(&str, &[&str])] = &[
     ("record", &["types", "checksum"]),
     ("state", &["record"]),
     ("commit-log", &["record"]),
-    ("coordinator", &["state"]),
+    ("leader", &["state"]),
     ("state-store", &["state"]),
     ("security", &["types"]),
     ("replication", &["commit-log", "state-store", "security", "bucket"]),
-    ("broker", &["coordinator", "replication"]),
+    ("broker", &["leader", "replication"]),
     ("test-broker", &["broker", "local-cluster"]),
     ("frontend", &["security"]),
     ("kafka", &["broker", "frontend"]),
@@ -44,7 +44,7 @@ const BELOW: &[(&str, &[&str])] = &[
 ];
 
 /// Pure crates: no runtime, no system calls, no randomness.
-const PURE: [&str; 4] = ["types", "record", "state", "coordinator"];
+const PURE: [&str; 4] = ["types", "record", "state", "leader"];
 const IMPURE_DEPENDENCIES: [&str; 6] = ["tokio", "libc", "rustix", "rand", "parking_lot", "tracing-subscriber"];
 
 /// A dependency that only these crates may name.
@@ -146,8 +146,8 @@ mod tests {
             ("duolog-broker", "duolog-rocketmq"),
             ("duolog-types", "duolog-record"),
             ("duolog-state", "duolog-state-store"),
-            ("duolog-coordinator", "duolog-commit-log"),
-            ("duolog-coordinator", "tokio"),
+            ("duolog-leader", "duolog-commit-log"),
+            ("duolog-leader", "tokio"),
             ("duolog-broker", "rocksdb"),
             ("duolog-server", "openraft"),
             ("duolog-server", "duolog-fuzz"),

@@ -22,7 +22,7 @@ const BINARY_LIMIT: &str = "20m";
 /// The exit code of `timeout` when the limit has passed.
 const TIMED_OUT: i32 = 124;
 /// The slowest packages. They start first, so that the others overlap with them.
-const SLOWEST: [&str; 6] = ["server", "replication", "broker", "state-store", "runner", "coordinator"];
+const SLOWEST: [&str; 6] = ["server", "replication", "broker", "state-store", "runner", "leader"];
 
 #[derive(Args)]
 pub struct Options {

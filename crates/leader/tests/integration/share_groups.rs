@@ -1,6 +1,6 @@
 //! Scenarios of share groups (KIP-932): membership, and resets that the driver pushes to the partitions.
 
-use duolog_coordinator::groups::*;
+use duolog_leader::groups::*;
 use duolog_record::consumer_group::{Partitions, ShareReset};
 use duolog_types::{Offset, TimestampMs};
 

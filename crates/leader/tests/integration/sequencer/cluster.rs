@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use duolog_coordinator::sequencer::{
+use duolog_leader::sequencer::{
     DeferredEnd, EndItem, ItemOutcome, Output, ProduceError, ProduceItem, Reply, Sequencer, SequencerProposal,
     TableState, TransactionalWrite, WaiterId,
 };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use duolog_coordinator::sequencer::{BatchSteps, DeferredEnd, ProduceError, ProduceItem, WaiterId};
+use duolog_leader::sequencer::{BatchSteps, DeferredEnd, ProduceError, ProduceItem, WaiterId};
 use duolog_record::check_back::{IdHash, Step, Verdict};
 use duolog_record::entry::{Address, Deferred, DeferredReason};
 use duolog_state::command::{DeferredCommand, PartitionCommand};

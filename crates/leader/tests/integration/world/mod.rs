@@ -5,7 +5,7 @@ pub mod consumers;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use duolog_coordinator::groups::*;
+use duolog_leader::groups::*;
 use duolog_record::consumer_group::ShareReset;
 use duolog_record::group::{GroupId, GroupRecord, InstanceId, MemberId, MemberProtocol};
 use duolog_types::{Offset, Term, TimestampMs, TopicId, TopicPartition};

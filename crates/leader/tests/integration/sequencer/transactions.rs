@@ -1,6 +1,6 @@
 //! A batch opens a Kafka transaction only if its marker is still to come, and a marker ends only its own transaction.
 
-use duolog_coordinator::sequencer::{Item, ItemOutcome, MarkerItem, ProduceError, TransactionalWrite, WaiterId};
+use duolog_leader::sequencer::{Item, ItemOutcome, MarkerItem, ProduceError, TransactionalWrite, WaiterId};
 use duolog_state::reader;
 use duolog_types::TransactionOutcome::{Abort, Commit};
 use duolog_types::{

@@ -1,6 +1,6 @@
 //! Scenarios of the consumer protocol (KIP-848). Expected epochs and errors are those of Kafka 4.4.
 
-use duolog_coordinator::groups::*;
+use duolog_leader::groups::*;
 use duolog_record::consumer_group::Partitions;
 use duolog_record::group::InstanceId;
 use duolog_types::{BrokerGroupId, TimestampMs};

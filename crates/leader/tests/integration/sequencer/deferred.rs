@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_coordinator::sequencer::{DeferredEnd, ItemOutcome, ProduceError, WaiterId};
+use duolog_leader::sequencer::{DeferredEnd, ItemOutcome, ProduceError, WaiterId};
 use duolog_record::entry::{Address, DeferredReason, EntryView, SlotKind};
 use duolog_state::reader;
 use duolog_state::rows::DeferredState;

@@ -5,7 +5,7 @@
 //! request got exactly one response.
 
 use crate::world::*;
-use duolog_coordinator::groups::*;
+use duolog_leader::groups::*;
 use duolog_record::group::{GroupMetadata, GroupRecord, GroupState, InstanceId, MemberId};
 use duolog_types::TimestampMs;
 use proptest::prelude::*;

@@ -2,7 +2,7 @@
 
 use crate::world::*;
 use bytes::Bytes;
-use duolog_coordinator::groups::*;
+use duolog_leader::groups::*;
 use duolog_record::group::{GroupRecord, MemberProtocol};
 use duolog_types::{TimestampMs, TopicPartition};
 

@@ -11,7 +11,7 @@ mod transactions;
 
 use std::collections::BTreeMap;
 
-use duolog_coordinator::sequencer::{
+use duolog_leader::sequencer::{
     Acknowledgement, DeferredEnd, ItemOutcome, ProduceError, ProduceItem, SequencerProposal, WaiterId,
 };
 use duolog_record::entry::{DeferredReason, EntryView, NO_OFFSET};

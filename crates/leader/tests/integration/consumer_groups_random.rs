@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use duolog_coordinator::groups::*;
+use duolog_leader::groups::*;
 use duolog_record::consumer_group::{Assignor, Partitions};
 use duolog_record::group::InstanceId;
 use duolog_types::SplitMix64;

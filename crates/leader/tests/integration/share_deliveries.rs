@@ -3,9 +3,9 @@
 
 use std::ops::Range;
 
-use duolog_coordinator::pop::AcknowledgeType::{Accept, Gap, Reject, Release, Renew};
-use duolog_coordinator::pop::AcquireMode::{BatchOptimized, RecordLimit};
-use duolog_coordinator::pop::{AcknowledgeError, AcknowledgeType, AcquireMode, PopQueue, PopUpdate};
+use duolog_leader::pop::AcknowledgeType::{Accept, Gap, Reject, Release, Renew};
+use duolog_leader::pop::AcquireMode::{BatchOptimized, RecordLimit};
+use duolog_leader::pop::{AcknowledgeError, AcknowledgeType, AcquireMode, PopQueue, PopUpdate};
 use duolog_record::group::GroupId;
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, reader};

@@ -1,7 +1,7 @@
 //! Requests of the consumer protocol (KIP-848), and a catalog for them.
 
 use bytes::BufMut;
-use duolog_coordinator::groups::*;
+use duolog_leader::groups::*;
 use duolog_record::consumer_group::Partitions;
 use duolog_record::group::MemberProtocol;
 use duolog_types::{

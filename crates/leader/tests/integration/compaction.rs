@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
-use duolog_coordinator::compaction::{Compaction, Plan};
+use duolog_leader::compaction::{Compaction, Plan};
 use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader, Marker, Slot};
 use duolog_record::{BatchBuilder, Compression, RecordBatch};
 use duolog_state::command::{Command, PartitionCommand, Rewrite};
@@ -306,7 +306,7 @@ fn a_full_key_map_causes_more_passes() {
     assert_eq!(compact_keys(5_000, 24_000), 10_000_usize.div_ceil(900));
 }
 
-/// Too slow without optimization: `cargo test --release -p duolog-coordinator ten_million`.
+/// Too slow without optimization: `cargo test --release -p duolog-leader ten_million`.
 #[cfg(not(debug_assertions))]
 #[test]
 fn ten_million_keys_are_compacted_with_the_key_map_of_a_node() {

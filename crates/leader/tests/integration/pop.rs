@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_coordinator::pop::{Bounds, ConnectionId, NewDelivery, Offer, PopQueue, PopState, PopUpdate, Renewal};
+use duolog_leader::pop::{Bounds, ConnectionId, NewDelivery, Offer, PopQueue, PopState, PopUpdate, Renewal};
 use duolog_record::group::GroupId;
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::reader;
