@@ -6,11 +6,9 @@
 mod access;
 pub mod bucket;
 mod configs;
-mod delay_levels;
 mod groups;
 pub mod lite;
 pub mod messages;
-pub mod properties;
 pub mod queues;
 pub mod search;
 pub mod share;
@@ -26,9 +24,10 @@ use duolog_types::{
 
 use crate::error::BrokerError;
 
+pub use crate::message::delay_levels::DelayLevels;
+pub use crate::message::properties;
 pub use access::{Signer, UserError, VerifierChanges};
 pub use configs::{BrokerConfigValue, ConfigChange, ConfigEdit};
-pub use delay_levels::DelayLevels;
 pub use duolog_leader::groups::{
     ConsumerGroupDescription, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, ConsumerPhase, GroupDescription,
     GroupError, GroupListing, GroupStatus, HeartbeatRequest, JoinReply, JoinRequest, JoinedMember, LEAVE_EPOCH,

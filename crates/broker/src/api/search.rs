@@ -8,7 +8,7 @@ use duolog_types::{TimestampMs, TopicPartition};
 use memchr::memmem;
 use serde::{Deserialize, Serialize};
 
-use crate::api::properties::text;
+use crate::message::properties::text;
 
 /// The search criterion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

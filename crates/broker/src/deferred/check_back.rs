@@ -20,9 +20,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::api::ItemResult;
 use crate::api::messages::DeferredHandle;
-use crate::api::properties::text;
 use crate::deferred::{DeferredService, record};
 use crate::error::BrokerError;
+use crate::message::properties::text;
 use crate::metadata::image::Topic;
 use crate::partition::append::append;
 use crate::replica::term::LeaderTerm;

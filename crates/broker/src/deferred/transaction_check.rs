@@ -28,9 +28,9 @@ use super::end_transaction::{end_deferred, locate};
 use super::record;
 use crate::api::ItemResult;
 use crate::api::messages::{DeferredHandle, TransactionCheck};
-use crate::api::properties::store_time;
 use crate::deferred::DeferredService;
 use crate::error::BrokerError;
+use crate::message::properties::store_time;
 use crate::replica::term::LeaderTerm;
 use crate::replica::{PARK_MAX, Replica, disk_read};
 

@@ -12,7 +12,8 @@ use duolog_leader::groups::{
     CoordinatorConfig, Event, GroupChange, GroupMachine, GroupProposal, Output, ProposalFailure, ProposalId, Reply,
     ReplyBody, RequestId,
 };
-use duolog_record::group::{GroupRecord, GroupState, OffsetCommit};
+use duolog_record::consumer_group::ShareReset;
+use duolog_record::group::{GroupId, GroupRecord, GroupState, OffsetCommit};
 use duolog_replication::ProposeError;
 use duolog_state::command::{Command, GroupCommand, TransactionCommand};
 use duolog_state::{Response, StateError, TableReader, reader};
@@ -24,7 +25,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::catalog::{catalog, preferred_hosts, topics_changed};
-use super::share_reset;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::MetadataImage;
 use crate::replica::manager::ReplicaManager;
@@ -41,6 +41,10 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
 const LEARN_INTERVAL: Duration = Duration::from_secs(2);
 /// When to wake up if the machine has no deadline.
 const NO_DEADLINE: Duration = Duration::from_secs(3_600);
+
+/// Takes the reset of a share group to its partitions. Their queues are above this module.
+pub(crate) type PushReset =
+    fn(Arc<ReplicaManager>, Arc<MetadataCache>, GroupId, ShareReset) -> BoxFuture<'static, Event>;
 
 /// How a proposal ended.
 struct Outcome {
@@ -87,6 +91,7 @@ struct Driver {
     outcomes: FuturesOrdered<BoxFuture<'static, Outcome>>,
     /// The resets of share groups that are on their way to the partitions.
     pushes: FuturesUnordered<BoxFuture<'static, Event>>,
+    push_reset: PushReset,
 }
 
 pub(crate) async fn run(
@@ -94,6 +99,7 @@ pub(crate) async fn run(
     replicas: Arc<ReplicaManager>,
     metadata: Arc<MetadataCache>,
     config: CoordinatorConfig,
+    push_reset: PushReset,
     mut requests: mpsc::Receiver<GroupRequest>,
 ) {
     let mut ticks = tokio::time::interval(LEARN_INTERVAL);
@@ -112,6 +118,7 @@ pub(crate) async fn run(
         next_request: 0,
         outcomes: FuturesOrdered::new(),
         pushes: FuturesUnordered::new(),
+        push_reset,
     };
     // Number of requests to process before a due tick. After a stall, a member with a queued heartbeat is still alive.
     // Later requests wait, so that a flood cannot starve the tick.
@@ -274,7 +281,7 @@ impl Driver {
         self.deadline_ms = next_deadline_ms;
         self.respond(replies);
         for (group, reset) in share_resets {
-            self.pushes.push(Box::pin(share_reset::push(self.replicas.clone(), self.metadata.clone(), group, reset)));
+            self.pushes.push((self.push_reset)(self.replicas.clone(), self.metadata.clone(), group, reset));
         }
         for proposal in proposals {
             self.propose(proposal).await;

@@ -21,7 +21,6 @@ mod offset_truncation;
 mod reset_cache;
 mod resets;
 mod share;
-mod share_reset;
 pub(crate) mod stored_offsets;
 
 use std::sync::Arc;

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use duolog_leader::groups::CoordinatorConfig;
 
 use crate::controller::reconciler;
-use crate::node::broker::Services;
+use crate::delivery::pop::offset_sync;
+use crate::delivery::{self, locks, share};
+use crate::node::Services;
 use crate::partition::{producer_expiry, retention};
-use crate::pop::{self, offset_sync};
 use crate::replica::term::{LeaderTerm, Receivers};
-use crate::tiering::{self, local_retention};
-use crate::{deferred, group, locks, transaction};
+use crate::tiering::upload::{self, local_retention};
+use crate::{deferred, group, transaction};
 
 /// Starts the tasks on the current runtime.
 pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Receivers) {
@@ -26,7 +27,7 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
         ..CoordinatorConfig::default()
     };
     term.spawn("group-coordinator", |term| {
-        group::driver::run(term, replicas.clone(), metadata.clone(), config, receivers.groups)
+        group::driver::run(term, replicas.clone(), metadata.clone(), config, share::reset::push, receivers.groups)
     });
     term.spawn("transaction-coordinator", |term| {
         transaction::driver::run(transactions.clone(), term, receivers.transactions)
@@ -34,9 +35,9 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
     term.spawn("hanging-transactions", |term| transaction::hanging::run(transactions.clone(), term));
     term.spawn("queue-locks", |term| locks::run(term, receivers.locks));
 
-    term.spawn_on_shard("queue-proposer", |term| pop::propose(term, receivers.queues));
+    term.spawn_on_shard("queue-proposer", |term| delivery::propose(term, receivers.queues));
     term.spawn("pop-offset-sync", |term| offset_sync::publish(pop.clone(), term, groups.reset_applied.clone()));
-    term.spawn("share-timers", |term| pop::share::run_timers(pop.clone(), term));
+    term.spawn("share-timers", |term| share::run_timers(pop.clone(), term));
 
     term.spawn("delayed-delivery", |term| deferred::deliver(deferred.clone(), term));
     term.spawn("check-back", |term| deferred::check(deferred.clone(), term));
@@ -45,8 +46,8 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
 
     let interval = settings.retention_check_interval;
     term.every("retention", interval, replicas, retention::check);
-    term.every("light-retention", interval, pop, pop::trim_light_queues);
-    term.spawn("uploader", |term| tiering::run(replicas.clone(), term, interval));
+    term.every("light-retention", interval, pop, delivery::trim_light_queues);
+    term.spawn("uploader", |term| upload::run(replicas.clone(), term, interval));
     term.spawn("local-retention", |term| local_retention::run(replicas.clone(), term, interval));
 
     term.every("consumer-expiry", offset_sync::EXPIRY_INTERVAL, pop, offset_sync::expire_idle);

@@ -1,16 +1,232 @@
 //! The broker of a node: it builds the services, and reports their state.
 
-pub(crate) mod broker;
-pub(crate) mod expiry;
-pub(crate) mod exposure;
-pub(crate) mod group_overview;
-mod lag;
+pub(crate) mod admin;
 mod leader_tasks;
-pub(crate) mod log_status;
-pub(crate) mod metrics;
-pub(crate) mod ranges;
+pub(crate) mod monitoring;
 mod replicas;
-mod sampler;
 pub(crate) mod start;
 #[cfg(feature = "test-util")]
 pub(crate) mod term_probe;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_replication::{CallService, Calls, ThreadSafe};
+use duolog_types::NodeId;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::api::BrokerConfigValue;
+use crate::backup::BucketService;
+use crate::config::Settings;
+use crate::controller::Controller;
+use crate::deferred::DeferredService;
+use crate::delivery::PopService;
+use crate::delivery::locks::LockService;
+use crate::error::BrokerError;
+use crate::group::GroupCoordinator;
+use crate::metadata::authorizer::Authorizer;
+use crate::metadata::cache::MetadataCache;
+use crate::node::monitoring::sampler::History;
+use crate::partition::PartitionService;
+use crate::replica::manager::ReplicaManager;
+use crate::transaction::TransactionService;
+
+/// The broker of a node; a clone is a handle. Its operations are the methods of its services.
+///
+/// Any node accepts any request. A request that needs another leader returns [`crate::BrokerError::NotLeader`] or
+/// [`crate::BrokerError::NotCoordinator`]. Catalog changes are forwarded.
+#[derive(Clone)]
+pub struct Broker(Arc<ThreadSafe<Services>>);
+
+/// The services of a node. Each uses only those above it.
+struct Services {
+    settings: Arc<Settings>,
+    replicas: Arc<ReplicaManager>,
+    metadata: Arc<MetadataCache>,
+    authorizer: Authorizer,
+    controller: Controller,
+    partitions: PartitionService,
+    groups: GroupCoordinator,
+    stored_figures: Arc<crate::node::monitoring::ranges::StoredFigures>,
+    transactions: Arc<TransactionService>,
+    deferred: DeferredService,
+    pop: PopService,
+    locks: LockService,
+    bucket: BucketService,
+    remote_offsets: Mutex<Arc<crate::node::monitoring::lag::RemoteOffsets>>,
+    history: Arc<Mutex<History>>,
+}
+
+impl Broker {
+    /// The config among [`Settings::broker_configs`] whose value follows the topology.
+    pub const REPLICATION_FACTOR_CONFIG: &'static str = "default.replication.factor";
+
+    /// The node's configs under their Kafka names.
+    #[must_use]
+    pub fn broker_configs(&self) -> Vec<BrokerConfigValue> {
+        let mut configs = self.0.settings.broker_configs.clone();
+        if let Some(factor) = configs.iter_mut().find(|config| config.name == Self::REPLICATION_FACTOR_CONFIG) {
+            factor.value = self.0.replicas.topic_environment().replicas.to_string();
+            factor.default = Some(factor.value.clone());
+        }
+        configs
+    }
+
+    /// This node's id.
+    #[must_use]
+    pub fn node_id(&self) -> NodeId {
+        self.0.replicas.node_id
+    }
+
+    /// This node's settings.
+    #[must_use]
+    pub fn settings(&self) -> &Settings {
+        &self.0.settings
+    }
+
+    /// Nodes, topics, queues, leaders and coordinators.
+    #[must_use]
+    pub fn metadata(&self) -> &MetadataCache {
+        &self.0.metadata
+    }
+
+    /// Users and permissions.
+    #[must_use]
+    pub fn authorizer(&self) -> &Authorizer {
+        &self.0.authorizer
+    }
+
+    /// Changes of topics, configs, users, ACLs and quotas.
+    #[must_use]
+    pub fn controller(&self) -> &Controller {
+        &self.0.controller
+    }
+
+    /// Produce, fetch and offset lookups.
+    #[must_use]
+    pub fn partitions(&self) -> &PartitionService {
+        &self.0.partitions
+    }
+
+    /// Consumer groups and committed offsets.
+    #[must_use]
+    pub fn groups(&self) -> &GroupCoordinator {
+        &self.0.groups
+    }
+
+    /// Kafka transactions.
+    #[must_use]
+    pub fn transactions(&self) -> &TransactionService {
+        &self.0.transactions
+    }
+
+    /// RocketMQ sends, including half and delayed messages.
+    #[must_use]
+    pub fn deferred(&self) -> &DeferredService {
+        &self.0.deferred
+    }
+
+    /// RocketMQ consumption.
+    #[must_use]
+    pub fn pop(&self) -> &PopService {
+        &self.0.pop
+    }
+
+    /// The queue locks of orderly consumers.
+    #[must_use]
+    pub fn locks(&self) -> &LockService {
+        &self.0.locks
+    }
+
+    /// Backups and the bucket.
+    #[must_use]
+    pub fn bucket(&self) -> &BucketService {
+        &self.0.bucket
+    }
+
+    /// The cluster clock.
+    #[must_use]
+    pub fn clock(&self) -> &duolog_replication::ClusterClock {
+        self.0.replicas.clock()
+    }
+
+    /// The replication layer, for the admin API.
+    #[must_use]
+    pub fn replication(&self) -> &duolog_replication::Cluster {
+        &self.0.replicas.cluster
+    }
+
+    /// The reasons why this node cannot serve clients; empty if it is ready.
+    #[must_use]
+    pub fn unready(&self) -> Vec<String> {
+        let mut reasons = self.0.metadata.unready();
+        // A mismatch with a minority explains nothing, and does not make this node unready.
+        if !reasons.is_empty() {
+            reasons.extend(self.0.replicas.cluster.tls_mismatches());
+        }
+        if self.0.replicas.cluster.has_unpublished_addresses() {
+            reasons.push("not ready: the cluster has not stored the new addresses of this node yet".to_owned());
+        }
+        reasons
+    }
+
+    /// Waits up to `limit` until the metadata cache has caught up after the start.
+    pub async fn wait_until_loaded(&self, limit: Duration) {
+        self.0.metadata.wait_until_loaded(limit).await;
+    }
+
+    /// Set when the node must stop.
+    #[must_use]
+    pub fn fatal(&self) -> watch::Receiver<Option<String>> {
+        self.0.replicas.cluster.fatal()
+    }
+
+    /// Transfers all leaderships before a planned stop, and notifies waiting requests.
+    pub async fn transfer_leaderships(&self) {
+        self.0.replicas.cluster.transfer_leaderships().await;
+    }
+
+    /// Stops cleanly: transfers leadership, flushes, and marks the stop as clean. Blocks.
+    ///
+    /// # Errors
+    /// A flush failed.
+    pub fn stop(&self) -> std::io::Result<()> {
+        self.0.replicas.cluster.stop()
+    }
+
+    /// Like [`Broker::stop`], but on the caller's runtime. For the simulation.
+    ///
+    /// # Errors
+    /// A flush failed.
+    #[cfg(feature = "test-util")]
+    pub async fn stop_here(&self) -> std::io::Result<()> {
+        self.0.replicas.cluster.stop_here().await
+    }
+
+    /// The handle for calls between nodes.
+    #[must_use]
+    pub fn calls(&self) -> &Calls {
+        self.0.replicas.cluster.calls()
+    }
+
+    /// Whether the power-loss guard keeps a local replica from voting. For the simulation.
+    #[must_use]
+    pub fn is_guarded(&self) -> bool {
+        !self.0.replicas.cluster.guard().guarded().is_empty()
+    }
+
+    /// Whether this node serves clients, see [`Broker::unready`].
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.unready().is_empty()
+    }
+}
+
+impl CallService for Broker {
+    type Error = BrokerError;
+
+    fn is_transient(error: &BrokerError) -> bool {
+        error.is_transient()
+    }
+}

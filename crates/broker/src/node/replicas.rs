@@ -6,9 +6,8 @@ use duolog_replication::{PrepareReplica, ReplicaParts};
 use duolog_types::NodeId;
 use tokio::sync::mpsc;
 
-use crate::node::broker::Broker;
-use crate::node::leader_tasks;
-use crate::pop::LiteSubscriptions;
+use crate::delivery::LiteSubscriptions;
+use crate::node::{Broker, leader_tasks};
 use crate::replica::append_hook::AppendHook;
 use crate::replica::sequencer::{self, SequencerEvent};
 use crate::replica::store::{Factory, StateStore};

@@ -3,40 +3,41 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-#[cfg(feature = "test-util")]
-use duolog_replication::testing::Hooks;
 use duolog_replication::{Cluster, ClusterOptions, PrepareReplica, StartError, ThreadSafe};
 use duolog_state_store::StoreBudget;
 use tokio::sync::mpsc;
 
-use crate::bucket::BucketService;
+use crate::backup::BucketService;
 use crate::config::Settings;
 use crate::controller::Controller;
 use crate::controller::access::create_bootstrap_user;
 use crate::controller::hosting::WaitReconciled;
 use crate::deferred::DeferredService;
+use crate::delivery::locks::LockService;
+use crate::delivery::pop::trace::{self, Traces};
+use crate::delivery::share::progress::{DescribeShares, ResetShares};
+use crate::delivery::{FindLightCommits, FindStarts, LiteSubscriptions, PopService};
 use crate::group::GroupCoordinator;
-use crate::locks::LockService;
 use crate::metadata::authorizer::Authorizer;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::route_refresh::GetRouteAges;
 use crate::metadata::{liveness, loader};
-use crate::node::broker::{Broker, Services};
-use crate::node::group_overview::{DescribeGroup, ListGroups};
-use crate::node::ranges::ListRanges;
+use crate::node::monitoring::group_overview::{DescribeGroup, ListGroups};
+use crate::node::monitoring::ranges::ListRanges;
 use crate::node::replicas::{OpenReplica, prepare};
+use crate::node::{Broker, Services};
 use crate::partition::append::AppendBatch;
 use crate::partition::read::boundary::FindBoundary;
-use crate::partition::share_state::{DescribeShares, ResetShares};
-use crate::partition::tiered::{self, TieredCache};
 use crate::partition::{PartitionService, compaction, leader_query};
-use crate::pop::trace::{self, Traces};
-use crate::pop::{FindLightCommits, FindStarts, LiteSubscriptions, PopService};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::store::{RocksStore, StateStore};
+use crate::tiering::cache::{self, TieredCache};
 use crate::transaction::admin::FindTransaction;
 use crate::transaction::writes::ProduceOrder;
 use crate::transaction::{self, TransactionService};
+
+#[cfg(feature = "test-util")]
+use duolog_replication::testing::Hooks;
 
 /// The components that exist before the replicas are open.
 struct Parts {
@@ -167,7 +168,7 @@ impl Broker {
         tasks.spawn("metadata-loader", None, loader::load_metadata(metadata.clone()));
         tasks.spawn("subscription-expiry", None, pop.clone().expire_subscriptions());
         tasks.spawn("liveness", None, liveness::watch(metadata.clone()));
-        tasks.spawn("run-loader", None, tiered::loader::run(tiered_cache, replicas.clone()));
+        tasks.spawn("run-loader", None, cache::loader::run(tiered_cache, replicas.clone()));
         tasks.spawn("trace-writer", None, trace::run(pop.clone(), trace_events));
         let interval = settings.compaction_check_interval;
         tasks.spawn(
@@ -192,9 +193,9 @@ impl Broker {
     fn serve_calls(&self) {
         let (calls, broker) = (self.calls(), Arc::new(self.clone()));
         calls.register::<ListRanges>(&broker);
-        calls.register::<super::lag::ListCommitted>(&broker);
+        calls.register::<crate::node::monitoring::lag::ListCommitted>(&broker);
         calls.register::<ListGroups>(&broker);
-        calls.register::<super::expiry::FindOverdue>(&broker);
+        calls.register::<crate::node::admin::expiry::FindOverdue>(&broker);
         calls.register::<DescribeGroup>(&broker);
         calls.register::<GetRouteAges>(&self.0.metadata);
         let partitions = Arc::new(self.partitions().clone());

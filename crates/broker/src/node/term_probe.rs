@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use duolog_types::BrokerGroupId;
 
-use crate::node::broker::Broker;
+use crate::node::Broker;
 use crate::replica::term::LeaderTerm;
 
 /// Observes a leader term without keeping it in memory.

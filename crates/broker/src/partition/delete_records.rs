@@ -9,8 +9,9 @@ use futures_util::future::try_join_all;
 
 use crate::api::{ItemResult, TopicRef};
 use crate::error::BrokerError;
+use crate::log_start;
+use crate::partition::PartitionService;
 use crate::partition::read::reader::PartitionReader;
-use crate::partition::{PartitionService, log_start};
 
 /// Partitions whose log start offsets advance at the same time.
 const PURGED_AT_ONCE: usize = 64;

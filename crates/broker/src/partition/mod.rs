@@ -6,15 +6,12 @@ pub(crate) mod delete_records;
 pub(crate) mod describe;
 pub(crate) mod leader_query;
 pub(crate) mod light_flags;
-pub(crate) mod log_start;
 pub(crate) mod produce;
 pub(crate) mod producer_expiry;
 pub(crate) mod read;
 pub(crate) mod retention;
-pub(crate) mod share_state;
 pub(crate) mod split;
 pub(crate) mod steps;
-pub(crate) mod tiered;
 pub(crate) mod validator;
 
 use std::sync::Arc;
@@ -25,8 +22,8 @@ use crate::activity::{NodeCounters, Volume};
 use crate::metadata::cache::MetadataCache;
 use crate::partition::read::read_ahead::ReadAhead;
 use crate::partition::read::reader::PartitionReader;
-use crate::partition::tiered::TieredCache;
 use crate::replica::manager::ReplicaManager;
+use crate::tiering::cache::TieredCache;
 
 /// The service that writes and reads partitions.
 #[derive(Clone)]

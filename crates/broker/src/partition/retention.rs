@@ -9,7 +9,7 @@ use duolog_state::rows::TopicRow;
 use duolog_state::{StateError, reader};
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 
-use crate::partition::log_start::{self, Start};
+use crate::log_start::{self, Start};
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::term::LeaderTerm;

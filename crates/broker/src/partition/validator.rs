@@ -4,8 +4,8 @@ use duolog_record::{BatchError, BatchErrorKind, Compression, ValidationRules};
 use duolog_replication::TimeEstimate;
 use duolog_types::{TimestampType, TopicConfig};
 
-use crate::api::properties::holds_copies;
 use crate::error::BrokerError;
+use crate::message::properties::holds_copies;
 
 /// The rules for a Kafka producer's batch that arrives at `now`.
 pub(crate) fn kafka_rules(topic: &str, config: &TopicConfig, now: TimeEstimate) -> ValidationRules {

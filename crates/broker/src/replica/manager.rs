@@ -25,7 +25,7 @@ pub(crate) struct ReplicaManager {
     pub(crate) data_dir: PathBuf,
     pub(crate) cluster: Cluster,
     /// The marker that the other nodes have found in their buckets, and when.
-    pub(super) confirmed_marker: Mutex<Option<(ObjectRef, Instant)>>,
+    pub(crate) confirmed_marker: Mutex<Option<(ObjectRef, Instant)>>,
     /// Nothing is deleted below this bucket epoch, because the last check has found another writer. Otherwise 0.
     pub(crate) stop_epoch: AtomicU64,
     /// Uploads take turns, so that a node has one object in memory at a time.

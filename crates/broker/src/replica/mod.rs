@@ -1,7 +1,6 @@
 //! The local replica of a broker group: applied state, leader log and waiting requests.
 
 pub(crate) mod append_hook;
-pub(crate) mod bucket;
 pub(crate) mod catalog_journal;
 pub(crate) mod counters;
 pub(crate) mod disk_read;

@@ -20,8 +20,8 @@ use crate::partition::PartitionService;
 use crate::partition::read::reader::{
     Batches, EndOffsets, FIRST_ROWS, LongPoll, MISS_WAIT, PartitionReader, ReadLimits,
 };
-use crate::partition::tiered::{Access, LOAD_WAIT, Miss, ReadError};
 use crate::replica::{PARK_MAX, disk_read};
+use crate::tiering::cache::{Access, LOAD_WAIT, Miss, ReadError};
 
 /// Poll interval after a transient error. No event signals a regained quorum or a repaired batch.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -16,10 +16,10 @@ use crate::api::{EpochCheck, EpochEnd, FoundOffset, ItemResult, OffsetQuery, Top
 use crate::error::BrokerError;
 use crate::partition::PartitionService;
 use crate::partition::read::reader::{EndOffsets, PartitionReader};
-use crate::partition::tiered::Part;
 use crate::replica::leader_log::TailBatch;
 use crate::replica::read::{self, BatchRef};
 use crate::replica::{PARK_MAX, disk_read};
+use crate::tiering::cache::Part;
 
 /// Consume queue pages per request of a search by name. The client continues with another request.
 const SEARCHED_PAGES_MAX: usize = 16;
@@ -108,7 +108,7 @@ impl PartitionReader {
         Ok(stamp.map_or(end, |(offset, _)| offset.min(end)))
     }
 
-    pub(super) async fn lookup(&self, query: OffsetQuery, offsets: EndOffsets) -> ItemResult<Option<Stamp>> {
+    pub(crate) async fn lookup(&self, query: OffsetQuery, offsets: EndOffsets) -> ItemResult<Option<Stamp>> {
         let offset = match query {
             OffsetQuery::Earliest => self.log_start()?,
             OffsetQuery::Latest => offsets.high_watermark,

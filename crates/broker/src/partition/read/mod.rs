@@ -8,5 +8,4 @@ pub(crate) mod read_ahead;
 pub(crate) mod reader;
 pub(crate) mod records;
 mod search;
-pub(crate) mod share_read;
 mod tiered_read;

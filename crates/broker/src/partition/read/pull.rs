@@ -8,12 +8,12 @@ use duolog_types::Term;
 use crate::activity::Volume;
 use crate::api::ItemResult;
 use crate::api::messages::{Pull, Pulled};
-use crate::filter::CompiledFilter;
+use crate::message::filter::CompiledFilter;
 use crate::partition::PartitionService;
 use crate::partition::read::read_ahead::{ReadAhead, WINDOW_BYTES_MAX, Window};
 use crate::partition::read::reader::{EndOffsets, LongPoll, PartitionReader};
 use crate::partition::read::records::{self, RecordScan};
-use crate::partition::tiered::ReadResult;
+use crate::tiering::cache::ReadResult;
 
 /// The most pulls for which a cold pull reads ahead.
 const PULLS_AHEAD_MAX: usize = 8;

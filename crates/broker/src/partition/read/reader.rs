@@ -23,12 +23,12 @@ use crate::api::{AbortedTransaction, EpochCheck, ItemResult, TopicRef};
 use crate::error::BrokerError;
 use crate::metadata::image::{PartitionLocation, Topic};
 use crate::partition::PartitionService;
-use crate::partition::tiered::{Access, LOAD_WAIT, Miss, ReadError, ReadResult, TieredCache};
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::purgatory::Registration;
 use crate::replica::read::{self, BatchRef};
 use crate::replica::term::LeaderTerm;
 use crate::replica::{PARK_MAX, Replica, Waiter, disk_read};
+use crate::tiering::cache::{Access, LOAD_WAIT, Miss, ReadError, ReadResult, TieredCache};
 
 /// Rows of the consume queue that are read before the size of the batches is known.
 pub(super) const FIRST_ROWS: usize = 64;
@@ -61,16 +61,16 @@ pub(crate) struct EndOffsets {
 
 /// The limits of a read.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ReadLimits {
-    pub(super) bytes_max: usize,
-    pub(super) batches_max: usize,
+pub(crate) struct ReadLimits {
+    pub(crate) bytes_max: usize,
+    pub(crate) batches_max: usize,
     /// The read may end with the batch that reaches this offset, which is above the first one.
-    pub(super) needed_end: Offset,
+    pub(crate) needed_end: Offset,
     /// Whether the first batch is read however large it is.
-    pub(super) at_least_one: bool,
+    pub(crate) at_least_one: bool,
     /// Whether to read without the leader's tail.
-    pub(super) applied_only: bool,
-    pub(super) access: Access,
+    pub(crate) applied_only: bool,
+    pub(crate) access: Access,
 }
 
 /// What the records of a batch do not store themselves.
@@ -82,8 +82,8 @@ pub(super) struct BatchFacts {
 
 /// The result of a read.
 #[derive(Debug, Default)]
-pub(super) struct Batches {
-    pub(super) records: Vec<Bytes>,
+pub(crate) struct Batches {
+    pub(crate) records: Vec<Bytes>,
     /// Counted during the read, because the headers leave the CPU cache before a large response is complete.
     pub(super) volume: Volume,
     /// Whether the limits ended the read.
@@ -233,7 +233,7 @@ impl PartitionReader {
     }
 
     /// Reads from the batch that holds the first offset. The range ends at the high watermark at most.
-    pub(super) fn read_batches(&self, offsets: Range<Offset>, limits: ReadLimits) -> ReadResult<Batches> {
+    pub(crate) fn read_batches(&self, offsets: Range<Offset>, limits: ReadLimits) -> ReadResult<Batches> {
         self.read_batches_with(offsets, limits, None)
     }
 
@@ -467,7 +467,7 @@ impl PartitionReader {
 
     /// The aborted transactions among batches that were read from `offset` on, below the last stable offset. The state is
     /// read only if a batch is transactional.
-    pub(super) fn aborted_in(&self, offset: Offset, batches: &[Bytes]) -> ItemResult<Vec<AbortedTransaction>> {
+    pub(crate) fn aborted_in(&self, offset: Offset, batches: &[Bytes]) -> ItemResult<Vec<AbortedTransaction>> {
         let views = batches.iter().filter_map(|batch| BatchView::parse(batch).ok()).filter(BatchView::is_transactional);
         let Some(last) = views.clone().next_back() else { return Ok(Vec::new()) };
         let (tables, partition) = (self.replica.tables(), self.partition);

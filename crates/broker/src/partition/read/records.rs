@@ -13,12 +13,12 @@ use duolog_state::reader;
 use duolog_types::{Offset, TopicPartition};
 
 use crate::api::ItemResult;
-use crate::api::properties::{CHECK_TIMES, is_transactional};
 use crate::error::BrokerError;
-use crate::filter::CompiledFilter;
+use crate::message::filter::CompiledFilter;
+use crate::message::properties::{CHECK_TIMES, is_transactional};
 use crate::partition::read::reader::{BatchFacts, PartitionReader, ReadLimits};
-use crate::partition::tiered::{Access, ReadResult, until_loaded};
 use crate::replica::Replica;
+use crate::tiering::cache::{Access, ReadResult, until_loaded};
 
 /// Bytes per read.
 const READ_BYTES: usize = 256 << 10;
@@ -309,8 +309,8 @@ mod tests {
 
     use super::*;
     use crate::metadata::image::Topic;
-    use crate::partition::tiered::TieredCache;
     use crate::replica::LightQueueListener;
+    use crate::tiering::cache::TieredCache;
 
     struct NoListener;
 

@@ -13,11 +13,11 @@ use tokio::time::{Instant, timeout};
 
 use crate::api::search::{Criterion, Search, Searched};
 use crate::api::{ItemResult, OffsetQuery};
-use crate::filter::CompiledFilter;
+use crate::message::filter::CompiledFilter;
 use crate::partition::PartitionService;
 use crate::partition::read::reader::PartitionReader;
 use crate::partition::read::records::{self, RecordScan};
-use crate::partition::tiered::{Part, until_loaded};
+use crate::tiering::cache::{Part, until_loaded};
 
 /// The offsets in the first window.
 const FIRST_WINDOW: i64 = 1_024;

@@ -13,10 +13,10 @@ use futures_util::stream::FuturesOrdered;
 
 use crate::activity::Volume;
 use crate::api::{ItemResult, NameSearch};
-use crate::filter::CompiledFilter;
+use crate::message::filter::CompiledFilter;
 use crate::partition::read::reader::{BatchFacts, Batches, PartitionReader, ReadLimits};
-use crate::partition::tiered::{Access, CachedRun, Part, ReadResult, Wanted};
 use crate::replica::disk_read;
+use crate::tiering::cache::{Access, CachedRun, Part, ReadResult, Wanted};
 
 /// The most runs that one read skips by their tags, and that one search by name loads the index of.
 const SKIPPED_RUNS_MAX: usize = 32;
@@ -38,7 +38,7 @@ impl PartitionReader {
         Ok(runs)
     }
 
-    /// See [`crate::partition::tiered::TieredCache::load`].
+    /// See [`crate::tiering::cache::TieredCache::load`].
     pub(super) async fn load_run(&self, run: TieredRunRow, part: Part) -> ItemResult<CachedRun> {
         let loaded = self.tiered_cache.load(&Wanted { partition: self.partition, run, part }).await;
         loaded.inspect_err(|error| self.record_failure(run.base_offset, error))

@@ -1,0 +1,382 @@
+//! Pulls, committed offsets, resets and listings of light queues, at the leader of their broker group.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_leader::pop::order_of;
+use duolog_record::group::GroupId;
+use duolog_state::command::{Command, LightAction, LightChange, PartitionCommand};
+use duolog_state::rows::{LightCommit, LightQueueRow};
+use duolog_state::{Response, StateError, TableReader, reader};
+use duolog_types::{BrokerGroupId, FlushPolicy, Offset, Term, TimestampMs, TopicPartition};
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::activity::Volume;
+use crate::api::lite::{LightMessage, LightPull, LightPulled, LightQueue, LightQueueView};
+use crate::api::{ItemResult, Redirect, RunningConsumers};
+use crate::delivery::PopService;
+use crate::error::BrokerError;
+use crate::group::{holder_of, holders_of, redirect_of};
+use crate::message::filter::CompiledFilter;
+use crate::partition::leader_query::{Leader, LeaderQuery, ask};
+use crate::partition::read::reader::LongPoll;
+use crate::partition::read::records::{self, DECOMPRESSED_BYTES_MAX};
+use crate::replica::{PARK_MAX, Replica, disk_read};
+use crate::tiering::cache::{LOAD_WAIT, ReadResult, until_loaded};
+
+/// Maximum index rows per read, and maximum deletions per command.
+const ROWS_MAX: usize = 1_024;
+/// Poll interval behind an open Kafka transaction, whose end wakes no pull.
+const UNSTABLE_PAUSE: Duration = Duration::from_millis(20);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
+/// An unchanged offset is committed again after this time, so that it does not expire.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3_600);
+
+impl PopService {
+    /// Reads a light queue. Empty on timeout. A queue that does not exist is empty.
+    ///
+    /// # Errors
+    /// `OffsetOutOfRange`, also with the offset of a pending reset as the range; `InvalidRequest` for a filter that cannot be parsed.
+    pub async fn pull_light(&self, pull: LightPull) -> ItemResult<LightPulled> {
+        let filter = CompiledFilter::new(&pull.filter)?;
+        let mut poll = LongPoll::new(pull.wait_max, None);
+        let mut offset = pull.offset;
+        loop {
+            let wakeup = self.lite.wakeup(&pull.queue.name).notified();
+            let (replica, term) = led(self, pull.broker_group).await?;
+            let Range { start, end } = offsets(&replica, &pull.queue)?;
+            match advance_reset(self, &replica, &pull).await? {
+                // A broadcasting consumer of Java 4 forgets the offset that an error names.
+                Some(Redirect { to, is_first: false }) if pull.broadcasting_client.is_some() => {
+                    return Ok(LightPulled { messages: Vec::new(), next_offset: to, offsets: start..end });
+                }
+                Some(Redirect { to, .. }) => {
+                    return Err(BrokerError::OffsetOutOfRange { found: offset.0, start: to.0, end_inclusive: to.0 });
+                }
+                None => {}
+            }
+            if !(start..=end).contains(&offset) {
+                return Err(BrokerError::OffsetOutOfRange { found: offset.0, start: start.0, end_inclusive: end.0 });
+            }
+            let mut pulled = LightPulled { messages: Vec::new(), next_offset: offset, offsets: start..end };
+            let mut has_miss = false;
+            if offset < end {
+                let filled = disk_read::cold(|| fill(self, &replica, term, &pull, &filter, &mut pulled)).await;
+                // Return the messages before an unreadable one.
+                if pulled.messages.is_empty()
+                    && let Err(error) = filled
+                {
+                    poll.set_error(error)?;
+                    has_miss = true;
+                }
+            }
+            if !pulled.messages.is_empty() || poll.has_expired() {
+                return Ok(pulled);
+            }
+            let pause_max = match pulled.next_offset {
+                _ if has_miss => LOAD_WAIT,
+                next if next >= end => pull.wait_max,
+                next if next > offset => Duration::ZERO,
+                _ => UNSTABLE_PAUSE,
+            };
+            offset = pulled.next_offset;
+            poll.wait_for(wakeup, pause_max).await;
+        }
+    }
+
+    /// The retained offsets of a light queue.
+    ///
+    /// # Errors
+    /// `NotLeader`.
+    pub async fn light_offsets(&self, broker_group: BrokerGroupId, queue: &LightQueue) -> ItemResult<Range<Offset>> {
+        offsets(&led(self, broker_group).await?.0, queue)
+    }
+
+    /// When the message at an offset of a light queue arrived; `None` if consumers cannot read it.
+    ///
+    /// # Errors
+    /// `NotLeader`.
+    pub async fn light_arrival(
+        &self,
+        broker_group: BrokerGroupId,
+        queue: &LightQueue,
+        offset: Offset,
+    ) -> ItemResult<Option<TimestampMs>> {
+        let (replica, term) = led(self, broker_group).await?;
+        if !offsets(&replica, queue)?.contains(&offset) {
+            return Ok(None);
+        }
+        let find = || -> ReadResult<Option<TimestampMs>> {
+            let tables = replica.tables();
+            match reader::light_message(&*tables, queue, offset)? {
+                Some(row) if super::retention::is_retained(&*tables, row)? => {
+                    let source = self.partitions.reader_by_id(row.partition)?;
+                    let stable_end = source.leader_offsets(term)?.last_stable_offset;
+                    let record = if row.offset < stable_end { source.record_at(row.offset, stable_end)? } else { None };
+                    Ok(record.map(|record| record.arrival))
+                }
+                Some(_) | None => Ok(None),
+            }
+        };
+        until_loaded(|| disk_read::cold(find)).await
+    }
+
+    /// The offset that a group of pull consumers has committed in a light queue.
+    ///
+    /// # Errors
+    /// `NotLeader`.
+    pub async fn light_committed(
+        &self,
+        broker_group: BrokerGroupId,
+        queue: &LightQueue,
+        group: &GroupId,
+    ) -> ItemResult<Option<Offset>> {
+        let (replica, _) = led(self, broker_group).await?;
+        Ok(committed(&*replica.tables(), queue, group)?.map(|commit| commit.offset))
+    }
+
+    /// Commits the offset of a group of pull consumers. It stores nothing for a queue that does not exist, and ignores an
+    /// offset beyond the end, which belongs to an expired queue with this name.
+    ///
+    /// # Errors
+    /// `NotLeader`; `InvalidRequest` if the queue has too many groups.
+    pub async fn commit_light(
+        &self,
+        broker_group: BrokerGroupId,
+        queue: &LightQueue,
+        group: &GroupId,
+        offset: Offset,
+    ) -> ItemResult<()> {
+        let (replica, _) = led(self, broker_group).await?;
+        let row = reader::light_queue(&*replica.tables(), queue)?;
+        let Some(seen) = row.filter(|row| (Offset(0)..=row.end).contains(&offset)) else { return Ok(()) };
+        let (now, retention) = (replica.clock().now(), self.settings.offsets_retention);
+        let fresh_from = now - REFRESH_INTERVAL.min(retention / 4);
+        let known = committed(&*replica.tables(), queue, group)?;
+        if known.is_some_and(|known| known.offset == offset && known.at >= fresh_from) {
+            return Ok(());
+        }
+        let keep_from = self.replicas.expiry_time().map_or(TimestampMs(0), |now| now - retention);
+        let action = LightAction::Commit { group: group.clone(), offset, now, keep_from };
+        let change = LightChange { queue: queue.clone(), seen, action };
+        propose(self, broker_group, vec![change]).await.map(drop)
+    }
+
+    /// Resets a group of pull consumers. The reset is pending until they have followed it (ADR 0053).
+    ///
+    /// # Errors
+    /// As [`Self::commit_light`].
+    pub async fn reset_light(
+        &self,
+        broker_group: BrokerGroupId,
+        queue: &LightQueue,
+        group: &GroupId,
+        offset: Offset,
+        running: &RunningConsumers,
+    ) -> ItemResult<()> {
+        let (replica, _) = led(self, broker_group).await?;
+        let Some(seen) = reader::light_queue(&*replica.tables(), queue)? else { return Ok(()) };
+        let (holders, redirects) = holders_of(group, running);
+        let new = Some(LightCommit { offset, at: replica.clock().now(), redirects: Some(redirects) });
+        let mut changes = Vec::new();
+        for group in holders {
+            let action = LightAction::Replace { group, expected: None, new };
+            changes.push(LightChange { queue: queue.clone(), seen, action });
+        }
+        propose(self, broker_group, changes).await?;
+        self.lite.wakeup(&queue.name).notify_waiters();
+        Ok(())
+    }
+
+    /// Deletes a group's committed offsets in the light queues of a broker group, on any node. Returns whether it had any.
+    ///
+    /// # Errors
+    /// `LeaderNotAvailable`, `RequestTimedOut`.
+    pub fn delete_light_commits<'a>(
+        &'a self,
+        group: &'a GroupId,
+        host: BrokerGroupId,
+    ) -> BoxFuture<'a, ItemResult<bool>> {
+        Box::pin(async move {
+            let (deadline, mut changes) = (Instant::now() + COMMIT_TIMEOUT, Vec::new());
+            for (queue, seen) in ask(&self.replicas, host, FindLightCommits(group.clone()), deadline).await? {
+                let action = LightAction::Replace { group: group.clone(), expected: None, new: None };
+                changes.push(LightChange { queue, seen, action });
+            }
+            for chunk in changes.chunks(ROWS_MAX) {
+                propose(self, host, chunk.to_vec()).await?;
+            }
+            Ok(!changes.is_empty())
+        })
+    }
+
+    /// At most `limit` lite topics of a partition, or light message queues, by name and starting at `from`.
+    ///
+    /// # Errors
+    /// `NotLeader`.
+    pub fn light_queues<'a>(
+        &'a self,
+        broker_group: BrokerGroupId,
+        parent: Option<TopicPartition>,
+        from: &'a str,
+        limit: usize,
+        group: Option<&'a GroupId>,
+    ) -> BoxFuture<'a, ItemResult<Vec<LightQueueView>>> {
+        Box::pin(async move {
+            let tables = led(self, broker_group).await?.0.tables();
+            let list = || -> Result<Vec<LightQueueView>, StateError> {
+                let queues = reader::light_queues(&*tables, &LightQueue { parent, name: from.to_owned() }, limit)?;
+                let queues = queues.into_iter().take_while(|(queue, _)| queue.parent == parent);
+                let progress = group.map(|group| Progress::read(&*tables, parent, group)).transpose()?;
+                queues.map(|(queue, row)| view(&*tables, queue, row, progress.as_ref())).collect()
+            };
+            Ok(disk_read::cold(list).await?)
+        })
+    }
+}
+
+/// Returns the light queues in which a group has committed an offset.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct FindLightCommits(GroupId);
+
+impl LeaderQuery for FindLightCommits {
+    const NAME: &'static str = "pop.find_light_commits";
+    type Response = Vec<(LightQueue, LightQueueRow)>;
+
+    async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
+        Ok(disk_read::cold(|| reader::light_queues_of_group(&*leader.replica.tables(), &self.0)).await?)
+    }
+}
+
+/// The replica of a broker group that this node leads under a valid lease, and its term.
+async fn led(service: &PopService, broker_group: BrokerGroupId) -> ItemResult<(Arc<Replica>, Term)> {
+    let replica = service.replicas.get(broker_group)?;
+    let term = replica.served_term(Instant::now() + PARK_MAX).await?.number;
+    if replica.group().lease_is_valid(term) { Ok((replica, term)) } else { Err(replica.not_leader()) }
+}
+
+async fn propose(service: &PopService, host: BrokerGroupId, changes: Vec<LightChange>) -> ItemResult<Response> {
+    let command = Command::Partitions(PartitionCommand::LightQueues(changes));
+    match Box::pin(service.replicas.propose(host, &command, FlushPolicy::Now, Instant::now() + COMMIT_TIMEOUT)).await? {
+        Response::Invalid(reason) => Err(BrokerError::InvalidRequest(reason)),
+        response => Ok(response),
+    }
+}
+
+/// Counts a redirect of the consumer's pending reset, or ends the reset.
+async fn advance_reset(service: &PopService, replica: &Replica, pull: &LightPull) -> ItemResult<Option<Redirect>> {
+    let own = pull.broadcasting_client.as_deref().map(|client| holder_of(&pull.group, client));
+    let group = own.as_ref().unwrap_or(&pull.group);
+    let expected = committed(&*replica.tables(), &pull.queue, group)?;
+    let Some(LightCommit { offset, at, redirects: Some(count) }) = expected else { return Ok(None) };
+    let Some(seen) = reader::light_queue(&*replica.tables(), &pull.queue)? else { return Ok(None) };
+    let redirect = redirect_of(offset, count, pull.offset);
+    let redirects = redirect.map(|_| count + 1);
+    // A broadcasting consumer never commits, so its offset goes with the reset.
+    let new = (redirect.is_some() || own.is_none()).then_some(LightCommit { offset, at, redirects });
+    let action = LightAction::Replace { group: group.clone(), expected, new };
+    match propose(service, pull.broker_group, vec![LightChange { queue: pull.queue.clone(), seen, action }]).await? {
+        // Another request came first. The error is transient, so the pull is repeated.
+        Response::Unchanged => Err(BrokerError::LeaderNotAvailable),
+        _ => Ok(redirect),
+    }
+}
+
+fn offsets(replica: &Replica, queue: &LightQueue) -> ItemResult<Range<Offset>> {
+    let row = reader::light_queue(&*replica.tables(), queue)?.unwrap_or_default();
+    Ok(row.start..row.end)
+}
+
+fn committed(tables: &dyn TableReader, queue: &LightQueue, group: &GroupId) -> Result<Option<LightCommit>, StateError> {
+    Ok(reader::light_commits(tables, queue)?.0.remove(group))
+}
+
+/// A group's stored pop state in a partition, with the partition's offsets.
+struct Progress<'a> {
+    group: &'a GroupId,
+    /// It applies to the lite topics without their own cursor.
+    cursor: Option<Offset>,
+    /// The first unacknowledged delivery of each lite topic, by the hash of its name.
+    first_pending: BTreeMap<u64, Offset>,
+}
+
+impl<'a> Progress<'a> {
+    fn read(tables: &dyn TableReader, parent: Option<TopicPartition>, group: &'a GroupId) -> Result<Self, StateError> {
+        let state = parent.map(|parent| reader::pop_state(tables, parent, group)).transpose()?.unwrap_or_default();
+        let mut first_pending: BTreeMap<u64, Offset> = BTreeMap::new();
+        for message in state.deliveries.iter().flat_map(|(_, row)| &row.messages) {
+            if let Some(order) = message.order {
+                let first = first_pending.entry(order).or_insert(message.offset);
+                *first = message.offset.min(*first);
+            }
+        }
+        Ok(Self { group, cursor: state.cursor.map(|row| row.offset), first_pending })
+    }
+
+    fn consumed(
+        &self,
+        tables: &dyn TableReader,
+        queue: &LightQueue,
+        row: LightQueueRow,
+    ) -> Result<Option<Offset>, StateError> {
+        let own =
+            queue.parent.map_or(Ok(None), |parent| reader::lite_cursor(tables, parent, self.group, &queue.name))?;
+        match self.first_pending.get(&order_of(queue.name.as_bytes())).copied().or(own).or(self.cursor) {
+            Some(position) => reader::lite_offset(tables, queue, row, position).map(Some),
+            None => Ok(committed(tables, queue, self.group)?.map(|commit| commit.offset)),
+        }
+    }
+}
+
+fn view(
+    tables: &dyn TableReader,
+    queue: LightQueue,
+    row: LightQueueRow,
+    progress: Option<&Progress<'_>>,
+) -> Result<LightQueueView, StateError> {
+    let consumed = progress.map_or(Ok(None), |progress| progress.consumed(tables, &queue, row))?;
+    Ok(LightQueueView { name: queue.name, offsets: row.start..row.end, last_arrival: row.appended, consumed })
+}
+
+/// Adds the matching messages of one page of the index.
+fn fill(
+    service: &PopService,
+    replica: &Replica,
+    term: Term,
+    pull: &LightPull,
+    filter: &CompiledFilter,
+    pulled: &mut LightPulled,
+) -> ReadResult<()> {
+    let (tables, limit) = (replica.tables(), (pull.count_max as usize).clamp(1, ROWS_MAX));
+    let mut pulled_bytes = 0;
+    for (queue_offset, row) in reader::light_messages(&*tables, &pull.queue, pulled.next_offset, limit)? {
+        // The index outlives deleted records until the next retention check.
+        if super::retention::is_retained(&*tables, row)? {
+            let source = service.partitions.reader_by_id(row.partition)?;
+            source.topic.check_readable(row.partition.partition)?;
+            let stable_end = source.leader_offsets(term)?.last_stable_offset;
+            if row.offset >= stable_end || queue_offset >= pulled.offsets.end {
+                break;
+            }
+            let record = source.record_at(row.offset, stable_end)?;
+            if let Some(record) = record.filter(|record| filter.matches(&source.topic.row.config, record)) {
+                pulled_bytes += records::size_bytes(&record);
+                service.partitions.count_consumed(
+                    &source,
+                    Some(&pull.group),
+                    std::iter::once(Volume::of_record(&record)),
+                );
+                pulled.messages.push(LightMessage { queue_offset, partition: row.partition, record });
+            }
+        }
+        pulled.next_offset = queue_offset.plus(1);
+        if pulled_bytes >= pull.bytes_max.min(DECOMPRESSED_BYTES_MAX) {
+            break;
+        }
+    }
+    Ok(())
+}

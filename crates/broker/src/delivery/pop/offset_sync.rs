@@ -1,0 +1,266 @@
+//! Sync of pop progress with committed offsets. Kafka's group tools can thus show the lag of RocketMQ groups and reset
+//! their offsets.
+//!
+//! ```text
+//!              every few seconds
+//! queue ── first message that is not settled ──▶ coordinator: committed offset, marked as ours
+//!   ▲                                                 │
+//!   └──────── seek ◀── committed externally ◀─────────┘
+//! ```
+//!
+//! While a group has Kafka members, they own its committed offsets, and the sync is off in both directions.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_record::group::{CommittedOffset, GroupId};
+use duolog_state::command::{Command, GroupCommand, PopUpdate, Progress};
+use duolog_state::{Response, reader};
+use duolog_types::{BrokerGroupId, FlushPolicy, Offset, TimestampMs, TopicPartition};
+use futures_util::future::{BoxFuture, join_all};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+
+use super::ack::{LedQueue, led};
+use crate::api::ItemResult;
+use crate::delivery::{PopService, lite};
+use crate::group::resume_offset;
+use crate::group::stored_offsets::{ReadOffsets, StoredOffset};
+use crate::metadata::consumers;
+use crate::partition::leader_query::ask;
+use crate::replica::term::LeaderTerm;
+use crate::replica::term::published::{PublishedOffset, own_commit};
+use crate::replica::term::queues::{Queue, QueueHandle};
+use crate::replica::{PARK_MAX, Replica};
+
+const TIMEOUT: Duration = Duration::from_secs(4);
+/// The most queues in one query of a coordinator.
+const QUERY_QUEUES_MAX: usize = 1_024;
+/// Poll interval during a seek. Until the seek is published, a new leader would repeat it.
+const SEEK_INTERVAL: Duration = Duration::from_millis(200);
+/// An active group refreshes its offsets at least this often, and at least four times per retention period.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3_600);
+/// Interval of the scan for expired consumers of broadcasting groups.
+pub(crate) const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Runs until the term ends.
+pub(crate) async fn publish(service: PopService, term: Arc<LeaderTerm>, reset_applied: Arc<Notify>) {
+    let mut tick = term.ticks(service.settings.consumer_offset_interval);
+    let mut reset = pin!(reset_applied.notified());
+    loop {
+        tokio::select! {
+            biased;
+            () = &mut reset => reset.set(reset_applied.notified()),
+            _ = tick.tick() => {}
+        }
+        let mut commits: BTreeMap<GroupId, Vec<Published>> = BTreeMap::new();
+        let mut is_seeking = false;
+        for (handle, stored) in with_stored_offsets(&service, term.queues.all()).await {
+            let mut queue = handle.lock().await;
+            let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
+            match sync_queue(&service, &term, &mut queue, stored) {
+                Ok(Some((seen, offset))) => {
+                    drop(queue);
+                    commits.entry(group).or_default().push(Published { partition, seen, offset, handle });
+                }
+                Ok(None) => is_seeking |= queue.seeking.is_some(),
+                Err(error) => {
+                    tracing::debug!(consumer_group = %group, %partition, %error, "failed to sync consumer group progress");
+                }
+            }
+        }
+        for (group, published) in commits {
+            commit(&service, group, published).await;
+        }
+        if is_seeking {
+            tick.reset_after(SEEK_INTERVAL.min(tick.period()));
+        }
+    }
+}
+
+/// Adds the committed offset to each queue. It leaves out the queues whose coordinator does not respond.
+///
+/// A local replica would not do: it may still have a commit that is older than the one at which a queue was loaded.
+async fn with_stored_offsets(service: &PopService, queues: Vec<QueueHandle>) -> Vec<(QueueHandle, StoredOffset)> {
+    let mut by_coordinator: BTreeMap<BrokerGroupId, BTreeMap<_, QueueHandle>> = BTreeMap::new();
+    for handle in queues {
+        let queue = handle.lock().await;
+        if let Ok(coordinator) = service.metadata.coordinating_group(&queue.pop.group().0) {
+            let key = (queue.pop.group().clone(), queue.pop.partition());
+            by_coordinator.entry(coordinator).or_default().insert(key, handle.clone());
+        }
+    }
+    let (deadline, mut handles, mut queries) = (Instant::now() + PARK_MAX, Vec::new(), Vec::new());
+    for (coordinator, queues) in by_coordinator {
+        for chunk in Vec::from_iter(queues).chunks(QUERY_QUEUES_MAX) {
+            let (keys, asked): (Vec<_>, Vec<_>) = chunk.iter().cloned().unzip();
+            handles.push(asked);
+            queries.push(ask(&service.replicas, coordinator, ReadOffsets(keys), deadline));
+        }
+    }
+    let responses = join_all(queries).await;
+    handles
+        .into_iter()
+        .zip(responses)
+        .flat_map(|(asked, stored)| asked.into_iter().zip(stored.unwrap_or_default()))
+        .collect()
+}
+
+struct Published {
+    partition: TopicPartition,
+    /// The committed offset at the time of the scan.
+    seen: Option<CommittedOffset>,
+    offset: Offset,
+    handle: QueueHandle,
+}
+
+/// Seeks to an external commit. Returns the committed offset and the progress if there is progress to publish.
+fn sync_queue(
+    service: &PopService,
+    term: &LeaderTerm,
+    queue: &mut Queue,
+    StoredOffset { committed: seen, has_members }: StoredOffset,
+) -> ItemResult<Option<(Option<CommittedOffset>, Offset)>> {
+    // Keep an external commit until the seek completes. If the seek fails, the reloaded queue follows the commit again.
+    if let Some(response) = &mut queue.seeking {
+        if response.try_recv().is_err() {
+            return Ok(None);
+        }
+        queue.seeking = None;
+    }
+    let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
+    if has_members {
+        return Ok(None);
+    }
+    let now = term.replica.clock().now();
+    // A fast clock may have been corrected.
+    queue.published.since = queue.published.since.min(now);
+    if let Some(sought) = seen.as_ref().filter(|found| queue.published.is_new_commit(found)) {
+        tracing::info!(consumer_group = %group, %partition, offset = %sought.offset, "resetting a consumer group to an externally committed offset");
+        let update = queue.pop.seek(resume_offset(&term.replica, partition, sought)?, now);
+        queue.published = PublishedOffset::nothing(queue.published.since, Some(sought), now);
+        queue.seeking = Some(submit(service, term, queue, update));
+        queue.is_used = false;
+        return Ok(None);
+    }
+    // The group may have changed from pop to pull. Its consumers then need the pending reset.
+    if !queue.is_used && seen.as_ref().is_some_and(|found| found.redirects().is_some()) {
+        return Ok(None);
+    }
+    let progress = lite::progress(service, term, queue, seen.as_ref())?.unwrap_or_else(|| queue.pop.progress());
+    let interval = REFRESH_INTERVAL.min(service.settings.offsets_retention / 4);
+    if queue.is_used && now >= queue.published.alive + interval {
+        queue.is_used = false;
+        queue.published.alive = now;
+        let update = queue.pop.touch(now);
+        drop(submit(service, term, queue, update));
+        // Commit again, so that the offset does not expire while the group waits for messages.
+        return Ok(Some((seen, progress)));
+    }
+    if queue.published.offset == Some(progress) {
+        return Ok(None);
+    }
+    if queue.pop.has_moved() {
+        // Published progress must not regress under the next leader.
+        let update = queue.pop.touch(now);
+        drop(submit(service, term, queue, update));
+    }
+    Ok(Some((seen, progress)))
+}
+
+/// On failure the queue is reloaded and scanned again.
+fn submit(service: &PopService, term: &LeaderTerm, queue: &Queue, update: PopUpdate) -> oneshot::Receiver<()> {
+    let response = term.queues.submit(queue, update);
+    term.replica.purgatory().wake_one(queue.pop.partition(), queue.pop.group());
+    service.lite.wake_group(queue.pop.partition().topic, queue.pop.group());
+    response
+}
+
+async fn commit(service: &PopService, group: GroupId, published: Vec<Published>) {
+    let commit_timestamp = service.replicas.clock().now();
+    let progress = |at: &Published| Progress {
+        partition: at.partition,
+        seen: at.seen.clone(),
+        now: own_commit(at.offset, commit_timestamp),
+    };
+    let progress = published.iter().map(progress).collect();
+    let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });
+    let Ok(coordinator) = service.metadata.coordinating_group(&group.0) else { return };
+    match service.replicas.propose(coordinator, &command, FlushPolicy::Now, Instant::now() + TIMEOUT).await {
+        // An external commit won, or the first response was lost. The next scan retries.
+        Ok(Response::Unchanged) => {}
+        Ok(_) => {
+            for at in published {
+                at.handle.lock().await.published.offset = Some(at.offset);
+            }
+        }
+        Err(error) => {
+            tracing::debug!(consumer_group = %group, %error, "failed to publish consumer group progress; will retry");
+        }
+    }
+}
+
+impl PopService {
+    /// Deletes a group's cursors and deliveries in a broker group that this node leads.
+    ///
+    /// # Errors
+    /// `NotLeader`, `LeaderNotAvailable`, `Storage`.
+    pub fn delete_progress<'a>(&'a self, group: &'a GroupId, host: BrokerGroupId) -> BoxFuture<'a, ItemResult<()>> {
+        Box::pin(async move {
+            let replica = self.replicas.get(host)?;
+            replica.served_term(Instant::now() + PARK_MAX).await?;
+            for partition in replica.hosted_partitions() {
+                let cursor = reader::pop_cursor(&*replica.tables(), partition, group)?;
+                if cursor.is_some() {
+                    let LedQueue { term, handle, .. } = led(self, group, partition).await?;
+                    term.delete_queue(&mut *handle.lock().await).await?;
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+/// The consumers of broadcasting groups that have been idle in a partition for the offset retention time.
+pub(crate) fn idle_consumers(
+    service: &PopService,
+    replica: &Replica,
+    now: TimestampMs,
+) -> ItemResult<Vec<(GroupId, TopicPartition)>> {
+    let before = now - service.settings.offsets_retention;
+    let catalog = service.metadata.catalog();
+    let tables = replica.tables();
+    let mut idle = Vec::new();
+    for topic in catalog.topics() {
+        let hosted = topic.hosted_by(replica.id()).unwrap_or_default();
+        for partition in hosted.iter().map(|&partition| TopicPartition { topic: topic.id, partition }) {
+            for group in reader::pop_groups(&*tables, partition)? {
+                let cursor = reader::pop_cursor(&*tables, partition, &group)?;
+                let is_idle = cursor.is_none_or(|cursor| cursor.at < before);
+                if is_idle && consumers::broadcasting(&catalog, &group).is_some() {
+                    idle.push((group, partition));
+                }
+            }
+        }
+    }
+    Ok(idle)
+}
+
+/// Deletes the queues of the [`idle_consumers`].
+pub(crate) async fn expire_idle(service: PopService, term: Arc<LeaderTerm>) {
+    if let Err(error) = delete_idle(&service, &term.replica).await {
+        tracing::error!(broker_group = %term.replica.id(), %error, "failed to scan for idle consumers");
+    }
+}
+
+async fn delete_idle(service: &PopService, replica: &Replica) -> ItemResult<()> {
+    let Some(now) = service.replicas.expiry_time() else { return Ok(()) };
+    for (group, partition) in idle_consumers(service, replica, now)? {
+        tracing::info!(consumer_group = %group, %partition, "expiring an idle consumer of a broadcasting group");
+        let LedQueue { term, handle, .. } = led(service, &group, partition).await?;
+        term.delete_queue(&mut *handle.lock().await).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,133 @@
+//! The pause of expiry, and what is deleted when it ends (ADR 0074).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use duolog_replication::{Call, CallOptions, CallResult};
+use duolog_state::command::{CatalogCommand, Command};
+use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, TopicPartition};
+use futures_util::future::{BoxFuture, join_all};
+use serde::{Deserialize, Serialize};
+
+use crate::api::ItemResult;
+use crate::clock::{POLL_INTERVAL, deadline};
+use crate::delivery::{idle_consumers, overdue_lite_topics};
+use crate::error::BrokerError;
+use crate::group::{Coordinator, overdue_offsets};
+use crate::node::Broker;
+use crate::partition::retention::overdue_records;
+use crate::replica::{PARK_MAX, disk_read};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What can be overdue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum OverdueKind {
+    /// The records of a topic.
+    Records,
+    /// The committed offsets of a consumer group.
+    Offsets,
+    /// The lite topics of a topic.
+    LiteTopics,
+    /// The half messages and prepared records of a topic.
+    HalfMessages,
+}
+
+/// What has passed its time limit.
+#[derive(Debug, Default)]
+pub struct Overdue {
+    /// By kind, and by the name of the topic or group.
+    pub counts: BTreeMap<(OverdueKind, String), u64>,
+    /// The broker groups that are not counted, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+impl Broker {
+    /// Whether a restore or an operator has paused all expiry by time.
+    #[must_use]
+    pub fn is_expiry_paused(&self) -> bool {
+        self.0.replicas.is_expiry_paused()
+    }
+
+    /// Pauses or resumes expiry in the whole cluster.
+    ///
+    /// # Errors
+    /// `InvalidRequest` at feature level 1; `RequestTimedOut`.
+    pub fn set_expiry_paused(&self, is_paused: bool) -> BoxFuture<'_, ItemResult<()>> {
+        Box::pin(async move {
+            let (replicas, deadline) = (&self.0.replicas, deadline(TIMEOUT));
+            if replicas.cluster.feature_level(BrokerGroupId::SYSTEM) < FeatureLevel::SECOND {
+                let reason = "the switch of expiry needs feature level 2: run `duolog cluster upgrade`. At level 1, a \
+                              node pauses expiry while its config has bucket.restore";
+                return Err(BrokerError::InvalidRequest(reason.to_owned()));
+            }
+            let command = Command::Catalog(CatalogCommand::SetExpiry { is_paused });
+            replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await?;
+            // The caller's next request to this node sees the change.
+            while self.is_expiry_paused() != is_paused && tokio::time::Instant::now() < deadline {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            Ok(())
+        })
+    }
+
+    /// What the next checks delete, unless expiry is paused.
+    ///
+    /// # Errors
+    /// This node has not loaded the catalog yet.
+    pub fn overdue(&self) -> BoxFuture<'_, ItemResult<Overdue>> {
+        Box::pin(async move {
+            let (groups, mut overdue) = (self.0.metadata.data_groups()?, Overdue::default());
+            let responses = join_all(groups.iter().map(|id| self.calls().call_leader(*id, FindOverdue(*id)))).await;
+            for (id, response) in groups.iter().zip(responses) {
+                match response {
+                    Ok(found) => {
+                        for (kind, name, count) in found {
+                            *overdue.counts.entry((kind, name)).or_default() += count;
+                        }
+                    }
+                    Err(error) => overdue.warnings.push(format!("broker group {id} is not counted: {error}")),
+                }
+            }
+            Ok(overdue)
+        })
+    }
+}
+
+/// Runs the scans of a data group at its leader, and deletes nothing.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindOverdue(BrokerGroupId);
+
+impl Call for FindOverdue {
+    const NAME: &'static str = "expiry.find_overdue";
+    type Service = Broker;
+    type Response = Vec<(OverdueKind, String, u64)>;
+
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(TIMEOUT)
+    }
+
+    async fn serve(self, Broker(services): &Broker) -> CallResult<Self> {
+        let replica = services.replicas.get(self.0)?;
+        replica.served_term(deadline(PARK_MAX)).await?;
+        let (now, catalog) = (replica.clock().now(), services.metadata.catalog());
+        let retention = services.settings.offsets_retention;
+        let mut offsets = overdue_offsets(&services.groups, &Coordinator::of(replica.clone()), now, retention).await?;
+        let named = |kind, (partition, count): (TopicPartition, u64)| {
+            Some((kind, catalog.by_id(partition.topic)?.row.name.clone(), count))
+        };
+        disk_read::cold(|| {
+            offsets.extend(idle_consumers(&services.pop, &replica, now)?.into_iter().map(|(group, _)| (group, 1)));
+            let mut found =
+                Vec::from_iter(offsets.into_iter().map(|(group, count)| (OverdueKind::Offsets, group.0, count)));
+            let records = overdue_records(&replica, now)?;
+            found.extend(records.into_iter().filter_map(|count| named(OverdueKind::Records, count)));
+            let lite_topics = overdue_lite_topics(&services.pop, &replica, now)?;
+            found.extend(lite_topics.into_iter().filter_map(|count| named(OverdueKind::LiteTopics, count)));
+            let half_messages = services.deferred.overdue(&replica, now)?;
+            found.extend(half_messages.into_iter().map(|topic| (OverdueKind::HalfMessages, topic, 1)));
+            Ok(found)
+        })
+        .await
+    }
+}

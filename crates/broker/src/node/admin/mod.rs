@@ -1,0 +1,3 @@
+//! The operations of an administrator that span services or nodes.
+
+pub(crate) mod expiry;
