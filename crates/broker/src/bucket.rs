@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_bucket::Objects;
-use duolog_replication::{Call, CallOptions, CallResult, CallService};
+use duolog_replication::{Call, CallError, CallOptions, CallResult, CallService};
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_state::{Response, reader};
 use duolog_types::bucket::{BucketState, ObjectRef};
@@ -17,9 +17,7 @@ use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::api::ItemResult;
-use crate::api::bucket::BackupError;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::replica::manager::ReplicaManager;
 
 /// Timeout of a read and of a change of the replicated state. It spans an election.
@@ -29,6 +27,41 @@ const CONFIRMATION_TTL: Duration = Duration::from_secs(30);
 const MARKER: &[u8] = b"Duolog reads this object to check that all nodes use the same bucket. Do not delete it.\n";
 pub(crate) const OTHER_WRITER: &str = "the bucket has work of this cluster that its catalog does not know, so nothing is deleted: \
     the cluster went back in time, or a copy of it uses the bucket; stop any copy, and run `duolog backup adopt-bucket`";
+
+/// Why an operation on backups or on the bucket failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum BackupError {
+    /// There is no such backup or job.
+    #[error("{0}")]
+    NotFound(String),
+    /// The request is not allowed, or the node has no bucket.
+    #[error("{0}")]
+    Invalid(String),
+    /// The bucket or a disk failed, or other work interfered.
+    #[error("{0}")]
+    Failed(String),
+    /// A request within the cluster failed.
+    #[error(transparent)]
+    Broker(#[from] BrokerError),
+}
+
+impl From<CallError> for BackupError {
+    fn from(error: CallError) -> Self {
+        Self::Broker(error.into())
+    }
+}
+
+impl From<std::io::Error> for BackupError {
+    fn from(error: std::io::Error) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<duolog_bucket::BucketError> for BackupError {
+    fn from(error: duolog_bucket::BucketError) -> Self {
+        Self::Failed(error.message)
+    }
+}
 
 impl ReplicaManager {
     /// The row as this node has applied it.

@@ -5,7 +5,18 @@ use std::time::Duration;
 use duolog_security::secrets::SecretsKey;
 use duolog_types::User;
 
-use crate::api::{BrokerConfigValue, DelayLevels};
+use crate::message::delay_levels::DelayLevels;
+
+/// A config of this node as DescribeConfigs shows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BrokerConfigValue {
+    /// Kafka's name.
+    pub name: &'static str,
+    /// The effective value.
+    pub value: String,
+    /// The default value; `None` if the setting is required.
+    pub default: Option<String>,
+}
 
 /// Settings of a node's broker. Every interval must be above zero.
 #[derive(Debug, Clone)]

@@ -3,8 +3,11 @@
 use std::fmt::Display;
 
 use duolog_state::StateError;
-use duolog_types::{LeaderEpoch, NodeId};
+use duolog_types::{LeaderEpoch, NodeId, ScramMechanism};
 use serde::{Deserialize, Serialize};
+
+/// The result of an operation on one item.
+pub type ItemResult<T> = Result<T, BrokerError>;
 
 /// Why an operation on one item failed. Calls between nodes encode a variant by its position, so new ones go last.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -241,4 +244,24 @@ impl BrokerError {
             _ => false,
         }
     }
+}
+
+/// Why a user was not changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum UserError {
+    /// There is no such user.
+    #[error("user {0:?} does not exist")]
+    Unknown(String),
+    /// The user already exists.
+    #[error("user {0:?} already exists")]
+    Exists(String),
+    /// The verifier to delete does not exist.
+    #[error("user {0:?} has no credential for {mechanism}", mechanism = .1.name())]
+    NoVerifier(String, ScramMechanism),
+    /// An invalid name or credential.
+    #[error("{0}")]
+    Invalid(String),
+    /// The catalog is unavailable.
+    #[error(transparent)]
+    Broker(#[from] BrokerError),
 }

@@ -6,7 +6,6 @@
 //! therefore returns a boxed future (ADR 0040).
 #![warn(missing_docs)]
 
-pub mod activity;
 pub mod api;
 mod backup;
 mod bucket;
@@ -20,6 +19,7 @@ mod group;
 mod log_start;
 mod message;
 mod metadata;
+mod monitoring;
 mod node;
 mod partition;
 mod quota;
@@ -27,7 +27,6 @@ mod replica;
 mod tiering;
 mod transaction;
 
-pub use api::UserError;
 pub use backup::BucketService;
 pub use config::{BootstrapUser, Settings};
 pub use controller::Controller;
@@ -40,17 +39,18 @@ pub use delivery::share::ShareConnection;
 pub use duolog_replication::{
     Backoff, Call, CallError, CallOptions, CallResult, CallService, Calls, Gathered, Traffic,
 };
+pub use error::UserError;
 pub use error::{BrokerError, StorageError};
 pub use group::GroupCoordinator;
 pub use metadata::authorizer::Authorizer;
 pub use metadata::cache::MetadataCache;
+pub use monitoring::{activity, prometheus};
 pub use node::Broker;
 pub use node::admin::expiry::{Overdue, OverdueKind};
-pub use node::monitoring::exposure::{LedExposure, TopicDurability};
-pub use node::monitoring::group_overview::{GroupOverview, GroupProgress, MemberOverview, RebalanceProtocol};
-pub use node::monitoring::log_status::LogStatus;
-pub use node::monitoring::prometheus;
-pub use node::monitoring::ranges::{PartitionRange, Ranges};
+pub use node::reports::exposure::{LedExposure, TopicDurability};
+pub use node::reports::group_overview::{GroupOverview, GroupProgress, MemberOverview, RebalanceProtocol};
+pub use node::reports::log_status::LogStatus;
+pub use node::reports::ranges::{PartitionRange, Ranges};
 #[cfg(feature = "test-util")]
 pub use node::term_probe::TermProbe;
 pub use partition::PartitionService;

@@ -13,7 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
-use crate::node::monitoring::prometheus::{Histogram, Indexed};
+use crate::monitoring::prometheus::{Histogram, Indexed};
 
 /// How much unused quota a bucket saves. Kafka's default measurement window allows the same burst.
 const BURST: Duration = Duration::from_secs(10);

@@ -9,7 +9,16 @@ use futures_util::future::BoxFuture;
 use super::epoch::check_epoch;
 use super::service::{BucketService, Chore};
 use super::writers::Traces;
-use crate::api::bucket::{Adoption, BackupError};
+use crate::bucket::BackupError;
+
+/// The ids of the backups that the adoption of a bucket has changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Adoption {
+    /// The bucket lacks them.
+    pub forgotten: Vec<String>,
+    /// Another writer has left them. The cluster retains them until they are deleted.
+    pub adopted: Vec<String>,
+}
 
 impl BucketService {
     /// Writes a new marker, forgets the backups whose manifests are gone, and retains those of another writer. Deletions resume.

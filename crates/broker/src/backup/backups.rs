@@ -17,7 +17,7 @@ use futures_util::future::BoxFuture;
 
 use super::epoch::{Turn, check_epoch, fenced};
 use super::service::BucketService;
-use crate::api::bucket::BackupError;
+use crate::bucket::BackupError;
 
 /// The catalog keeps all backups in one row. Partial and adopted ones do not count, so they cannot block a complete one.
 pub(super) const BACKUPS_MAX: usize = 1_000;

@@ -7,8 +7,7 @@ use duolog_state::TableId;
 use tokio::time::sleep;
 
 use super::service::{BucketService, Chore};
-use crate::api::bucket::BackupError;
-use crate::bucket::FindMarker;
+use crate::bucket::{BackupError, FindMarker};
 use crate::replica::disk_read;
 use crate::replica::manager::ReplicaManager;
 

@@ -20,10 +20,9 @@ use tokio::time::{Instant, sleep};
 
 use super::epoch::check_epoch;
 use super::service::{BucketService, Chore};
-use crate::api::ItemResult;
-use crate::api::bucket::{BackupError, Collection};
-use crate::bucket::STATE_TIMEOUT;
-use crate::error::BrokerError;
+use crate::backup::service::Collection;
+use crate::bucket::{BackupError, STATE_TIMEOUT};
+use crate::error::{BrokerError, ItemResult};
 use crate::partition::leader_query::{self, Leader, LeaderQuery};
 
 const CONCURRENT_DELETES: usize = 16;

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::service::BucketService;
 use super::writers::Traces;
-use crate::api::bucket::BackupError;
+use crate::bucket::BackupError;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

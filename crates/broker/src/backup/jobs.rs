@@ -13,7 +13,8 @@ use tokio::time::sleep;
 
 use super::service::BucketService;
 use super::topic_restore;
-use crate::api::bucket::{BackupError, Job, JobOutput, JobRequest};
+use crate::backup::service::{Job, JobOutput, JobRequest};
+use crate::bucket::BackupError;
 use crate::error::BrokerError;
 
 /// The requested jobs that a node runs at a time. Each holds a few objects in memory.

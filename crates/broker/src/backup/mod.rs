@@ -1,14 +1,14 @@
 //! Control of the bucket: backups and their schedule, jobs, and the garbage collector (ADR 0064).
 
-mod adoption;
+pub(crate) mod adoption;
 mod backups;
 mod check;
 mod collector;
 mod epoch;
 mod jobs;
 mod schedule;
-mod service;
-mod status;
+pub(crate) mod service;
+pub(crate) mod status;
 mod topic_restore;
 mod writers;
 

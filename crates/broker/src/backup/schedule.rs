@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::backups::BACKUPS_MAX;
 use super::jobs::BACKUP;
 use super::service::{BucketService, Chore};
-use crate::api::bucket::BackupError;
+use crate::bucket::BackupError;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// Older partial backups expire under any policy.

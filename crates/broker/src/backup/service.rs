@@ -8,18 +8,94 @@ use std::time::Duration;
 use duolog_bucket::Bucket;
 use duolog_replication::backup::Progress;
 use duolog_replication::{CallOptions, CallService};
-use duolog_types::bucket::BucketState;
+use duolog_types::bucket::{BackupSummary, BucketState};
 use duolog_types::{NodeId, TimestampMs};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::api::ItemResult;
-use crate::api::bucket::{BackupError, Collection, Job};
+use crate::bucket::BackupError;
 use crate::config::Settings;
 use crate::controller::Controller;
+use crate::error::ItemResult;
 use crate::metadata::cache::MetadataCache;
 use crate::partition::PartitionService;
 use crate::replica::manager::ReplicaManager;
+
+/// A long operation on the bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JobRequest {
+    /// Writes a backup.
+    Backup {
+        /// Includes uncommitted entries. Such a backup needs no quorum, is not incremental and never expires.
+        with_uncommitted: bool,
+    },
+    /// Reads all objects of a backup and checks them.
+    Verify {
+        /// A backup of any cluster in the bucket.
+        backup_id: String,
+    },
+    /// Copies one topic of a backup into this cluster.
+    RestoreTopic(RestoreTopic),
+}
+
+/// A running or recently ended job. Its node keeps it in memory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    /// Unique in the cluster.
+    pub id: String,
+    /// The node that runs it.
+    pub node: NodeId,
+    /// What it does.
+    pub request: JobRequest,
+    /// When it was requested.
+    pub started_at: TimestampMs,
+    /// The bytes that it has processed.
+    pub done_bytes: u64,
+    /// The bytes that it expects to process; 0 while unknown.
+    pub total_bytes: u64,
+    /// `None` while it runs.
+    pub result: Option<Result<JobOutput, String>>,
+}
+
+/// The result of a successful job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobOutput {
+    /// The backup that it wrote or read.
+    pub backup: BackupSummary,
+    /// What a topic restore has copied and left out, one sentence each.
+    pub notes: Vec<String>,
+}
+
+impl From<BackupSummary> for JobOutput {
+    fn from(backup: BackupSummary) -> Self {
+        Self { backup, notes: Vec::new() }
+    }
+}
+
+/// The topic to restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreTopic {
+    /// A backup of any cluster in the bucket.
+    pub backup_id: String,
+    /// The topic's name in the backup.
+    pub topic: String,
+    /// The name of the topic to create.
+    pub new_name: String,
+    /// Whether to leave out the records that the backup has lost. Otherwise they fail the restore.
+    pub accept_loss: bool,
+}
+
+/// The result of a garbage collection.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Collection {
+    /// The size of the objects that remain under the cluster's prefix.
+    pub stored_bytes: u64,
+    /// The size of the objects that it deleted.
+    pub deleted_bytes: u64,
+    /// The objects that a backup or a broker group needs, and that the bucket lacks.
+    pub missing_objects: u64,
+}
 
 /// The service for backups and for the bucket. Any node accepts any request.
 #[derive(Clone)]

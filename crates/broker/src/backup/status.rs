@@ -3,15 +3,35 @@
 use std::time::Duration;
 
 use duolog_replication::{Call, CallOptions, CallResult};
-use duolog_types::bucket::BucketState;
+use duolog_types::TimestampMs;
+use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::schedule::next_backup_at;
 use super::service::{BucketService, Chore, Verified};
-use crate::api::bucket::{BackupError, BucketStatus, Collection, Job};
-use crate::bucket::OTHER_WRITER;
+use crate::backup::service::{Collection, Job};
+use crate::bucket::{BackupError, OTHER_WRITER};
+
+/// The cluster's use of the bucket. Reading it sends no request to the bucket.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BucketStatus {
+    /// This node's bucket; `None` if it has none.
+    pub url: Option<String>,
+    /// The schedule and the retention of backups.
+    pub policy: BackupPolicy,
+    /// The backups that this cluster retains, oldest first.
+    pub backups: Vec<BackupSummary>,
+    /// When the next backup is due; `None` without a schedule.
+    pub next_backup_at: Option<TimestampMs>,
+    /// The jobs of all nodes that responded, oldest first.
+    pub jobs: Vec<Job>,
+    /// What an operator must put right, one sentence each.
+    pub problems: Vec<String>,
+    /// The further problems that keep a node from serving stored records. They degrade the health of the cluster.
+    pub outages: Vec<String>,
+}
 
 impl BucketService {
     /// Gathers the status from the nodes that respond. It needs neither a quorum nor the bucket.

@@ -12,8 +12,7 @@ use duolog_replication::backup;
 use duolog_types::bucket::{BackupSummary, BucketState, ObjectId};
 
 use super::service::BucketService;
-use crate::api::bucket::BackupError;
-use crate::bucket::OTHER_WRITER;
+use crate::bucket::{BackupError, OTHER_WRITER};
 
 /// One epoch per second takes 136 years to reach the next era.
 const ERA_EPOCHS: u64 = 1 << 32;

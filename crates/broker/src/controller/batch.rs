@@ -8,8 +8,8 @@ use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::api::ItemResult;
 use crate::controller::{Controller, unexpected};
+use crate::error::ItemResult;
 
 /// A batch is full at this size. That is a few hundred small topics, or two of the largest. Later entries of the broker
 /// group wait while it is applied.

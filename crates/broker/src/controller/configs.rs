@@ -2,8 +2,29 @@
 
 use duolog_types::{ConfigError, ConfigValue, GroupConfig, TopicConfig, TopicEnvironment};
 
-use crate::api::{ConfigChange, ConfigEdit, ItemResult};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+
+/// A change to one config, as in IncrementalAlterConfigs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ConfigChange {
+    /// Set to a value.
+    Set(String, String),
+    /// Reset to the default.
+    Delete(String),
+    /// Append items to a list.
+    Append(String, String),
+    /// Remove items from a list.
+    Subtract(String, String),
+}
+
+/// An edit of the explicit configs of a topic or consumer group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ConfigEdit {
+    /// Incremental changes.
+    Changes(Vec<ConfigChange>),
+    /// Replaces all configs.
+    Replacement(Vec<(String, String)>),
+}
 
 /// Validated configs.
 pub(crate) trait Configs: Sized {

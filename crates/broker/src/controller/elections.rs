@@ -9,10 +9,29 @@ use duolog_replication::admin::TransferToPreferred;
 use duolog_types::{BrokerGroupId, LeaderEpoch, NodeId};
 use tokio::time::Instant;
 
-use crate::api::{Elected, Election, ItemResult, QuorumReplica, QuorumView, TopicRef};
 use crate::clock::deadline;
 use crate::controller::Controller;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+use crate::metadata::describe::{QuorumReplica, QuorumView};
+use crate::metadata::image::TopicRef;
+
+/// The type of a leader election.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Election {
+    /// The first replica, which is the preferred leader.
+    Preferred,
+    /// Any replica, even one that may lack records.
+    Unclean,
+}
+
+/// The outcome of a successful election.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Elected {
+    /// The requested leader was already the leader.
+    NotNeeded,
+    /// The requested leader was elected.
+    Done,
+}
 
 impl Controller {
     /// Elects leaders of partitions. A broker group has one leader, so its other partitions move too. Results in order.

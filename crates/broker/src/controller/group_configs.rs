@@ -9,9 +9,9 @@ use duolog_types::{GroupConfig, limits};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::api::{ConfigEdit, ItemResult};
-use crate::controller::{Controller, configs, unexpected};
-use crate::error::BrokerError;
+use crate::controller::configs::{self, ConfigEdit};
+use crate::controller::{Controller, unexpected};
+use crate::error::{BrokerError, ItemResult};
 use crate::metadata::image::MetadataImage;
 use crate::metadata::routing::GROUP_ID_BYTES_MAX;
 

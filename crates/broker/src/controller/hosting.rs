@@ -14,10 +14,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::api::ItemResult;
 use crate::clock::POLL_INTERVAL;
 use crate::controller::Controller;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::replica::Replica;
 
 /// The longest wait for one replica. It may begin to lag, or lose its leadership.

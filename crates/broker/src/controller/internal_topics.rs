@@ -5,12 +5,12 @@ use std::time::Duration;
 use duolog_types::{BrokerGroupId, QueueSettings};
 use tokio::time::{Instant, sleep};
 
-use crate::api::{ItemResult, NewTopic, TopicRef};
 use crate::clock::deadline;
 use crate::controller::Controller;
 use crate::controller::hosting::wait_hosted_in;
-use crate::error::BrokerError;
-use crate::metadata::image::Topic;
+use crate::controller::topics::NewTopic;
+use crate::error::{BrokerError, ItemResult};
+use crate::metadata::image::{Topic, TopicRef};
 
 /// Timeout for creating an internal topic or writing to it.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);

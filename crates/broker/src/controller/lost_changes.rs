@@ -8,8 +8,8 @@ use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{BrokerGroupId, FlushPolicy, TopicId};
 use tokio::time::Instant;
 
-use crate::api::ItemResult;
 use crate::controller::Controller;
+use crate::error::ItemResult;
 use crate::replica::Replica;
 
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -13,7 +13,7 @@ pub(crate) mod placement;
 pub(crate) mod producer_ids;
 mod queues;
 pub(crate) mod quotas;
-mod reassignments;
+pub(crate) mod reassignments;
 pub(crate) mod reconciler;
 mod spread;
 pub(crate) mod topic_defaults;
@@ -26,8 +26,7 @@ use duolog_state::command::{CatalogCommand, Command};
 use duolog_types::{BrokerGroupId, FlushPolicy};
 use tokio::time::Instant;
 
-use crate::api::ItemResult;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::metadata::cache::MetadataCache;
 use crate::replica::manager::ReplicaManager;
 

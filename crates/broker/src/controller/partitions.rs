@@ -8,15 +8,25 @@ use duolog_state::command::CatalogCommand;
 use duolog_types::{BrokerGroupId, TopicId, limits};
 use futures_util::future::BoxFuture;
 
-use crate::api::{ItemResult, NewPartitions};
 use crate::clock::deadline;
 use crate::controller::batch::{self, Plan, Scope, TopicChange};
 use crate::controller::hosting::wait_hosted;
 use crate::controller::placement::{self, Voters};
 use crate::controller::spread::{Spread, former_groups};
 use crate::controller::{Controller, unexpected};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::metadata::image::Topic;
+
+/// Partitions to add to a topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewPartitions {
+    /// The topic's name.
+    pub topic: String,
+    /// The new total number of partitions.
+    pub count: i32,
+    /// Manual replica assignment of each new partition: node ids, the preferred leader first.
+    pub assignments: Vec<Vec<i32>>,
+}
 
 impl Controller {
     /// Adds partitions and returns once the catalog and all hosting groups have applied them. Results in order.

@@ -5,9 +5,8 @@
 
 use duolog_types::{BrokerGroupId, NodeId};
 
-use crate::api::ItemResult;
 use crate::controller::Controller;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 
 /// A broker group and its voters, the preferred leader first.
 pub(crate) type Voters = (BrokerGroupId, Vec<NodeId>);

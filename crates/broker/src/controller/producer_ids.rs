@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use duolog_state::Response;
 use duolog_state::command::CatalogCommand;
-use duolog_types::{ProducerEpoch, ProducerId};
+use duolog_types::{ProducerEpoch, ProducerId, ProducerIdentity};
 use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::api::{ItemResult, ProducerIdentity};
 use crate::controller::{Controller, unexpected};
+use crate::error::ItemResult;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -10,11 +10,10 @@ use duolog_state::command::CatalogCommand;
 use duolog_types::{BrokerGroupId, QueueSettings, TopicConfig, TopicId, limits};
 use futures_util::future::BoxFuture;
 
-use crate::api::ItemResult;
 use crate::clock::deadline;
 use crate::controller::hosting::wait_hosted;
 use crate::controller::{Controller, configs, unexpected};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::metadata::image::Topic;
 
 impl Controller {

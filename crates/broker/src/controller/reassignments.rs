@@ -11,14 +11,44 @@ use duolog_types::topology::Placement;
 use duolog_types::{BrokerGroupId, NodeId, TopicPartition};
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::{ItemResult, MoveView, Reassigned, Reassignment};
 use crate::clock::deadline;
 use crate::controller::Controller;
-use crate::error::BrokerError;
-use crate::metadata::image::MetadataImage;
+use crate::error::{BrokerError, ItemResult};
+use crate::metadata::image::{MetadataImage, TopicRef};
 
 /// A broker group, and the [`Reassignment::replicas`] that are requested for some of its partitions.
 type Target = (BrokerGroupId, Option<Vec<i32>>);
+
+/// A request to move a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reassignment {
+    /// The topic.
+    pub topic: TopicRef,
+    /// The partition.
+    pub partition: i32,
+    /// Node ids, the preferred leader first. `None` cancels the move in progress.
+    pub replicas: Option<Vec<i32>>,
+}
+
+/// The outcome of a valid [`Reassignment`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reassigned {
+    /// The partition has these replicas, or moves to them.
+    Accepted,
+    /// There is no move to cancel.
+    NotMoving,
+}
+
+/// The move of a broker group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MoveView {
+    /// The target, and then `removing`.
+    pub replicas: Vec<NodeId>,
+    /// The nodes that get a new replica. A node that is refilled is among them.
+    pub adding: Vec<NodeId>,
+    /// The nodes that have no replica afterwards.
+    pub removing: Vec<NodeId>,
+}
 
 impl Controller {
     /// The moves in progress.

@@ -8,8 +8,8 @@ use duolog_state::reader;
 use duolog_types::BrokerGroupId;
 use parking_lot::Mutex;
 
-use crate::api::ItemResult;
 use crate::controller::Controller;
+use crate::error::ItemResult;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::routing::slot_of;
 

@@ -11,10 +11,10 @@ use duolog_types::{broker_config_name, topic_config_name};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::api::{ConfigChange, ConfigEdit, ItemResult};
+use crate::controller::configs::{self, ConfigChange, ConfigEdit};
 use crate::controller::hosting::wait_hosted;
-use crate::controller::{Controller, configs, unexpected};
-use crate::error::BrokerError;
+use crate::controller::{Controller, unexpected};
+use crate::error::{BrokerError, ItemResult};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

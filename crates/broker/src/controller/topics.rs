@@ -9,16 +9,45 @@ use duolog_state::{Response, reader};
 use duolog_types::{BrokerGroupId, ConfigValue, FeatureLevel, GroupHash, TopicConfig, TopicId, limits};
 use futures_util::future::BoxFuture;
 
-use crate::api::{ConfigEdit, CreatedTopic, ItemResult, NewTopic, TopicRef, TopicView};
 use crate::clock::deadline;
 use crate::controller::batch::{self, Plan, Scope, TopicChange};
+use crate::controller::configs::{self, ConfigEdit};
 use crate::controller::hosting::wait_hosted;
 use crate::controller::spread::{Spread, former_groups, within_share};
-use crate::controller::{Controller, configs, placement, unexpected};
-use crate::error::BrokerError;
-use crate::metadata::describe;
+use crate::controller::{Controller, placement, unexpected};
+use crate::error::{BrokerError, ItemResult};
+use crate::metadata::describe::{self, TopicView};
+use crate::metadata::image::TopicRef;
 
 const ALTER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A topic to create.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct NewTopic {
+    /// Its name; checked by the broker.
+    pub name: String,
+    /// Number of partitions; `None` means the default (`num.partitions`).
+    pub partitions: Option<i32>,
+    /// Replication factor; `None` means the default. Any from 1 to the number of nodes is accepted.
+    pub replication_factor: Option<i16>,
+    /// Manual replica assignment by partition number: node ids, the preferred leader first.
+    pub assignments: Vec<(i32, Vec<i32>)>,
+    /// Explicit configs, not yet validated.
+    pub configs: Vec<(String, Option<String>)>,
+}
+
+/// A topic that was created (or would be, when only validated).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CreatedTopic {
+    /// Its id.
+    pub id: TopicId,
+    /// Its number of partitions.
+    pub partitions: i32,
+    /// Voters per partition.
+    pub replication_factor: i16,
+    /// Its configs with their effective values.
+    pub configs: Vec<ConfigValue>,
+}
 
 /// Kafka's rule for names. A dead-letter topic is named after its group behind RocketMQ's prefix. It, and any topic that is created with
 /// a `message.type`, may also have the characters that only RocketMQ allows.

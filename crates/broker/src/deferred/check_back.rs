@@ -18,10 +18,9 @@ use duolog_types::{TimestampMs, TopicPartition};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use crate::api::ItemResult;
-use crate::api::messages::DeferredHandle;
 use crate::deferred::{DeferredService, record};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+use crate::message::DeferredHandle;
 use crate::message::properties::text;
 use crate::metadata::image::Topic;
 use crate::partition::append::append;

@@ -13,11 +13,11 @@ use tokio::time::{Instant, timeout_at};
 
 use super::delivery::applied;
 use super::end_transaction::{END_TIMEOUT, locate, wait_applied};
-use crate::api::messages::{DeferredHandle, Resolution};
-use crate::api::{Acks, ItemResult};
 use crate::deferred::DeferredService;
-use crate::error::BrokerError;
-use crate::partition::produce::{submit_batch, wait};
+use crate::deferred::end_transaction::Resolution;
+use crate::error::{BrokerError, ItemResult};
+use crate::message::DeferredHandle;
+use crate::partition::produce::{Acks, submit_batch, wait};
 use crate::partition::split::Part;
 use crate::partition::steps;
 use crate::replica::outcome_unknown;

@@ -19,9 +19,9 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::Instant;
 
 use super::end_transaction::{locate, submit_end};
-use crate::api::ItemResult;
-use crate::api::messages::DeferredHandle;
 use crate::deferred::DeferredService;
+use crate::error::ItemResult;
+use crate::message::DeferredHandle;
 use crate::replica::term::LeaderTerm;
 use crate::replica::{Replica, Sequenced};
 

@@ -13,10 +13,11 @@ use duolog_types::{TimestampMs, TopicId, TopicPartition};
 
 use super::record;
 use super::transaction_check::is_too_old;
-use crate::api::messages::DeferredHandle;
-use crate::api::{ItemResult, TopicRef};
 use crate::deferred::DeferredService;
+use crate::error::ItemResult;
+use crate::message::DeferredHandle;
 use crate::message::properties::text;
+use crate::metadata::image::TopicRef;
 use crate::replica::Replica;
 
 /// The timers of the half messages that are listed. Parked ones come first, so that a limit does not hide them.

@@ -9,10 +9,9 @@ use duolog_types::{LogIndex, TimestampMs};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::api::ItemResult;
-use crate::api::messages::{DeferredHandle, Resolution};
 use crate::deferred::DeferredService;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+use crate::message::DeferredHandle;
 use crate::metadata::image::PartitionLocation;
 use crate::partition::produce::{PendingResponse, submit, wait};
 use crate::replica::{PARK_MAX, Replica, outcome_unknown};
@@ -25,6 +24,15 @@ const OUTCOME_KEPT_MS: i64 = 3_600_000;
 const GIVEN_UP_KEPT_MS: i64 = 72 * 3_600_000;
 /// The size charged to the sequencer's queue per request.
 pub(super) const END_BYTES: usize = 256;
+
+/// How a transaction ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Resolution {
+    /// The message becomes visible.
+    Commit,
+    /// The message is discarded.
+    Rollback,
+}
 
 impl DeferredService {
     /// Ends a transaction. Idempotent.

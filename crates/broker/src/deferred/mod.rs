@@ -15,10 +15,10 @@ mod cleanup;
 mod decide;
 mod delivery;
 mod describe;
-mod end_transaction;
+pub(crate) mod end_transaction;
 mod publication;
-mod send;
-mod transaction_check;
+pub(crate) mod send;
+pub(crate) mod transaction_check;
 
 use std::sync::Arc;
 
@@ -26,9 +26,8 @@ use duolog_record::Record;
 use duolog_state::reader::StoredBatch;
 use duolog_state::rows::DeferredRow;
 
-use crate::api::ItemResult;
-use crate::api::messages::DeferredHandle;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+use crate::message::DeferredHandle;
 use crate::metadata::cache::MetadataCache;
 use crate::partition::PartitionService;
 use crate::replica::Replica;

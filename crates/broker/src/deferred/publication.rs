@@ -11,7 +11,7 @@ use duolog_types::{Durability, FlushPolicy};
 
 use super::delivery::applied;
 use super::end_transaction::END_BYTES;
-use crate::api::ItemResult;
+use crate::error::ItemResult;
 use crate::partition::produce::{PendingResponse, submit};
 use crate::replica::term::LeaderTerm;
 

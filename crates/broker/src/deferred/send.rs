@@ -2,24 +2,67 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{RecordBatch, ValidationRules};
 use duolog_replication::TimeEstimate;
-use duolog_types::{ProducerId, TimestampMs};
+use duolog_types::{Offset, ProducerId, TimestampMs, TopicPartition};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::transaction_check::AGE_MAX;
-use crate::activity::Volume;
-use crate::api::messages::{DeferredHandle, Delivery, SendMessage, Sent};
-use crate::api::{Acks, ItemResult};
 use crate::deferred::DeferredService;
-use crate::error::BrokerError;
-use crate::partition::produce::{ExtraReplicas, effective_durability, submit_batch, validate_batch, wait};
+use crate::error::{BrokerError, ItemResult};
+use crate::message::DeferredHandle;
+use crate::metadata::image::TopicRef;
+use crate::monitoring::activity::Volume;
+use crate::partition::produce::{Acks, ExtraReplicas, effective_durability, submit_batch, validate_batch, wait};
 use crate::partition::split::{Part, delayed};
 use crate::partition::validator::rocketmq_rules;
 use crate::partition::{PartitionService, light_flags};
-use crate::replica::Sequenced;
+use crate::replica::{AckLease, Sequenced};
+
+/// A message to store.
+#[derive(Debug, Clone)]
+pub struct SendMessage {
+    /// The topic.
+    pub topic: TopicRef,
+    /// The partition.
+    pub partition: i32,
+    /// A record batch without a producer id. Unless it is visible at once, it has exactly one record.
+    pub batch: Bytes,
+    /// When consumers may see it.
+    pub delivery: Delivery,
+    /// Whether to add it to the light message queues in its [`super::lite::LIGHT_QUEUES_HEADER`].
+    pub has_light_queues: bool,
+}
+
+/// When consumers may see a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Delivery {
+    /// As soon as it is stored.
+    Now,
+    /// At this time, not before. Until then it can be recalled.
+    At(TimestampMs),
+    /// When its transaction commits: a half message.
+    OnCommit {
+        /// Time of the first transaction check.
+        check_at: TimestampMs,
+    },
+}
+
+/// A stored message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sent {
+    /// Its partition, also if it is not visible yet.
+    pub partition: TopicPartition,
+    /// The offset of its first record, when it is visible at once.
+    pub offset: Option<Offset>,
+    /// Identifies a deferred message.
+    pub handle: Option<DeferredHandle>,
+    /// See [`crate::PartitionService::confirm`].
+    pub lease: Option<AckLease>,
+}
 
 /// The source of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -26,10 +26,9 @@ use tokio::time::{Instant, timeout};
 
 use super::end_transaction::{end_deferred, locate};
 use super::record;
-use crate::api::ItemResult;
-use crate::api::messages::{DeferredHandle, TransactionCheck};
 use crate::deferred::DeferredService;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+use crate::message::DeferredHandle;
 use crate::message::properties::store_time;
 use crate::replica::term::LeaderTerm;
 use crate::replica::{PARK_MAX, Replica, disk_read};
@@ -51,6 +50,19 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const SCAN_MESSAGES_MAX: usize = 128;
 /// Approximate byte limit per scan.
 const SCAN_BYTES_MAX: usize = 8 << 20;
+
+/// A half message that is due for a transaction check.
+#[derive(Debug, Clone)]
+pub struct TransactionCheck {
+    /// Its handle.
+    pub handle: DeferredHandle,
+    /// The topic's name.
+    pub topic: String,
+    /// The message.
+    pub record: Record,
+    /// The number of earlier checks.
+    pub checks: u32,
+}
 
 /// A half message that is due.
 struct Due {

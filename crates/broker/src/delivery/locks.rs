@@ -25,9 +25,8 @@ use duolog_types::{BrokerGroupId, TopicPartition};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::api::ItemResult;
 use crate::clock::POLL_INTERVAL;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::partition::PartitionService;
 use crate::replica::PARK_MAX;
 use crate::replica::term::LeaderTerm;

@@ -10,7 +10,7 @@
 //!
 //! This file holds the service. Each folder imports only those before it: `queue`, `lite`, `pop`, `share`.
 
-mod lite;
+pub(crate) mod lite;
 pub(crate) mod locks;
 pub(crate) mod pop;
 pub(crate) mod queue;
@@ -19,20 +19,36 @@ pub(crate) mod share;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_types::TimestampMs;
+use duolog_record::Record;
+use duolog_types::{Offset, TimestampMs, TopicPartition};
 use tokio::time::Instant;
 
 use crate::config::Settings;
 use crate::controller::Controller;
 use crate::error::BrokerError;
+use crate::message::ReceiptHandle;
 use crate::metadata::cache::MetadataCache;
 use crate::partition::PartitionService;
 use crate::replica::manager::ReplicaManager;
 
 pub(crate) use lite::{FindLightCommits, LiteSubscriptions, overdue_lite_topics, trim_light_queues};
 pub(crate) use pop::offset_sync::idle_consumers;
-pub(crate) use queue::proposer::run as propose;
 pub(crate) use queue::start_position::FindStarts;
+
+/// A message that was delivered.
+#[derive(Debug, Clone)]
+pub struct DeliveredMessage {
+    /// Its partition.
+    pub partition: TopicPartition,
+    /// The record, with its offset.
+    pub record: Record,
+    /// How many times it was delivered, from 1.
+    pub attempt: u32,
+    /// The receipt handle of this delivery.
+    pub receipt: ReceiptHandle,
+    /// Its offset within its lite topic, if the group is bound to the parent and the lite topic has not expired.
+    pub lite_offset: Option<Offset>,
+}
 
 /// The service that delivers single messages to consumer groups.
 #[derive(Clone)]
@@ -43,7 +59,7 @@ pub struct PopService {
     pub(crate) partitions: PartitionService,
     pub(crate) lite: Arc<LiteSubscriptions>,
     pub(crate) share_sessions: Arc<share::Sessions>,
-    pub(crate) traces: Arc<trace::Traces>,
+    pub(crate) traces: Arc<pop::trace::Traces>,
     pub(crate) settings: Arc<Settings>,
 }
 

@@ -8,9 +8,9 @@ use duolog_types::{BrokerGroupId, TopicPartition};
 use futures_util::future::{BoxFuture, try_join_all};
 
 use super::{Coordinator, coordinator, locate};
-use crate::api::{ItemResult, TopicRef};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::group::GroupCoordinator;
+use crate::metadata::image::TopicRef;
 
 impl GroupCoordinator {
     /// Consumer groups that this node coordinates, including those with only committed offsets.

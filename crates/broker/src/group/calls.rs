@@ -15,9 +15,10 @@ use super::epoch_check::FindBounds;
 use super::offset_truncation::FindLosses;
 use super::reset_cache::ListResets;
 use super::stored_offsets::{HasOffsets, ReadOffsets};
-use crate::api::{ItemResult, OffsetCommits, PartitionOffset, TopicRef};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::group::GroupCoordinator;
+use crate::group::offset_commit::{OffsetCommits, PartitionOffset};
+use crate::metadata::image::TopicRef;
 use crate::partition::{PartitionService, leader_query};
 
 /// Consumers commit every queue every five seconds. An unchanged offset is stored this often, so that it does not expire.

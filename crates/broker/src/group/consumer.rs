@@ -7,8 +7,7 @@ use duolog_record::group::{GroupId, MemberId};
 use futures_util::future::BoxFuture;
 
 use super::{GroupCoordinator, coordinator};
-use crate::api::ItemResult;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 
 impl GroupCoordinator {
     /// Joins, updates or leaves a group of the consumer protocol (KIP-848). Returns once the response's epoch and

@@ -14,8 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::GroupCoordinator;
-use crate::api::ItemResult;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::replica::PARK_MAX;
 use crate::replica::term::LeaderTerm;

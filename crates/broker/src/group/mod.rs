@@ -14,12 +14,12 @@ mod catalog;
 mod consumer;
 pub(crate) mod driver;
 mod epoch_check;
-mod offset_commit;
+pub(crate) mod offset_commit;
 mod offset_expiry;
-mod offset_fetch;
+pub(crate) mod offset_fetch;
 mod offset_truncation;
 mod reset_cache;
-mod resets;
+pub(crate) mod resets;
 mod share;
 pub(crate) mod stored_offsets;
 
@@ -30,14 +30,13 @@ use duolog_leader::groups::{
     Event, GroupMachine, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, ReplyBody, RequestId, SyncReply,
     SyncRequest,
 };
-use duolog_record::group::GroupId;
+use duolog_record::group::{GroupId, MemberId};
 use duolog_types::BrokerGroupId;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
-use crate::api::{ItemResult, JoinError, TopicRef};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::metadata::cache::MetadataCache;
-use crate::metadata::image::PartitionLocation;
+use crate::metadata::image::{PartitionLocation, TopicRef};
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::term::groups::GroupRequest;
@@ -49,6 +48,15 @@ pub(crate) use resets::{holder_of, holders_of, redirect_of};
 
 /// How long a request waits for the partitions of a share group.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// A rejected JoinGroup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JoinError {
+    /// The cause.
+    pub error: BrokerError,
+    /// The member id for the response: the request's, a new one to rejoin with (KIP-394), or none.
+    pub member_id: Option<MemberId>,
+}
 
 /// The service that coordinates consumer groups and share groups.
 #[derive(Clone)]

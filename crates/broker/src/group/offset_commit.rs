@@ -3,13 +3,48 @@
 use std::collections::BTreeMap;
 
 use duolog_leader::groups::{Event, OffsetCommitRequest, PartitionCommit, ReplyBody};
-use duolog_types::{ProducerId, TopicPartition, TransactionNumber};
+use duolog_record::group::{GroupId, InstanceId, MemberId};
+use duolog_types::{LeaderEpoch, Offset, ProducerId, TopicPartition, TransactionNumber};
 use futures_util::future::BoxFuture;
 
 use super::{check_coordinator, coordinator, epoch_check, locate};
-use crate::api::{ItemResult, OffsetCommits};
+use crate::error::ItemResult;
 use crate::group::GroupCoordinator;
-use crate::metadata::image::PartitionLocation;
+use crate::metadata::image::{PartitionLocation, TopicRef};
+
+/// Offsets that a group's member commits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OffsetCommits {
+    /// The group.
+    pub group: GroupId,
+    /// `None` for a client that does not use group management.
+    pub member_id: Option<MemberId>,
+    /// Set for a static member.
+    pub instance_id: Option<InstanceId>,
+    /// The generation or member epoch; −1 for a client that does not use group management.
+    pub generation: i32,
+    /// Version 9 and later: the client understands the errors of member epochs (KIP-848).
+    pub supports_member_epochs: bool,
+    /// Milliseconds that replace the broker's retention time for these offsets.
+    pub retention_ms: Option<i64>,
+    /// The partitions.
+    pub partitions: Vec<PartitionOffset>,
+}
+
+/// A partition of [`OffsetCommits`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionOffset {
+    /// The topic.
+    pub topic: TopicRef,
+    /// The partition.
+    pub partition: i32,
+    /// The next offset to consume.
+    pub offset: Offset,
+    /// Leader epoch of the last consumed record, if the client sent it.
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// Opaque client metadata.
+    pub metadata: String,
+}
 
 impl GroupCoordinator {
     /// Commits offsets and returns once Raft has committed them. Results in order.

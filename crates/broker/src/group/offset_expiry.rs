@@ -13,7 +13,7 @@ use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{TimestampMs, TopicId, millis};
 
 use super::Coordinator;
-use crate::api::ItemResult;
+use crate::error::ItemResult;
 use crate::group::GroupCoordinator;
 use crate::metadata::image::MetadataImage;
 use crate::replica::term::LeaderTerm;

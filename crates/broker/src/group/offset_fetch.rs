@@ -6,9 +6,22 @@ use duolog_types::{BrokerGroupId, TopicPartition};
 use futures_util::future::BoxFuture;
 
 use super::{coordinator, locate, offset_truncation};
-use crate::api::{GroupOffset, ItemResult, TopicRef};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::group::GroupCoordinator;
+use crate::metadata::image::TopicRef;
+
+/// A partition's committed offset.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupOffset {
+    /// The topic as requested, or by name if all topics were requested.
+    pub topic: TopicRef,
+    /// The partition.
+    pub partition: i32,
+    /// `None` when there is none.
+    pub committed: Option<CommittedOffset>,
+    /// Whether an open transaction commits another offset (KIP-447).
+    pub is_unstable: bool,
+}
 
 /// A committed offset, and the broker group that holds its partition.
 pub(super) struct HostedOffset {

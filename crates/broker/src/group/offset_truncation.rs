@@ -18,8 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::offset_fetch::HostedOffset;
-use crate::api::ItemResult;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::group::GroupCoordinator;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::replica::term::LeaderTerm;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use crate::api::ItemResult;
+use crate::error::ItemResult;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::replica::manager::ReplicaManager;
 

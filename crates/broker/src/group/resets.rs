@@ -18,7 +18,7 @@ use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_replication::{Call, CallOptions, CallResult};
 use duolog_state::command::{Command, GroupCommand, Progress};
 use duolog_state::{Response, reader};
-use duolog_types::{BrokerGroupId, ConsumptionMode, FlushPolicy, NodeId, Offset, TopicId};
+use duolog_types::{BrokerGroupId, ConsumptionMode, FlushPolicy, NodeId, Offset, TopicId, TopicPartition};
 use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -26,8 +26,7 @@ use tokio::time::Instant;
 use super::calls::{CHANGE, Offsets, commit_request};
 use super::check_coordinator;
 use super::stored_offsets::ReadOffsets;
-use crate::api::{ItemResult, PullPosition, Redirect, RunningConsumers};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::group::GroupCoordinator;
 use crate::metadata::consumers;
 use crate::partition::leader_query::ask;
@@ -37,6 +36,37 @@ use crate::replica::{PARK_MAX, Replica};
 const REDIRECTS_MAX: u32 = 16;
 /// Shorter than the timeout of the call that waits.
 const WAKE_WAIT: Duration = Duration::from_millis(800);
+
+/// The classic RocketMQ consumers of a group that run at the time of a reset.
+#[derive(Debug, Clone, Default)]
+pub struct RunningConsumers {
+    /// Whether any of them shares the group's offsets.
+    pub has_clustering: bool,
+    /// The client ids of those that keep their own offsets.
+    pub broadcasting: Vec<String>,
+}
+
+/// The position from which a RocketMQ consumer pulls.
+#[derive(Debug, Clone, Copy)]
+pub struct PullPosition<'a> {
+    /// The group that holds its offsets.
+    pub group: &'a GroupId,
+    /// The client id of a classic consumer that keeps its own offsets.
+    pub broadcasting_client: Option<&'a str>,
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The first offset to read.
+    pub offset: Offset,
+}
+
+/// The answer to a pull while a reset is pending.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Redirect {
+    /// The offset of the next pull.
+    pub to: Offset,
+    /// Whether this is the reset's first redirect.
+    pub is_first: bool,
+}
 
 impl GroupCoordinator {
     /// Commits an operator's offsets, at most once. With `consumption.mode=broadcasting`, each consumer gets them.

@@ -12,8 +12,8 @@ use duolog_types::{Offset, TopicId};
 use futures_util::future::BoxFuture;
 
 use super::{GroupCoordinator, coordinator, locate};
-use crate::api::{ItemResult, TopicRef};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+use crate::metadata::image::TopicRef;
 
 impl GroupCoordinator {
     /// Joins, updates or leaves a share group. Returns once the response's epoch and assignment are committed.

@@ -5,8 +5,7 @@ use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
-use crate::api::ItemResult;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::partition::leader_query::{Leader, LeaderQuery};
 
 /// What a coordinator stores of a consumer group in one partition.

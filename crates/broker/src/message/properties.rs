@@ -4,15 +4,14 @@
 
 use std::borrow::Cow;
 
-pub use duolog_record::ORIGIN_TOPIC_HEADER;
-use duolog_record::Record;
 use duolog_record::light::LITE_TOPIC_HEADER;
+use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, Record, TAG_HEADER};
 use duolog_types::{MessageType, Offset, PlaceBy, TimestampMs, TopicPartition, limits};
 use md5::{Digest, Md5};
 
-use crate::api::messages::{
-    BORN_TIME_HEADER, DELIVER_AT_HEADER, FIFO_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER, TAG_HEADER,
-};
+use crate::message::{BORN_TIME_HEADER, DELIVER_AT_HEADER, FIFO_HEADER, STORE_TIME_HEADER};
+
+pub use duolog_record::ORIGIN_TOPIC_HEADER;
 
 /// Header with the message type as the protocol names it, unless that is NORMAL.
 pub const KIND_HEADER: &str = "__TYPE";

@@ -10,12 +10,20 @@ use duolog_types::{
     User, UserStatus, UserType, is_allowed_on_any,
 };
 
-use crate::api::{ItemResult, Signer, UserError};
 use crate::config::Settings;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult, UserError};
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::consumers;
 use crate::metadata::image::MetadataImage;
+
+/// What verifies a user's RocketMQ signatures.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Signer {
+    /// The decrypted signing secret.
+    pub secret: Secret,
+    /// Whether the user may authenticate.
+    pub status: UserStatus,
+}
 
 /// Authentication and authorization, by this node's copy of the catalog.
 pub struct Authorizer {

@@ -11,10 +11,9 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::api::{ItemResult, TopicRef};
 use crate::clock::POLL_INTERVAL;
-use crate::error::{BrokerError, StorageError};
-use crate::metadata::image::{MetadataImage, PartitionLocation};
+use crate::error::{BrokerError, ItemResult, StorageError};
+use crate::metadata::image::{MetadataImage, PartitionLocation, TopicRef};
 use crate::metadata::liveness::UNREACHABLE_AFTER_PROBES;
 use crate::metadata::readiness::Readiness;
 use crate::metadata::route_refresh::RouteHistory;

@@ -11,13 +11,20 @@
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, ConsumptionMode, GroupConfig, ShareConfig};
 
-use crate::api::ItemResult;
-use crate::api::messages::Consumer;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::MetadataImage;
 
 const SEPARATOR: char = '@';
+
+/// A consumer of a group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Consumer {
+    /// The group.
+    pub group: GroupId,
+    /// Identifies the consumer in its group. In broadcasting mode each consumer has its own offsets.
+    pub client_id: String,
+}
 
 impl MetadataCache {
     /// The configs of a consumer group, or the defaults if it has none.

@@ -3,12 +3,122 @@
 use std::collections::BTreeMap;
 
 use duolog_replication::GroupRoute;
-use duolog_types::{BrokerGroupId, ClientQuotas, ConfigValue, PartitionAccess, TopicId};
+use duolog_types::{
+    BrokerGroupId, ClientQuotas, ConfigValue, Endpoint, LeaderEpoch, NodeId, PartitionAccess, Protocol, TopicConfig,
+    TopicId,
+};
 
-use crate::api::messages::TopicHead;
-use crate::api::{ClusterView, ItemResult, NodeView, PartitionView, TopicRef, TopicView};
+use crate::error::{BrokerError, ItemResult};
 use crate::metadata::cache::MetadataCache;
-use crate::metadata::image::Topic;
+use crate::metadata::image::{Topic, TopicHead, TopicRef};
+
+/// A node that clients may connect to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeView {
+    /// Its id.
+    pub id: NodeId,
+    /// Host name or address for other nodes.
+    pub host: String,
+    /// The addresses of its client listeners.
+    pub endpoints: Vec<Endpoint>,
+    /// Its rack, if it has one.
+    pub rack: Option<String>,
+}
+
+impl NodeView {
+    /// The address of a listener, if the node has it.
+    #[must_use]
+    pub fn endpoint(&self, protocol: Protocol, listener: &str) -> Option<&Endpoint> {
+        Endpoint::find(&self.endpoints, protocol, listener)
+    }
+}
+
+/// The cluster as this node sees it now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterView {
+    /// Id of the cluster, once it was initialized.
+    pub cluster_id: String,
+    /// Members of the cluster, by id; some may be unreachable.
+    pub nodes: Vec<NodeView>,
+    /// The leader of the system group, if known: Kafka's controller.
+    pub controller: Option<NodeId>,
+}
+
+/// A partition as metadata shows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionView {
+    /// Its number within the topic.
+    pub partition: u32,
+    /// The broker group that holds it.
+    pub broker_group: BrokerGroupId,
+    /// The leader, if known and reachable.
+    pub leader: Option<NodeId>,
+    /// The leader's term.
+    pub leader_epoch: LeaderEpoch,
+    /// Voters of the broker group.
+    pub replicas: Vec<NodeId>,
+    /// Voters that the leader finds in sync.
+    pub in_sync_replicas: Vec<NodeId>,
+    /// Voters that missed this node's last probe.
+    pub unreachable_replicas: Vec<NodeId>,
+    /// What the topic's permission and queue counts allow.
+    pub access: PartitionAccess,
+}
+
+impl PartitionView {
+    /// The voters that responded to this node's last probe.
+    pub fn reachable_replicas(&self) -> impl Iterator<Item = NodeId> {
+        self.replicas.iter().copied().filter(|node| !self.unreachable_replicas.contains(node))
+    }
+}
+
+/// A topic as metadata shows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TopicView {
+    /// Its name.
+    pub name: String,
+    /// Its id.
+    pub id: TopicId,
+    /// Its partitions, by number.
+    pub partitions: Vec<PartitionView>,
+    /// Its explicit and inherited configs.
+    pub config: TopicConfig,
+}
+
+impl TopicView {
+    /// Keeps only the partitions that RocketMQ consumers may read. A position is then no partition number.
+    ///
+    /// # Errors
+    /// `PolicyViolation` if there is none.
+    pub fn into_readable(mut self) -> ItemResult<Self> {
+        self.partitions.retain(|partition| partition.access.rocketmq.may_read);
+        if self.partitions.is_empty() { Err(BrokerError::switched_off("reading", &self.name)) } else { Ok(self) }
+    }
+}
+
+/// The Raft group of the catalog. Positions are exclusive log indexes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QuorumView {
+    /// Its leader.
+    pub leader: NodeId,
+    /// The leader's term.
+    pub leader_epoch: LeaderEpoch,
+    /// The end of the committed log, as known to the leader.
+    pub committed_next: u64,
+    /// Its members, by id.
+    pub replicas: Vec<QuorumReplica>,
+}
+
+/// A member of [`QuorumView`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QuorumReplica {
+    /// The node.
+    pub node: NodeId,
+    /// Whether it votes.
+    pub is_voter: bool,
+    /// The end of its log; `None` if it is unreachable.
+    pub log_end_next: Option<u64>,
+}
 
 impl MetadataCache {
     /// The cluster as this node sees it, including unreachable nodes.

@@ -7,20 +7,42 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use duolog_record::group::GroupId;
-use duolog_state::reader;
 use duolog_state::rows::{CatalogGroup, CatalogTopic, CatalogUser, TopicDefaultsRow, TopicRow};
-use duolog_state::{StateError, TableReader};
+use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{
-    Acl, BrokerGroupId, ClientQuotas, Durability, FlushPolicy, PartitionAccess, QueueSettings, TopicId, TopicPartition,
+    Acl, BrokerGroupId, ClientQuotas, Durability, FlushPolicy, GroupHash, MessageType, PartitionAccess, QueueSettings,
+    TimestampType, TopicId, TopicPartition,
 };
 use rpds::RedBlackTreeMapSync;
 
-use crate::activity::TopicCounters;
-use crate::api::TopicRef;
-use crate::api::messages::TopicHead;
-use crate::api::queues::Queue;
 use crate::error::BrokerError;
+use crate::metadata::queues::Queue;
+use crate::monitoring::activity::TopicCounters;
 use crate::replica::catalog_journal::CatalogDelta;
+
+/// The topic metadata needed to handle a single message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TopicHead {
+    /// Its id.
+    pub id: TopicId,
+    /// Its number of partitions.
+    pub partitions: u32,
+    /// The message type that it accepts.
+    pub message_type: MessageType,
+    /// The timestamp type of its records.
+    pub timestamp_type: TimestampType,
+    /// The hash of its message groups.
+    pub group_hash: GroupHash,
+}
+
+/// A topic reference, by name or by id.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum TopicRef {
+    /// By name.
+    Name(String),
+    /// By id.
+    Id(TopicId),
+}
 
 /// A topic of the catalog.
 #[derive(Debug, Clone)]

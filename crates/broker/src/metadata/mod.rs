@@ -8,7 +8,7 @@ mod health_log;
 pub(crate) mod image;
 pub(crate) mod liveness;
 pub(crate) mod loader;
-mod queues;
+pub(crate) mod queues;
 mod readiness;
 pub(crate) mod route_refresh;
 pub(crate) mod routing;

@@ -4,12 +4,26 @@ use std::sync::Arc;
 
 use duolog_types::{BrokerGroupId, Partitioner, QueueSettings, TopicId, TopicPartition};
 
-use crate::api::ItemResult;
-use crate::api::messages::TopicHead;
-use crate::api::queues::Queue;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::metadata::cache::MetadataCache;
-use crate::metadata::image::Topic;
+use crate::metadata::image::{Topic, TopicHead};
+
+/// A partition as a classic client addresses it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Queue {
+    /// The topic's name.
+    pub topic: Arc<str>,
+    /// The topic's metadata.
+    pub head: TopicHead,
+    /// The broker group that hosts it.
+    pub broker_group: BrokerGroupId,
+    /// Its position among the topic's partitions in that broker group.
+    pub id: u32,
+    /// The partition.
+    pub partition: TopicPartition,
+    /// Unique among all partitions of the cluster, and below [`limits::PARTITION_NUMBERS`]. Message ids contain it.
+    pub number: u32,
+}
 
 impl MetadataCache {
     /// The broker groups that host partitions, ascending.

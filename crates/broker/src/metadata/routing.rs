@@ -7,10 +7,10 @@ use duolog_leader::groups::GroupError;
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, Endpoint, NodeId, Protocol, TopicId, TopicPartition, TransactionalId, fnv1a};
 
-use crate::api::{ItemResult, NodeView};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::consumers;
+use crate::metadata::describe::NodeView;
 use crate::metadata::image::MetadataImage;
 use crate::replica::Replica;
 

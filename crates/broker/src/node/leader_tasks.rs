@@ -6,6 +6,7 @@ use duolog_leader::groups::CoordinatorConfig;
 
 use crate::controller::reconciler;
 use crate::delivery::pop::offset_sync;
+use crate::delivery::queue::proposer;
 use crate::delivery::{self, locks, share};
 use crate::node::Services;
 use crate::partition::{producer_expiry, retention};
@@ -35,7 +36,7 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
     term.spawn("hanging-transactions", |term| transaction::hanging::run(transactions.clone(), term));
     term.spawn("queue-locks", |term| locks::run(term, receivers.locks));
 
-    term.spawn_on_shard("queue-proposer", |term| delivery::propose(term, receivers.queues));
+    term.spawn_on_shard("queue-proposer", |term| proposer::run(term, receivers.queues));
     term.spawn("pop-offset-sync", |term| offset_sync::publish(pop.clone(), term, groups.reset_applied.clone()));
     term.spawn("share-timers", |term| share::run_timers(pop.clone(), term));
 

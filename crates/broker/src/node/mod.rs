@@ -2,8 +2,8 @@
 
 pub(crate) mod admin;
 mod leader_tasks;
-pub(crate) mod monitoring;
 mod replicas;
+pub(crate) mod reports;
 pub(crate) mod start;
 #[cfg(feature = "test-util")]
 pub(crate) mod term_probe;
@@ -16,9 +16,8 @@ use duolog_types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::api::BrokerConfigValue;
 use crate::backup::BucketService;
-use crate::config::Settings;
+use crate::config::{BrokerConfigValue, Settings};
 use crate::controller::Controller;
 use crate::deferred::DeferredService;
 use crate::delivery::PopService;
@@ -27,7 +26,7 @@ use crate::error::BrokerError;
 use crate::group::GroupCoordinator;
 use crate::metadata::authorizer::Authorizer;
 use crate::metadata::cache::MetadataCache;
-use crate::node::monitoring::sampler::History;
+use crate::node::reports::sampler::History;
 use crate::partition::PartitionService;
 use crate::replica::manager::ReplicaManager;
 use crate::transaction::TransactionService;
@@ -48,13 +47,13 @@ struct Services {
     controller: Controller,
     partitions: PartitionService,
     groups: GroupCoordinator,
-    stored_figures: Arc<crate::node::monitoring::ranges::StoredFigures>,
+    stored_figures: Arc<crate::node::reports::ranges::StoredFigures>,
     transactions: Arc<TransactionService>,
     deferred: DeferredService,
     pop: PopService,
     locks: LockService,
     bucket: BucketService,
-    remote_offsets: Mutex<Arc<crate::node::monitoring::lag::RemoteOffsets>>,
+    remote_offsets: Mutex<Arc<crate::node::reports::lag::RemoteOffsets>>,
     history: Arc<Mutex<History>>,
 }
 

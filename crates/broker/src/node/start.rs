@@ -22,9 +22,9 @@ use crate::metadata::authorizer::Authorizer;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::route_refresh::GetRouteAges;
 use crate::metadata::{liveness, loader};
-use crate::node::monitoring::group_overview::{DescribeGroup, ListGroups};
-use crate::node::monitoring::ranges::ListRanges;
 use crate::node::replicas::{OpenReplica, prepare};
+use crate::node::reports::group_overview::{DescribeGroup, ListGroups};
+use crate::node::reports::ranges::ListRanges;
 use crate::node::{Broker, Services};
 use crate::partition::append::AppendBatch;
 use crate::partition::read::boundary::FindBoundary;
@@ -193,7 +193,7 @@ impl Broker {
     fn serve_calls(&self) {
         let (calls, broker) = (self.calls(), Arc::new(self.clone()));
         calls.register::<ListRanges>(&broker);
-        calls.register::<crate::node::monitoring::lag::ListCommitted>(&broker);
+        calls.register::<crate::node::reports::lag::ListCommitted>(&broker);
         calls.register::<ListGroups>(&broker);
         calls.register::<crate::node::admin::expiry::FindOverdue>(&broker);
         calls.register::<DescribeGroup>(&broker);

@@ -8,10 +8,10 @@ use duolog_replication::{Call, CallOptions, CallResult, Traffic};
 use duolog_types::{Offset, TopicPartition};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::api::{Acks, ItemResult};
 use crate::clock::deadline;
+use crate::error::ItemResult;
 use crate::metadata::image::PartitionLocation;
-use crate::partition::produce::{submit_batch, validate_batch, wait};
+use crate::partition::produce::{Acks, submit_batch, validate_batch, wait};
 use crate::partition::split::Part;
 use crate::partition::{PartitionService, light_flags};
 

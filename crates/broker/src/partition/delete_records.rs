@@ -7,9 +7,9 @@ use duolog_state::Response;
 use duolog_types::{BrokerGroupId, Offset, TopicPartition};
 use futures_util::future::try_join_all;
 
-use crate::api::{ItemResult, TopicRef};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::log_start;
+use crate::metadata::image::TopicRef;
 use crate::partition::PartitionService;
 use crate::partition::read::reader::PartitionReader;
 

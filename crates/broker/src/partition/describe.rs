@@ -2,12 +2,57 @@
 
 use duolog_state::reader;
 use duolog_state::rows::ProducerRow;
-use duolog_types::{TimestampMs, TopicPartition};
+use duolog_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 use tokio::time::Instant;
 
-use crate::api::{EpochCheck, ItemResult, LogDirView, PartitionSize, ProducerView, TopicRef};
+use crate::error::ItemResult;
+use crate::metadata::image::TopicRef;
 use crate::partition::PartitionService;
+use crate::partition::read::reader::EpochCheck;
 use crate::replica::PARK_MAX;
+
+/// The data directory of this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogDirView {
+    /// Its path.
+    pub path: String,
+    /// Size of its file system.
+    pub total_bytes: u64,
+    /// Free bytes available to this process.
+    pub usable_bytes: u64,
+    /// Every partition that this node has a replica of, by topic and number.
+    pub partitions: Vec<PartitionSize>,
+}
+
+/// The size of a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionSize {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+    /// Bytes of its record batches.
+    pub size_bytes: u64,
+    /// The end offset of this node's replica, if that is not in sync.
+    pub lagging_end: Option<Offset>,
+}
+
+/// The state of an idempotent producer in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ProducerView {
+    /// Its id.
+    pub id: ProducerId,
+    /// Its epoch.
+    pub epoch: ProducerEpoch,
+    /// Sequence of its last record; −1 if its epoch has none.
+    pub last_sequence: i32,
+    /// Greatest timestamp of its last batch or marker.
+    pub last_timestamp: TimestampMs,
+    /// The epoch of the coordinator that sent its last marker.
+    pub coordinator_epoch: Option<LeaderEpoch>,
+    /// The first offset of its open transaction.
+    pub transaction_start: Option<Offset>,
+}
 
 impl PartitionService {
     /// This node's data directory, with the size of every partition that it has a replica of.

@@ -5,8 +5,7 @@ use duolog_record::entry::Slot;
 use duolog_record::light::{LITE_TOPIC_HEADER, queues_of_batch};
 use duolog_types::MessageType;
 
-use crate::api::ItemResult;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::metadata::image::PartitionLocation;
 
 /// The slot flags of a Kafka producer's batch. In a LITE topic, each record must name its lite topic.

@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 use duolog_record::group::GroupId;
 
-use crate::activity::{NodeCounters, Volume};
 use crate::metadata::cache::MetadataCache;
+use crate::monitoring::activity::{NodeCounters, Volume};
 use crate::partition::read::read_ahead::ReadAhead;
 use crate::partition::read::reader::PartitionReader;
 use crate::replica::manager::ReplicaManager;

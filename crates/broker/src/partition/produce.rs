@@ -9,20 +9,20 @@ use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{RecordBatch, ValidationRules, validate_produced};
 use duolog_replication::DiskState;
 use duolog_types::{
-    Durability, FlushPolicy, LogIndex, Offset, ProducerId, ReplicationMode, Term, TimestampType, TransactionError,
+    Durability, FlushPolicy, LogIndex, Offset, ProducerId, ReplicationMode, Term, TimestampMs, TimestampType,
+    TransactionError,
 };
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::activity::Volume;
-use crate::api::{Acks, ItemResult, ProducePartition, Produced};
-use crate::error::{BrokerError, StorageError};
-use crate::metadata::image::{PartitionLocation, Topic};
+use crate::error::{BrokerError, ItemResult, StorageError};
+use crate::metadata::image::{PartitionLocation, Topic, TopicRef};
+use crate::monitoring::activity::Volume;
 use crate::partition::split::{Part, split};
 use crate::partition::validator::{batch_error, kafka_rules};
 use crate::partition::{PartitionService, light_flags};
-use crate::replica::{Replica, Sequenced, outcome_unknown};
+use crate::replica::{AckLease, Replica, Sequenced, outcome_unknown};
 
 /// Maximum flush delay for half messages in topics with asynchronous flush.
 const HALF_FLUSH_MS: u32 = 2;
@@ -31,6 +31,43 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The sequencer's pending response for an item.
 pub(crate) type PendingResponse = oneshot::Receiver<ItemResult<Sequenced>>;
+
+/// One partition's record batches of a produce request.
+#[derive(Debug, Clone)]
+pub struct ProducePartition {
+    /// The topic.
+    pub topic: TopicRef,
+    /// The partition.
+    pub partition: i32,
+    /// The record batch as received: a slice that MUST cover at least half of the request buffer. A queued batch is
+    /// charged only its own size but keeps the whole buffer alive, even after the request is abandoned.
+    pub records: Bytes,
+}
+
+/// The `acks` setting of a Kafka producer. A topic may require more: see `docs/concepts/durability.md`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Acks {
+    /// `acks=0` or `acks=1`.
+    Leader,
+    /// `acks=all`.
+    All {
+        /// How long to wait for other replicas.
+        timeout: Duration,
+    },
+}
+
+/// The produce response for one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Produced {
+    /// Offset of the first record. If the records have no offsets yet, it and all offsets derived from it are negative.
+    pub base_offset: Offset,
+    /// The time that the leader stamped, with `message.timestamp.type=LogAppendTime`.
+    pub log_append_time: Option<TimestampMs>,
+    /// First retained offset.
+    pub log_start_offset: Offset,
+    /// Set if the acknowledgement does not require a quorum; see [`crate::PartitionService::confirm`].
+    pub lease: Option<AckLease>,
+}
 
 impl PartitionService {
     /// Produces; each partition is acknowledged at its topic's ack point. Results in order. Transactional batches

@@ -6,17 +6,14 @@
 use std::sync::Arc;
 
 use duolog_leader::sequencer::BatchSteps;
-use duolog_record::entry::Deferred;
-use duolog_record::entry::DeferredReason;
+use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{BatchBuilder, Record, RecordBatch, RecordHeader};
 use duolog_replication::TimeEstimate;
 use duolog_state::sequence;
-use duolog_types::limits;
-use duolog_types::{MessageType, ProducerId, TimestampMs, TopicConfig};
+use duolog_types::{MessageType, ProducerId, TimestampMs, TopicConfig, limits};
 
-use crate::api::ItemResult;
-use crate::api::messages::DELIVER_AT_HEADER;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+use crate::message::DELIVER_AT_HEADER;
 use crate::partition::steps;
 use crate::partition::validator::batch_error;
 

@@ -10,7 +10,7 @@ use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_types::{TimestampMs, TopicConfig};
 use ring::digest::{SHA256, digest};
 
-use crate::api::messages::DELIVER_AT_HEADER;
+use crate::message::DELIVER_AT_HEADER;
 
 /// How long a decided id is remembered. It is far longer than producers retry by default.
 const DECIDED_KEPT_MS: i64 = 3_600_000;

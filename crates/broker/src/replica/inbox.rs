@@ -12,12 +12,12 @@ use duolog_types::{AckPoint, limits};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use crate::api::ItemResult;
+use crate::error::ItemResult;
 use crate::replica::Sequenced;
 
 /// Byte limit of the queued items. Front ends have a smaller limit for in-flight requests, so this bounds the abandoned
 /// batches of a group without a quorum. Each holds at most about twice its size: see
-/// [`crate::api::ProducePartition::records`].
+/// [`crate::partition::produce::ProducePartition::records`].
 const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// Minimum size charged per item, for its queue slot.
 const ITEM_BYTES_MIN: usize = 256;

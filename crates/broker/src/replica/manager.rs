@@ -14,9 +14,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::api::ItemResult;
 use crate::clock::POLL_INTERVAL;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::replica::Replica;
 use crate::replica::term::LeaderTerm;
 

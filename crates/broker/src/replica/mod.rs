@@ -32,8 +32,7 @@ use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, Term, TimestampMs, T
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::api::{AckLease, ItemResult};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::replica::catalog_journal::CatalogJournal;
 use crate::replica::counters::Counters;
 use crate::replica::inbox::Inbox;
@@ -49,6 +48,15 @@ use crate::replica::term::{LeaderTerm, StartTasks};
 /// Longest time that a request waits for a leader that is about to serve.
 pub(crate) const PARK_MAX: Duration = Duration::from_millis(1_500);
 
+/// An acknowledgement under `async` replication is valid only while the acknowledging node is the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AckLease {
+    /// The partition's broker group.
+    pub broker_group: BrokerGroupId,
+    /// The term in which the records were appended.
+    pub term: Term,
+}
+
 /// The result of sequencing an item.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sequenced {
@@ -56,7 +64,7 @@ pub(crate) struct Sequenced {
     pub(crate) base_offset: Offset,
     /// The time that the leader stamped, if it did.
     pub(crate) log_append_time: Option<TimestampMs>,
-    /// See [`crate::api::Produced::lease`].
+    /// See [`crate::partition::produce::Produced::lease`].
     pub(crate) lease: Option<AckLease>,
     /// The entry that carries it; `None` when it was applied before.
     pub(crate) entry: Option<(Term, LogIndex)>,

@@ -8,8 +8,7 @@ use duolog_record::patch::{body_after_header, patched_header};
 use duolog_state::reader::{Batch, StoredBatch};
 use duolog_types::{BatchLocation, LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
 
-use crate::api::ItemResult;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::replica::Replica;
 use crate::replica::leader_log::TailBatch;
 

@@ -28,12 +28,11 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use crate::api::{AckLease, ItemResult};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::replica::inbox::{AckPoints, QueuedItem, position};
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::term::StartTasks;
-use crate::replica::{Replica, Sequenced, Waiter, outcome_unknown};
+use crate::replica::{AckLease, Replica, Sequenced, Waiter, outcome_unknown};
 
 /// Backoff after a rejected barrier: a new leader must first hear from a quorum.
 const REOPEN_AFTER: Duration = Duration::from_millis(5);

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use duolog_record::group::GroupId;
 use duolog_state::command::TransactionAction;
 use duolog_state::reader;
 use duolog_state::rows::{Participant, TransactionPhase, TransactionRow};
 use duolog_types::{
-    BrokerGroupId, ProducerId, ProducerIdentity, TransactionError, TransactionMarker, TransactionNumber,
+    BrokerGroupId, ProducerId, ProducerIdentity, TimestampMs, TransactionError, TransactionMarker, TransactionNumber,
     TransactionOutcome, TransactionalId,
 };
 use futures_util::future::{BoxFuture, try_join_all};
@@ -15,12 +16,30 @@ use tokio::time::Instant;
 
 use super::calls::{self, CALL_TIMEOUT};
 use super::{TransactionService, applied_row, coordinator, hanging};
-use crate::api::{ItemResult, TopicRef, TransactionView, TransactionalProducer};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+use crate::metadata::image::TopicRef;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::partition::read::reader::PartitionReader;
 use crate::replica::term::LeaderTerm;
 use crate::replica::{Replica, disk_read};
+use crate::transaction::TransactionalProducer;
+
+/// A transactional id and its current or last transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TransactionView {
+    /// The current producer.
+    pub producer: TransactionalProducer,
+    /// The state.
+    pub phase: TransactionPhase,
+    /// The timeout of its transactions, in milliseconds.
+    pub timeout_ms: i32,
+    /// When the transaction began.
+    pub started: Option<TimestampMs>,
+    /// The partitions of an ongoing or prepared transaction, by topic name and number.
+    pub partitions: Vec<(String, u32)>,
+    /// The consumer groups whose offsets it commits.
+    pub groups: Vec<GroupId>,
+}
 
 impl TransactionService {
     /// Describes a transactional id. An unknown id is `TransactionError::NotFound`.

@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::{TransactionService, coordinator, markers};
-use crate::api::ItemResult;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::metadata::routing::transaction_coordinator;
 
 /// How long a caller retries, and how long a request is served. It spans a leader election.

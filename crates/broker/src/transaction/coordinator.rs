@@ -13,9 +13,10 @@ use duolog_types::{
 use tokio::time::{Instant, timeout_at};
 
 use super::{TransactionService, applied_row};
-use crate::api::{ItemResult, TopicRef, TransactionalProducer};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::group;
+use crate::metadata::image::TopicRef;
+use crate::transaction::TransactionalProducer;
 
 /// How long a request waits for the markers of the previous transaction.
 const CONCURRENT_WAIT: Duration = Duration::from_secs(1);

@@ -18,8 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::calls::CALL_TIMEOUT;
 use super::{TransactionService, markers};
-use crate::api::ItemResult;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::replica::term::LeaderTerm;
 use crate::replica::{Replica, disk_read};

@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep};
 
 use super::TransactionService;
 use super::calls::{CALL_TIMEOUT, WriteMarkers};
-use crate::api::ItemResult;
 use crate::clock::POLL_INTERVAL;
+use crate::error::ItemResult;
 use crate::partition::produce::{submit, wait};
 
 /// Sends the marker to all participants, and returns when each has applied it. It never gives up.

@@ -28,19 +28,28 @@ use std::sync::Arc;
 
 use duolog_state::reader;
 use duolog_state::rows::TransactionRow;
-use duolog_types::TransactionalId;
+use duolog_types::{ProducerIdentity, TransactionalId};
+use serde::{Deserialize, Serialize};
 
 use self::writes::ProduceOrder;
-use crate::api::ItemResult;
 use crate::config::Settings;
 use crate::controller::Controller;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::group::GroupCoordinator;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::routing::transaction_coordinator;
 use crate::partition::PartitionService;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::term::LeaderTerm;
+
+/// The producer that a request names.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransactionalProducer {
+    /// Its transactional id.
+    pub id: TransactionalId,
+    /// Its producer id and epoch.
+    pub identity: ProducerIdentity,
+}
 
 /// Kafka transactions (KIP-98, KIP-890).
 ///

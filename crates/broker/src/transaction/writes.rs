@@ -14,9 +14,11 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
 use super::{TransactionService, calls};
-use crate::api::{Acks, ItemResult, OffsetCommits, PartitionOffset, ProducePartition, Produced, TransactionalProducer};
+use crate::error::ItemResult;
 use crate::group;
-use crate::partition::produce::ValidBatch;
+use crate::group::offset_commit::{OffsetCommits, PartitionOffset};
+use crate::partition::produce::{Acks, ProducePartition, Produced, ValidBatch};
+use crate::transaction::TransactionalProducer;
 
 /// Keeps the pipelined requests of each transactional id in order while one of them waits for the coordinator.
 #[derive(Default)]

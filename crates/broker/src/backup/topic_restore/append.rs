@@ -8,7 +8,7 @@ use duolog_replication::Backoff;
 use duolog_types::{Offset, ProducerIdentity, TopicId, TopicPartition};
 
 use super::RETRY_TIME;
-use crate::api::bucket::BackupError;
+use crate::bucket::BackupError;
 use crate::clock::deadline;
 use crate::error::BrokerError;
 use crate::partition::PartitionService;

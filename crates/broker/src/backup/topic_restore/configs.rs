@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use duolog_state::rows::CatalogTopic;
 use duolog_types::{ConfigSource, FeatureLevel, GroupHash, TopicConfig, TopicEnvironment};
 
-use crate::api::ItemResult;
 use crate::controller::configs::invalid;
+use crate::error::ItemResult;
 
 /// The first four may name broker groups, and the new partitions may be in others. The last would keep tiered records on the disks.
 const DROPPED: [&str; 5] = [

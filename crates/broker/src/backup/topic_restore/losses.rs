@@ -5,7 +5,7 @@ use std::io;
 use duolog_bucket::BucketError;
 use parking_lot::Mutex;
 
-use crate::api::bucket::BackupError;
+use crate::bucket::BackupError;
 
 /// The losses of one restore. An outage of the store is no loss, and always fails the restore.
 pub(super) struct Losses {

@@ -33,10 +33,10 @@ use self::losses::Losses;
 use self::report::Report;
 use self::restorer::Restorer;
 use super::service::BucketService;
-use crate::api::NewTopic;
-use crate::api::bucket::{BackupError, RestoreTopic};
+use crate::backup::service::RestoreTopic;
+use crate::bucket::BackupError;
 use crate::clock::deadline;
-use crate::controller::topics::check_name;
+use crate::controller::topics::{NewTopic, check_name};
 use crate::error::BrokerError;
 
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(30);

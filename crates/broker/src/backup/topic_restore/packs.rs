@@ -18,7 +18,7 @@ use duolog_types::{BatchLocation, LogIndex, Offset, TopicPartition};
 use super::RETRY_TIME;
 use super::losses::Losses;
 use super::partition::SourceBatch;
-use crate::api::bucket::BackupError;
+use crate::bucket::BackupError;
 use crate::clock::deadline;
 
 /// The memory of a row and its handles.

@@ -22,7 +22,7 @@ use super::losses::Losses;
 use super::packs::{self, MergedRows, retrying};
 use super::partition::{PartitionCopy, SourceBatch};
 use super::report::Report;
-use crate::api::bucket::BackupError;
+use crate::bucket::BackupError;
 
 /// The batches that are read from packs at a time.
 const WINDOW_BYTES: usize = 64 << 20;

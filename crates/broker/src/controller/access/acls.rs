@@ -9,9 +9,8 @@ use duolog_types::{Acl, AclFilter, limits};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::api::ItemResult;
 use crate::controller::{Controller, unexpected};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

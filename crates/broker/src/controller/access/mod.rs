@@ -4,7 +4,7 @@
 
 pub(crate) mod acls;
 mod bootstrap_user;
-mod users;
+pub(crate) mod users;
 
 pub(crate) use bootstrap_user::create as create_bootstrap_user;
 pub use users::UserEdit;

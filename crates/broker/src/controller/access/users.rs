@@ -9,11 +9,33 @@ use duolog_state::command::CatalogCommand;
 use duolog_types::{EncryptedSecret, ScramMechanism, ScramVerifier, User, UserStatus, UserType};
 use tokio::time::Instant;
 
-use crate::api::{UserError, VerifierChanges};
 use crate::controller::{Controller, unexpected};
+use crate::error::UserError;
 use crate::metadata::image::MetadataImage;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Changes to a user's SCRAM verifiers, by mechanism. `None` deletes one.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct VerifierChanges(pub BTreeMap<ScramMechanism, Option<ScramVerifier>>);
+
+impl VerifierChanges {
+    /// Applies the changes to the user `name`, or to a new one.
+    ///
+    /// # Errors
+    /// `NoVerifier`.
+    pub fn applied_to(&self, name: &str, user: Option<User>) -> Result<User, UserError> {
+        let mut user = user.unwrap_or_default();
+        for (mechanism, verifier) in &self.0 {
+            if let Some(verifier) = verifier {
+                user.scram.insert(*mechanism, verifier.clone());
+            } else if user.scram.remove(mechanism).is_none() {
+                return Err(UserError::NoVerifier(name.to_owned(), *mechanism));
+            }
+        }
+        Ok(user)
+    }
+}
 
 /// Changes to a user; `None` leaves a field unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -7,10 +7,10 @@
 //!
 //! This file switches a pop queue to and from consumption by lite topic.
 
-mod pull;
+pub(crate) mod pull;
 mod retention;
 mod subscriptions;
-mod sync;
+pub(crate) mod sync;
 
 use std::collections::BTreeMap;
 
@@ -21,10 +21,8 @@ use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{GroupConfig, MessageType, Offset};
 use tokio::time::Instant;
 
-use crate::api::ItemResult;
-use crate::api::messages::DeliveredMessage;
-use crate::delivery::PopService;
-use crate::error::BrokerError;
+use crate::delivery::{DeliveredMessage, PopService};
+use crate::error::{BrokerError, ItemResult};
 use crate::message::properties::text;
 use crate::metadata::consumers;
 use crate::metadata::image::Topic;

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_leader::pop::order_of;
+use duolog_record::Record;
 use duolog_record::group::GroupId;
+use duolog_record::light::LightQueue;
 use duolog_state::command::{Command, LightAction, LightChange, PartitionCommand};
 use duolog_state::rows::{LightCommit, LightQueueRow};
 use duolog_state::{Response, StateError, TableReader, reader};
@@ -15,13 +17,12 @@ use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::activity::Volume;
-use crate::api::lite::{LightMessage, LightPull, LightPulled, LightQueue, LightQueueView};
-use crate::api::{ItemResult, Redirect, RunningConsumers};
 use crate::delivery::PopService;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+use crate::group::resets::{Redirect, RunningConsumers};
 use crate::group::{holder_of, holders_of, redirect_of};
-use crate::message::filter::CompiledFilter;
+use crate::message::filter::{CompiledFilter, Filter};
+use crate::monitoring::activity::Volume;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::partition::read::reader::LongPoll;
 use crate::partition::read::records::{self, DECOMPRESSED_BYTES_MAX};
@@ -35,6 +36,64 @@ const UNSTABLE_PAUSE: Duration = Duration::from_millis(20);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
 /// An unchanged offset is committed again after this time, so that it does not expire.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3_600);
+
+/// A read of a light queue by a consumer that keeps its own offsets.
+#[derive(Debug, Clone)]
+pub struct LightPull {
+    /// The consumer group.
+    pub group: GroupId,
+    /// The client id of a classic broadcasting consumer, which has its own resets.
+    pub broadcasting_client: Option<String>,
+    /// The broker group that holds the queue.
+    pub broker_group: BrokerGroupId,
+    /// The queue.
+    pub queue: LightQueue,
+    /// The first offset to read, within the queue.
+    pub offset: Offset,
+    /// Maximum number of messages.
+    pub count_max: u32,
+    /// The read ends with the message that reaches this many bytes.
+    pub bytes_max: usize,
+    /// The consumer's filter.
+    pub filter: Filter,
+    /// Longest wait for a first message.
+    pub wait_max: Duration,
+}
+
+/// The response to [`LightPull`].
+#[derive(Debug, Clone)]
+pub struct LightPulled {
+    /// The messages, in order.
+    pub messages: Vec<LightMessage>,
+    /// The offset for the next pull.
+    pub next_offset: Offset,
+    /// The retained offsets of the queue.
+    pub offsets: Range<Offset>,
+}
+
+/// A message of a light queue.
+#[derive(Debug, Clone)]
+pub struct LightMessage {
+    /// Its offset within the queue.
+    pub queue_offset: Offset,
+    /// The partition that stores it.
+    pub partition: TopicPartition,
+    /// The record, with its offset in that partition.
+    pub record: Record,
+}
+
+/// A light queue as an operator sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LightQueueView {
+    /// Its name.
+    pub name: String,
+    /// Its retained offsets.
+    pub offsets: Range<Offset>,
+    /// When its last message was added.
+    pub last_arrival: TimestampMs,
+    /// The first offset that the requested group has not acknowledged, or the one that it has committed; `None` if it has no position.
+    pub consumed: Option<Offset>,
+}
 
 impl PopService {
     /// Reads a light queue. Empty on timeout. A queue that does not exist is empty.

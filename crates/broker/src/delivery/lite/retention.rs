@@ -10,8 +10,8 @@ use duolog_state::rows::{LightMessageRow, LightQueueRow, TopicRow};
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{Offset, TimestampMs, TopicPartition, millis};
 
-use crate::api::ItemResult;
 use crate::delivery::PopService;
+use crate::error::ItemResult;
 use crate::replica::term::LeaderTerm;
 use crate::replica::{Replica, disk_read};
 

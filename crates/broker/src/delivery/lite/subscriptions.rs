@@ -16,9 +16,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::api::ItemResult;
-use crate::api::lite::LiteStart;
-use crate::error::BrokerError;
+use crate::delivery::lite::sync::LiteStart;
+use crate::error::{BrokerError, ItemResult};
 use crate::replica::LightQueueListener;
 
 /// Maximum subscriptions; about 150 bytes each.

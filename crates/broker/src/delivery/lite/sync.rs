@@ -8,17 +8,64 @@ use duolog_record::light::{LightQueue, invalid_lite_topic, is_lite_topic_name};
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{GroupConfig, MessageType, Offset, TopicId, TopicPartition};
 use futures_util::future::{BoxFuture, join_all};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::subscriptions::{Group, Subscriber};
 use super::{Binding, cursor, enter};
-use crate::api::ItemResult;
-use crate::api::lite::{LiteAction, LiteStart, LiteSync, LiteSynced};
 use crate::delivery::PopService;
 use crate::delivery::queue::start_position;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::metadata::image::Topic;
 use crate::replica::{PARK_MAX, disk_read};
+
+/// A change of the lite topics that a consumer subscribes to.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct LiteSync {
+    /// The consumer group. Its `lite.bind.topic` must name the parent.
+    pub group: GroupId,
+    /// The consumer.
+    pub client_id: String,
+    /// The name of the parent topic.
+    pub topic: String,
+    /// What to do with `names`.
+    pub action: LiteAction,
+    /// Lite topics.
+    pub names: Vec<String>,
+}
+
+/// How a [`LiteSync`] changes a consumer's set of lite topics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LiteAction {
+    /// Adds to the set. With a start, the group is first reset in these lite topics, unless the request is a repetition.
+    Add(Option<LiteStart>),
+    /// Removes from the set.
+    Remove,
+    /// Replaces the set.
+    Replace,
+}
+
+/// A position in a lite topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LiteStart {
+    /// The first retained message.
+    First,
+    /// After the last message.
+    End,
+    /// This offset within the lite topic.
+    At(Offset),
+    /// This many messages before the group's position.
+    Rewind(u64),
+}
+
+/// The result of a [`LiteSync`] on one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LiteSynced {
+    /// The client id and the lite topic of each exclusive subscription that the consumer took over.
+    pub evicted: Vec<(String, String)>,
+    /// The partitions of the parent that this node leads. The start was applied only in these.
+    pub partitions: Vec<u32>,
+}
 
 impl PopService {
     /// Changes a consumer's subscriptions on this node. The caller tells every node, so that they survive a leader change.

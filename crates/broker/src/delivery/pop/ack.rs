@@ -11,10 +11,11 @@ use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition, millis};
 use tokio::time::Instant;
 
 use super::trace::TraceKind;
-use crate::api::ItemResult;
-use crate::api::messages::{Consumer, ReceiptHandle};
 use crate::delivery::queue::start_position;
 use crate::delivery::{PopService, bad_receipt};
+use crate::error::ItemResult;
+use crate::message::ReceiptHandle;
+use crate::metadata::consumers::Consumer;
 use crate::partition::read::reader::PartitionReader;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::queues::{Queue, QueueHandle};

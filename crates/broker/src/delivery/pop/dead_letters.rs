@@ -4,24 +4,22 @@
 
 use bytes::Bytes;
 use duolog_record::group::GroupId;
-use duolog_record::{BatchBuilder, BuildError, Record, RecordHeader};
+use duolog_record::{BatchBuilder, BuildError, MESSAGE_ID_HEADER, Record, RecordHeader};
 use duolog_types::{BrokerGroupId, TimestampMs, limits};
 
 use super::ack::{LedQueue, acknowledge_partition, led};
-use crate::api::messages::{
-    BORN_TIME_HEADER, Consumer, Delivery, MESSAGE_ID_HEADER, ReceiptHandle, SendMessage, dead_letter_topic,
-};
-use crate::api::{ItemResult, TopicRef};
 use crate::controller::internal_topics::{self, ensure_colocated_partition};
+use crate::deferred::send::{Delivery, SendMessage};
 use crate::deferred::{Origin, send_one};
 use crate::delivery::pop::trace::TraceKind;
 use crate::delivery::{PopService, bad_receipt};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::message::properties::{
     ORIGIN_OFFSET_HEADER, ORIGIN_PARTITION_HEADER, ORIGIN_PREFIX, ORIGIN_TOPIC_HEADER, derived_id, text,
 };
-use crate::metadata::consumers;
-use crate::metadata::image::MetadataImage;
+use crate::message::{BORN_TIME_HEADER, ReceiptHandle, dead_letter_topic};
+use crate::metadata::consumers::{self, Consumer};
+use crate::metadata::image::{MetadataImage, TopicRef};
 use crate::partition::read::reader::PartitionReader;
 
 /// Maximum dead-letter topics, and maximum retry topics. Every node keeps them in memory, and any reader of a topic can

@@ -24,8 +24,8 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::ack::{LedQueue, led};
-use crate::api::ItemResult;
 use crate::delivery::{PopService, lite};
+use crate::error::ItemResult;
 use crate::group::resume_offset;
 use crate::group::stored_offsets::{ReadOffsets, StoredOffset};
 use crate::metadata::consumers;

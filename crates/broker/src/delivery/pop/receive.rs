@@ -7,26 +7,26 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use duolog_leader::pop::{Acquisition, NewDelivery, Offer, QUEUE_ORDER, Taken, order_of};
+use duolog_leader::pop::{Acquisition, ConnectionId, NewDelivery, Offer, QUEUE_ORDER, Taken, order_of};
 use duolog_record::Record;
 use duolog_record::group::GroupId;
+use duolog_record::light::LITE_TOPIC_HEADER;
 use duolog_types::{ConsumptionOrder, DeliveryId, MessageType, Offset, TimestampMs, TopicConfig, TopicPartition};
 use tokio::time::Instant;
 
 use super::dead_letters;
 use super::trace::TraceKind;
 use super::undelivered::Undelivered;
-use crate::activity::Volume;
-use crate::api::ItemResult;
-use crate::api::lite::LITE_TOPIC_HEADER;
-use crate::api::messages::{DeliveredMessage, ReceiptHandle, Receive};
-use crate::delivery::PopService;
 use crate::delivery::lite::{self, Binding};
 use crate::delivery::queue::start_position;
-use crate::error::BrokerError;
-use crate::message::filter::CompiledFilter;
+use crate::delivery::{DeliveredMessage, PopService};
+use crate::error::{BrokerError, ItemResult};
+use crate::message::ReceiptHandle;
+use crate::message::filter::{CompiledFilter, Filter};
 use crate::message::properties::{message_group, text};
-use crate::metadata::consumers;
+use crate::metadata::consumers::{self, Consumer};
+use crate::metadata::image::TopicRef;
+use crate::monitoring::activity::Volume;
 use crate::partition::read::reader::{EndOffsets, LongPoll, MISS_WAIT, PartitionReader};
 use crate::partition::read::records::{self, DECOMPRESSED_BYTES_MAX, RecordScan};
 use crate::replica::PARK_MAX;
@@ -46,6 +46,33 @@ const SLEEP_MAX: Duration = Duration::from_secs(5);
 
 /// The starting position of the next request, so that no partition is always last.
 static TURN: AtomicUsize = AtomicUsize::new(0);
+
+/// A request for messages.
+#[derive(Debug, Clone)]
+pub struct Receive {
+    /// The consumer. With `auto_renew`, [`crate::PopService::renew`] extends the invisible time of its messages.
+    pub consumer: Consumer,
+    /// The topic.
+    pub topic: TopicRef,
+    /// The partition; `None` means any that this node leads.
+    pub partition: Option<i32>,
+    /// Maximum number of messages.
+    pub count_max: u32,
+    /// Messages that do not match count as consumed.
+    pub filter: Filter,
+    /// How long a delivered message is invisible to others.
+    pub invisible_ms: u64,
+    /// Whether the messages stay invisible as long as the consumer lives.
+    pub auto_renew: bool,
+    /// The consumer connection that carries the response; `None` for a forwarded request.
+    pub connection: Option<ConnectionId>,
+    /// A retry with the same id gets the messages of the lost response again. FIFO consumers send one.
+    pub attempt_id: Option<String>,
+    /// Deliveries of a message before it becomes a dead letter.
+    pub attempts_max: u32,
+    /// Longest wait for a first message.
+    pub wait_max: Duration,
+}
 
 impl PopService {
     /// Delivers messages and makes them invisible to the group's other consumers. Empty on timeout.

@@ -3,26 +3,27 @@
 //!
 //! A copy stays in the broker group of its original, so one leader reads the one and writes the other.
 
+use bytes::Bytes;
 use duolog_record::group::GroupId;
 use duolog_record::{Record, RecordHeader};
 use duolog_state::reader;
-use duolog_types::{BrokerGroupId, TimestampMs, limits};
+use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition, limits};
 
 use super::dead_letters;
-use crate::activity::Volume;
-use crate::api::messages::{DELIVER_AT_HEADER, Delivery, STORE_TIME_HEADER, SendMessage, Sent};
-use crate::api::queues::{Resend, SendBack, retry_topic};
-use crate::api::{ItemResult, TopicRef};
 use crate::clock::deadline;
 use crate::controller::hosting::wait_hosted;
 use crate::controller::internal_topics::{TIMEOUT, ensure_colocated_partition};
+use crate::deferred::send::{Delivery, SendMessage, Sent};
 use crate::deferred::{Origin, send_one};
 use crate::delivery::PopService;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::message::properties::{
     DELAY_LEVEL_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, TIMER_DELAY_MS_HEADER,
     TIMER_DELAY_SEC_HEADER, holds_copies, text,
 };
+use crate::message::{DELIVER_AT_HEADER, STORE_TIME_HEADER, retry_topic};
+use crate::metadata::image::TopicRef;
+use crate::monitoring::activity::Volume;
 
 /// RocketMQ's `retryMaxTimes`.
 const RETRIES_MAX_DEFAULT: u32 = 16;
@@ -41,6 +42,38 @@ const DROPPED_HEADERS: [&str; 8] = [
     KIND_HEADER,
     PRODUCER_GROUP_HEADER,
 ];
+
+/// A consumer's request to get a message again later.
+#[derive(Debug, Clone)]
+pub struct SendBack {
+    /// The consumer group.
+    pub group: GroupId,
+    /// The message's partition, which may belong to the group's retry topic.
+    pub partition: TopicPartition,
+    /// The message's offset.
+    pub offset: Offset,
+    /// A RocketMQ delay level. 0 means 3 plus the earlier retries. A negative level means a dead letter.
+    pub delay_level: i32,
+    /// The client's limit of retries, if it sent one. The group's explicit `retry.max.times` takes precedence.
+    pub retries_max: Option<u32>,
+}
+
+/// A message that a consumer sends to its group's retry topic itself.
+#[derive(Debug, Clone)]
+pub struct Resend {
+    /// The consumer group.
+    pub group: GroupId,
+    /// The broker group that stores it.
+    pub broker_group: BrokerGroupId,
+    /// A record batch of one record. Its headers already count this retry.
+    pub batch: Bytes,
+    /// The retries including this one.
+    pub retries: u32,
+    /// As in [`SendBack`]. The message becomes a dead letter if `retries` exceeds the limit.
+    pub retries_max: Option<u32>,
+    /// When it becomes visible in the retry topic. `None` means at once.
+    pub deliver_at: Option<TimestampMs>,
+}
 
 impl PopService {
     /// Creates a consumer group's [retry topic](retry_topic), with a queue in each available data group, unless it has one. Works
@@ -179,7 +212,7 @@ fn next_level(earlier_retries: u32, retries_max: u32, level: i32) -> Option<u32>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::DelayLevels;
+    use crate::message::delay_levels::DelayLevels;
 
     #[test]
     fn delay_grows_with_each_retry_until_the_limit() {

@@ -18,11 +18,12 @@ use duolog_types::limits::{TRACE_TOPIC, TRACE_TOPIC_CONFIGS};
 use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 use tokio::sync::mpsc;
 
-use crate::api::messages::ReceiptHandle;
-use crate::api::{Acks, ItemResult, ProducePartition, TopicRef};
 use crate::controller::internal_topics::{TIMEOUT, ensure_colocated_partition};
 use crate::delivery::PopService;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+use crate::message::ReceiptHandle;
+use crate::metadata::image::TopicRef;
+use crate::partition::produce::{Acks, ProducePartition};
 
 /// Capacity of the event queue.
 const QUEUE_MAX: usize = 65_536;

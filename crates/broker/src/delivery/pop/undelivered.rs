@@ -4,8 +4,8 @@ use duolog_leader::pop::PopQueue;
 use duolog_record::group::GroupId;
 
 use super::ack::{make_visible, postpone};
-use crate::api::messages::ReceiptHandle;
 use crate::delivery::PopService;
+use crate::message::ReceiptHandle;
 
 /// Messages acquired for a pending response. If the request is dropped they are released; automatic renewal would
 /// otherwise keep them invisible as long as the client lives.

@@ -15,9 +15,8 @@ use futures_util::future::{BoxFuture, try_join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::api::ItemResult;
 use crate::delivery::PopService;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::group::resume_offset;
 use crate::group::stored_offsets::{HasOffsets, ReadOffsets, StoredOffset};
 use crate::metadata::consumers;

@@ -2,14 +2,33 @@
 
 use std::ops::Range;
 
-use duolog_leader::pop::AcknowledgeError;
+use duolog_leader::pop::{AcknowledgeError, AcknowledgeType};
 use duolog_types::{Offset, ShareConfig};
 
-use crate::api::share::{AcknowledgeType, AcknowledgementBatch, ShareError};
+use crate::delivery::share::ShareError;
 use crate::error::BrokerError;
 
 /// Bounds the memory of a request in which every byte starts a range. It is far above the limit of record locks.
 const RANGES_MAX: usize = 1 << 20;
+
+/// Acknowledgements as a client sends them. The broker validates them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AcknowledgementBatch {
+    /// The first offset.
+    pub first_offset: Offset,
+    /// The last offset.
+    pub last_offset_inclusive: Offset,
+    /// Values of [`AcknowledgeType`]: one for all offsets, or one per offset.
+    pub types: Vec<i8>,
+}
+
+impl AcknowledgementBatch {
+    /// The same acknowledgement for all offsets of a range.
+    #[must_use]
+    pub fn of(offsets: Range<Offset>, kind: AcknowledgeType) -> Self {
+        Self { first_offset: offsets.start, last_offset_inclusive: offsets.end.plus(-1), types: vec![kind as i8] }
+    }
+}
 
 pub(super) fn ranges(
     batches: &[AcknowledgementBatch],

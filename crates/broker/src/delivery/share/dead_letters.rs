@@ -3,17 +3,13 @@
 //! A record is settled only after its dead letter is committed, so a dead letter may be duplicated but is never lost. Unlike in
 //! Kafka, that also holds while the topic is missing or does not accept dead letters.
 
+use duolog_leader::pop::{AcquiredRange, DeadLetterCause};
 use duolog_record::group::GroupId;
 use duolog_record::{BatchBuilder, BuildError, Compression, HEADERS_MAX, Record, RecordHeader};
 use duolog_types::TopicPartition;
 
-use crate::api::ItemResult;
-use crate::api::share::{
-    AcquiredRange, DEAD_LETTER_HEADER_PREFIX, DEAD_LETTER_OFFSET_HEADER, DEAD_LETTER_PARTITION_HEADER,
-    DEAD_LETTER_TOPIC_HEADER, DeadLetterCause,
-};
 use crate::delivery::PopService;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::partition::append::append;
 use crate::partition::read::reader::PartitionReader;
 use crate::replica::disk_read;
@@ -25,6 +21,18 @@ const BATCH_BYTES: usize = 512 << 10;
 const UNCOMPRESSED_BYTES_MAX: usize = 1 << 20;
 
 type Letters = (AcquiredRange, DeadLetterCause);
+
+/// The prefix of the headers that describe a dead letter (KIP-1191).
+pub const DEAD_LETTER_HEADER_PREFIX: &str = "__dlq.errors.";
+
+/// Header of a dead letter with the topic of its record.
+pub const DEAD_LETTER_TOPIC_HEADER: &str = duolog_record::SHARE_ORIGIN_TOPIC_HEADER;
+
+/// Header of a dead letter with the partition of its record.
+pub const DEAD_LETTER_PARTITION_HEADER: &str = "__dlq.errors.partition";
+
+/// Header of a dead letter with the offset of its record.
+pub const DEAD_LETTER_OFFSET_HEADER: &str = "__dlq.errors.offset";
 
 /// Stores a dead letter for each record of the ranges, if the group has a dead-letter topic. Markers and deleted records get none.
 ///

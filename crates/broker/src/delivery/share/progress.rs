@@ -11,9 +11,7 @@ use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::api::ItemResult;
-use crate::api::share::ShareProgress;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::metadata::cache::MetadataCache;
 use crate::partition::PartitionService;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
@@ -24,6 +22,19 @@ use crate::replica::term::queues::QueueHandle;
 use crate::replica::{Replica, disk_read};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The progress of a share group in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShareProgress {
+    /// Every record below this offset is settled.
+    pub start_offset: Offset,
+    /// The high watermark.
+    pub end_offset: Offset,
+    /// The offsets below the high watermark that are not settled.
+    pub lag: u64,
+    /// The offsets that members hold.
+    pub in_flight: u64,
+}
 
 impl PartitionService {
     /// The progress of a share group in each partition; `None` where it has no start offset. Works on any node.

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use duolog_record::group::GroupId;
 use duolog_types::{ShareConfig, TimestampMs};
 
-use crate::api::ItemResult;
 use crate::delivery::PopService;
 use crate::delivery::share::progress::{self, poll_name};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::partition::read::reader::PartitionReader;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::queues::{Commit, Queue, QueueHandle};

@@ -3,10 +3,11 @@
 use bytes::Bytes;
 use duolog_leader::pop::ShareAcquisition;
 use duolog_record::{BatchView, Compression, RecordBatch, Retained};
+use duolog_state::rows::AbortedTransaction;
 use duolog_types::{IsolationLevel, Offset, ShareStart, TimestampMs};
 
-use crate::api::{AbortedTransaction, ItemResult, OffsetQuery};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+use crate::partition::read::list_offsets::OffsetQuery;
 use crate::partition::read::reader::{EndOffsets, PartitionReader, ReadLimits};
 use crate::tiering::cache::{Access, ReadResult};
 

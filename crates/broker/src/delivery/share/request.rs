@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_leader::pop::AcquireMode;
 use duolog_types::{Offset, ShareConfig, TimestampMs, TopicId};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
@@ -12,16 +13,17 @@ use super::acknowledgements::{ranges, rejection};
 use super::connection::{ShareConnection, Unsent, release};
 use super::queue::{ShareQueue, barrier, publish};
 use super::sessions::SessionRef;
-use crate::activity::Volume;
-use crate::api::share::{
-    AcknowledgementBatch, AcquireMode, CLOSE_SESSION_EPOCH, ShareCounts, ShareError, SharePartition,
-    SharePartitionResponse, ShareRecords, ShareRequest, ShareResponse,
-};
-use crate::api::{ItemResult, TopicRef};
 use crate::delivery::PopService;
+use crate::delivery::share::acknowledgements::AcknowledgementBatch;
 use crate::delivery::share::progress::poll_name;
 use crate::delivery::share::read::ShareRead;
-use crate::error::BrokerError;
+use crate::delivery::share::sessions::{CLOSE_SESSION_EPOCH, ShareCounts};
+use crate::delivery::share::{
+    ShareError, SharePartition, SharePartitionResponse, ShareRecords, ShareRequest, ShareResponse,
+};
+use crate::error::{BrokerError, ItemResult};
+use crate::metadata::image::TopicRef;
+use crate::monitoring::activity::Volume;
 use crate::partition::read::reader::{LongPoll, MISS_WAIT, PartitionReader};
 use crate::replica::PARK_MAX;
 use crate::replica::term::queues::{Commit, Queue};

@@ -8,9 +8,7 @@ use duolog_types::{DeliveryId, TopicPartition};
 use parking_lot::Mutex;
 
 use super::acknowledgements::invalid;
-use crate::api::share::{
-    CLOSE_SESSION_EPOCH, OPEN_SESSION_EPOCH, ShareCounts, ShareError, SharePartition, ShareRequest,
-};
+use crate::delivery::share::{ShareError, SharePartition, ShareRequest};
 
 /// Kafka's default of `group.share.max.share.sessions`.
 const SESSIONS_MAX: usize = 2_000;
@@ -22,6 +20,35 @@ pub(super) type SessionKey = (GroupId, MemberId);
 /// The partitions in which a session may hold records, each with a bound of its deliveries. The bound keeps a late release
 /// from taking the records of the member's next session.
 pub(super) type Held = BTreeMap<TopicPartition, DeliveryId>;
+
+/// The session epoch of the fetch that opens a share session.
+pub const OPEN_SESSION_EPOCH: i32 = 0;
+
+/// The session epoch of the request that closes a share session.
+pub const CLOSE_SESSION_EPOCH: i32 = -1;
+
+/// The share sessions of a node, and the offsets that it has counted since its start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ShareCounts {
+    /// Open sessions.
+    pub sessions: u64,
+    /// Deliveries to members.
+    pub acquired: u64,
+    /// Accepted by members.
+    pub accepted: u64,
+    /// Released by members, or at the end of their sessions.
+    pub released: u64,
+    /// Rejected by members.
+    pub rejected: u64,
+    /// Locks that were renewed.
+    pub renewed: u64,
+    /// Locks that expired.
+    pub expired: u64,
+    /// Offsets that reached the delivery limit.
+    pub exhausted: u64,
+    /// Failed attempts to store dead letters.
+    pub dead_letter_failures: u64,
+}
 
 /// The sessions and the counters of a node.
 #[derive(Default)]

@@ -12,9 +12,9 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
 
 use super::queue::{ShareQueue, barrier};
-use crate::api::ItemResult;
 use crate::delivery::PopService;
 use crate::delivery::share::dead_letters;
+use crate::error::ItemResult;
 use crate::replica::disk_read;
 use crate::replica::term::LeaderTerm;
 

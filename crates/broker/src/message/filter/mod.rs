@@ -4,19 +4,28 @@ mod sql;
 
 use std::collections::HashSet;
 
-use duolog_record::{Record, TagFilter};
+use duolog_record::{Record, TAG_HEADER, TagFilter};
 use duolog_types::{MessageType, TopicConfig};
 
 use self::sql::Condition;
-use crate::api::ItemResult;
-use crate::api::messages::{Filter, TAG_HEADER};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::message::properties;
 
 /// Maximum tags per filter.
 const TAGS_MAX: usize = 100_000;
 /// Maximum length of a condition, which every request parses.
 const CONDITION_BYTES_MAX: usize = 2 << 20;
+
+/// A consumer's message filter.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Filter {
+    /// All.
+    All,
+    /// Those with one of these tags.
+    Tags(Vec<String>),
+    /// Those whose properties match an SQL92 expression, which the broker parses.
+    Sql(String),
+}
 
 impl Filter {
     /// Validates a filter.

@@ -9,10 +9,9 @@ use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, TopicPartition};
 use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 
-use crate::api::ItemResult;
 use crate::clock::{POLL_INTERVAL, deadline};
 use crate::delivery::{idle_consumers, overdue_lite_topics};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::group::{Coordinator, overdue_offsets};
 use crate::node::Broker;
 use crate::partition::retention::overdue_records;

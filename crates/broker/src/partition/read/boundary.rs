@@ -5,10 +5,10 @@ use duolog_types::{Offset, TimestampMs, TopicPartition};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use crate::api::queues::Queue;
-use crate::api::{ItemResult, OffsetQuery};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+use crate::metadata::queues::Queue;
 use crate::partition::PartitionService;
+use crate::partition::read::list_offsets::OffsetQuery;
 
 /// An offset of a queue.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

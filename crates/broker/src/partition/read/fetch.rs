@@ -10,15 +10,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_record::BatchView;
-use duolog_types::{IsolationLevel, NodeId, Offset};
+use duolog_state::rows::AbortedTransaction;
+use duolog_types::{IsolationLevel, LeaderEpoch, NodeId, Offset};
 use tokio::time::Instant;
 
-use crate::activity::Volume;
-use crate::api::{Fetch, FetchPartition, Fetched, ItemResult};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+use crate::metadata::image::TopicRef;
+use crate::monitoring::activity::Volume;
 use crate::partition::PartitionService;
 use crate::partition::read::reader::{
-    Batches, EndOffsets, FIRST_ROWS, LongPoll, MISS_WAIT, PartitionReader, ReadLimits,
+    Batches, EndOffsets, EpochCheck, FIRST_ROWS, LongPoll, MISS_WAIT, PartitionReader, ReadLimits,
 };
 use crate::replica::{PARK_MAX, disk_read};
 use crate::tiering::cache::{Access, LOAD_WAIT, Miss, ReadError};
@@ -27,6 +28,66 @@ use crate::tiering::cache::{Access, LOAD_WAIT, Miss, ReadError};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum batches per partition in a response. Small batches are costly and delay other requests.
 const BATCHES_MAX: usize = 1_024;
+
+/// One partition of a fetch request.
+#[derive(Debug, Clone)]
+pub struct FetchPartition {
+    /// The topic.
+    pub topic: TopicRef,
+    /// The partition.
+    pub partition: i32,
+    /// First offset to fetch.
+    pub fetch_offset: Offset,
+    /// Byte limit for this partition; the first batch is always returned.
+    pub bytes_max: i32,
+    /// Fencing.
+    pub epoch: EpochCheck,
+    /// Leader epoch of the last record that the client has, to detect divergence (KIP-595).
+    pub last_fetched_epoch: Option<LeaderEpoch>,
+}
+
+/// A fetch request.
+#[derive(Debug, Clone)]
+pub struct Fetch {
+    /// The partitions, in the order in which they are filled.
+    pub partitions: Vec<FetchPartition>,
+    /// Respond as soon as this many bytes are available.
+    pub bytes_min: i32,
+    /// Byte limit of the response; the first batch is always returned.
+    pub bytes_max: i32,
+    /// Longest wait.
+    pub wait_max: Duration,
+    /// Whether the read stops at the last stable offset.
+    pub isolation: IsolationLevel,
+}
+
+/// The point where a client's log diverges from the leader's (KIP-320).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EpochEnd {
+    /// The largest epoch that is not above the requested one.
+    pub epoch: LeaderEpoch,
+    /// First offset after that epoch.
+    pub end_offset: Offset,
+}
+
+/// The fetch response for one partition.
+#[derive(Debug, Clone, Default)]
+pub struct Fetched {
+    /// First offset that consumers may not see yet.
+    pub high_watermark: Offset,
+    /// First offset of an undecided transaction, or the high watermark.
+    pub last_stable_offset: Offset,
+    /// First retained offset.
+    pub log_start_offset: Offset,
+    /// Set when the client's log diverged; then there are no records.
+    pub diverging: Option<EpochEnd>,
+    /// A follower in the client's rack, from which it should fetch instead (KIP-392); then there are no records.
+    pub preferred_replica: Option<NodeId>,
+    /// Under `read_committed`: the aborted transactions whose batches the consumer must skip in `records`.
+    pub aborted: Vec<AbortedTransaction>,
+    /// Complete record batches in order, as chunks to write in sequence (a patched header, a body, …).
+    pub records: Vec<Bytes>,
+}
 
 /// Who fetches.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -12,10 +12,11 @@ use duolog_types::{LeaderEpoch, Offset, Term, TimestampMs};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::api::{EpochCheck, EpochEnd, FoundOffset, ItemResult, OffsetQuery, TopicRef};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
+use crate::metadata::image::TopicRef;
 use crate::partition::PartitionService;
-use crate::partition::read::reader::{EndOffsets, PartitionReader};
+use crate::partition::read::fetch::EpochEnd;
+use crate::partition::read::reader::{EndOffsets, EpochCheck, PartitionReader};
 use crate::replica::leader_log::TailBatch;
 use crate::replica::read::{self, BatchRef};
 use crate::replica::{PARK_MAX, disk_read};
@@ -25,6 +26,42 @@ use crate::tiering::cache::Part;
 const SEARCHED_PAGES_MAX: usize = 16;
 
 const NOT_FOUND: FoundOffset = FoundOffset { offset: Offset(-1), timestamp: TimestampMs(-1), leader_epoch: None };
+
+/// The offset to look up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OffsetQuery {
+    /// The log start offset.
+    Earliest,
+    /// The local start offset (KIP-405).
+    EarliestLocal,
+    /// The last uploaded offset, if there is one (KIP-1005).
+    LatestTiered,
+    /// The first offset that is not uploaded (KIP-1023). None without tiering, or if all records are only in the bucket.
+    EarliestPendingUpload,
+    /// The high watermark.
+    Latest,
+    /// The last stable offset: the first offset of an open transaction, or the high watermark.
+    LastStable,
+    /// The record with the greatest timestamp.
+    MaxTimestamp,
+    /// The first record whose timestamp is at or after this.
+    AtOrAfter(TimestampMs),
+    /// The first record that arrived at or after this, with its arrival time. Without one, the last stable offset.
+    ArrivedSince(TimestampMs),
+    /// The first offset, from a start offset, that may hold a record with a name, or the offset where the scan stopped.
+    MayHold(NameSearch),
+}
+
+/// An offset that was found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FoundOffset {
+    /// The offset, or −1 when no record matches a time.
+    pub offset: Offset,
+    /// Timestamp of the record, or −1.
+    pub timestamp: TimestampMs,
+    /// Leader epoch of the record, if known.
+    pub leader_epoch: Option<LeaderEpoch>,
+}
 
 impl PartitionService {
     /// Finds an offset.

@@ -1,11 +1,11 @@
 //! The reads of a partition. [`reader`] is the part that all consumers share.
 
 pub(crate) mod boundary;
-mod fetch;
+pub(crate) mod fetch;
 pub(crate) mod list_offsets;
-mod pull;
+pub(crate) mod pull;
 pub(crate) mod read_ahead;
 pub(crate) mod reader;
 pub(crate) mod records;
-mod search;
+pub(crate) mod search;
 mod tiered_read;

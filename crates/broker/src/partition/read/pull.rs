@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use duolog_record::Record;
-use duolog_types::Term;
+use duolog_record::group::GroupId;
+use duolog_types::{Offset, Term, TopicPartition};
 
-use crate::activity::Volume;
-use crate::api::ItemResult;
-use crate::api::messages::{Pull, Pulled};
-use crate::message::filter::CompiledFilter;
+use crate::error::ItemResult;
+use crate::message::filter::{CompiledFilter, Filter};
+use crate::metadata::image::TopicRef;
+use crate::monitoring::activity::Volume;
 use crate::partition::PartitionService;
 use crate::partition::read::read_ahead::{ReadAhead, WINDOW_BYTES_MAX, Window};
 use crate::partition::read::reader::{EndOffsets, LongPoll, PartitionReader};
@@ -17,6 +18,42 @@ use crate::tiering::cache::ReadResult;
 
 /// The most pulls for which a cold pull reads ahead.
 const PULLS_AHEAD_MAX: usize = 8;
+
+/// A request of a consumer that keeps its own offsets.
+#[derive(Debug, Clone)]
+pub struct Pull {
+    /// The consumer group, for the statistics.
+    pub group: GroupId,
+    /// The topic.
+    pub topic: TopicRef,
+    /// The partition.
+    pub partition: i32,
+    /// The first offset to read.
+    pub offset: Offset,
+    /// Maximum number of messages.
+    pub count_max: u32,
+    /// The read ends with the message that reaches this many bytes. A message counts with its size in memory.
+    pub bytes_max: usize,
+    /// The consumer's filter.
+    pub filter: Filter,
+    /// Longest wait for a first message.
+    pub wait_max: Duration,
+}
+
+/// The response to [`Pull`].
+#[derive(Debug, Clone)]
+pub struct Pulled {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The records, with their offsets.
+    pub records: Vec<Record>,
+    /// The offset for the next pull.
+    pub next_offset: Offset,
+    /// The first retained offset.
+    pub log_start_offset: Offset,
+    /// The first offset that consumers may not read yet.
+    pub last_stable_offset: Offset,
+}
 
 impl PartitionService {
     /// Reads a partition without storing any state. Empty on timeout.

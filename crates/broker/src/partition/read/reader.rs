@@ -11,17 +11,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_record::BatchView;
 use duolog_record::group::GroupId;
+use duolog_state::rows::AbortedTransaction;
 use duolog_state::{TableReader, reader};
-use duolog_types::{Offset, Term, TimestampMs, TopicPartition};
+use duolog_types::{LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
 use futures_util::future::{BoxFuture, select_all};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::{Instant, timeout_at};
 
-use crate::activity::Volume;
-use crate::api::{AbortedTransaction, EpochCheck, ItemResult, TopicRef};
-use crate::error::BrokerError;
-use crate::metadata::image::{PartitionLocation, Topic};
+use crate::error::{BrokerError, ItemResult};
+use crate::metadata::image::{PartitionLocation, Topic, TopicRef};
+use crate::monitoring::activity::Volume;
 use crate::partition::PartitionService;
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::purgatory::Registration;
@@ -38,6 +38,15 @@ const RANGE_BATCH_BYTES: usize = 16 << 10;
 const PAGE_ROWS: usize = 1_024;
 /// How long an empty fetch or receive waits for the bucket, if its own wait is shorter. It is Kafka's `remote.fetch.max.wait.ms`.
 pub(crate) const MISS_WAIT: Duration = Duration::from_millis(500);
+
+/// The client's leader epoch, for fencing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct EpochCheck {
+    /// The leader epoch that the client believes to be current; `None` means no check.
+    pub current_leader_epoch: Option<LeaderEpoch>,
+    /// Whether a follower may answer from its applied state. With an epoch, it must be in sync with the leader of that epoch.
+    pub allows_follower: bool,
+}
 
 /// A partition and this node's replica of it. Call [`Self::check_leader`] before each read for a client.
 pub(crate) struct PartitionReader {

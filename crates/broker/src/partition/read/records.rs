@@ -12,8 +12,7 @@ use duolog_record::{BatchError, Record, RecordBatch, RecordHeader};
 use duolog_state::reader;
 use duolog_types::{Offset, TopicPartition};
 
-use crate::api::ItemResult;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::message::filter::CompiledFilter;
 use crate::message::properties::{CHECK_TIMES, is_transactional};
 use crate::partition::read::reader::{BatchFacts, PartitionReader, ReadLimits};

@@ -5,15 +5,16 @@
 
 use std::ops::Range;
 
+use duolog_record::NameSearch;
 use duolog_state::reader;
 use duolog_state::rows::TieredRunRow;
 use duolog_types::{Offset, TimestampMs};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 
-use crate::activity::Volume;
-use crate::api::{ItemResult, NameSearch};
+use crate::error::ItemResult;
 use crate::message::filter::CompiledFilter;
+use crate::monitoring::activity::Volume;
 use crate::partition::read::reader::{BatchFacts, Batches, PartitionReader, ReadLimits};
 use crate::replica::disk_read;
 use crate::tiering::cache::{Access, CachedRun, Part, ReadResult, Wanted};

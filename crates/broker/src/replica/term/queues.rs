@@ -11,8 +11,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::acked::AckedReceipts;
 use super::published::PublishedOffset;
-use crate::api::ItemResult;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::replica::Replica;
 use crate::replica::term::LeaderTerm;
 

@@ -9,8 +9,7 @@ use duolog_state::tiered_run::TieredBatch;
 use duolog_types::{Offset, TopicPartition};
 use tokio::sync::Notify;
 
-use crate::api::ItemResult;
-use crate::error::{BrokerError, StorageError};
+use crate::error::{BrokerError, ItemResult, StorageError};
 
 /// How a reader moves through a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,8 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::TieredCache;
 use super::attempt::{Part, Wanted};
 use super::policy::Request;
-use crate::api::ItemResult;
-use crate::error::StorageError;
+use crate::error::{ItemResult, StorageError};
 use crate::replica::manager::ReplicaManager;
 
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);

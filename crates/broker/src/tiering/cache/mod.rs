@@ -20,9 +20,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-pub(crate) use self::attempt::{Access, CachedRun, Miss, Part, ReadError, ReadResult, Wanted};
 use self::policy::Policy;
-use crate::api::ItemResult;
+use crate::error::ItemResult;
+
+pub(crate) use self::attempt::{Access, CachedRun, Miss, Part, ReadError, ReadResult, Wanted};
 
 /// How long a request waits for tiered records, if an empty response would be misleading.
 pub const LOAD_WAIT: Duration = Duration::from_secs(5);

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::CacheStats;
 use super::attempt::{Access, Attempt, CachedRun, Part, ReadError, ReadResult, Wanted};
-use crate::api::ItemResult;
+use crate::error::ItemResult;
 
 /// How long a needed run is kept after its load or its last read, and how long an abandoned load stays queued.
 const HOLD: Duration = Duration::from_secs(2);

@@ -9,7 +9,7 @@ use duolog_state::tiered_run::{ObjectBuilder, TieredBatch};
 use duolog_state::{StateError, TableReader};
 use duolog_types::{Offset, TopicPartition};
 
-use crate::api::ItemResult;
+use crate::error::ItemResult;
 use crate::replica::read::{BatchRef, read_all};
 use crate::replica::{Replica, disk_read};
 use crate::tiering::upload::plan::{Backlog, OBJECT_BYTES, RUN_BYTES};

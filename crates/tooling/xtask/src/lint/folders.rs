@@ -8,7 +8,7 @@ use super::imports::Modules;
 const ORDER: &[(&str, &str)] = &[
     (
         "broker",
-        "error prometheus activity quota api filter config clock replica metadata controller partition tiering group transaction deferred pop locks bucket node",
+        "error monitoring quota message config clock replica log_start bucket tiering metadata controller partition group transaction deferred delivery backup node api",
     ),
     ("replication", "util model transport storage raft maintenance cluster admin node testing"),
     (
@@ -55,13 +55,13 @@ mod tests {
     #[test]
     fn only_lower_layers_may_be_imported() {
         for (file, text, expected) in [
-            ("replica/read.rs", "use crate::api::X;\nuse crate::{clock, replica::{pop, y}};", 0),
-            ("replica/read.rs", "use crate::pop::X;", 1),
-            ("replica/read.rs", "use crate::{\n    api,\n    node::{a, b},\n    pop,\n};", 2),
+            ("replica/read.rs", "use crate::error::X;\nuse crate::{clock, replica::{delivery, y}};", 0),
+            ("replica/read.rs", "use crate::delivery::X;", 1),
+            ("replica/read.rs", "use crate::{\n    error,\n    node::{a, b},\n    delivery,\n};", 2),
             ("replica/read.rs", "fn f() { crate::node::start(); }", 1),
             ("replica/read.rs", "use crate::Broker;", 1),
-            ("replica/read.rs", "/// See [`crate::pop`].\n\nuse super::pop;", 0),
-            ("replica/mod.rs", "//! Text.\n\n\nuse super::pop;", 1),
+            ("replica/read.rs", "/// See [`crate::delivery`].\n\nuse super::delivery;", 0),
+            ("replica/mod.rs", "//! Text.\n\n\nuse super::delivery;", 1),
             ("new.rs", "", 1),
             ("lib.rs", "use crate::node;", 0),
         ] {

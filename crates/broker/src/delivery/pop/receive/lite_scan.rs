@@ -5,8 +5,8 @@ use duolog_state::reader;
 use duolog_types::{Offset, TimestampMs};
 
 use super::{COUNT_MAX, DELIVERIES_MAX, PopResult, QueueScan};
-use crate::api::ItemResult;
 use crate::delivery::lite::{self, Candidate, LiteSubscriptions, Subscriber};
+use crate::error::ItemResult;
 use crate::partition::read::records::{self, DECOMPRESSED_BYTES_MAX};
 use crate::replica::term::queues::Queue;
 use crate::tiering::cache::ReadResult;

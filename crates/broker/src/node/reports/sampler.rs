@@ -1,4 +1,4 @@
-//! The sampler: once per second, it turns the counters of [`crate::activity`] into the node's recent history.
+//! The sampler: once per second, it turns the counters of [`crate::monitoring::activity`] into the node's recent history.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use duolog_types::{BrokerGroupId, Durability, LatencyCounts, TimestampMs, TopicI
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::activity::{
+use crate::metadata::image::MetadataImage;
+use crate::monitoring::activity::{
     HISTORY_SAMPLES, Latency, SAMPLE_INTERVAL, Sample, Statistic, Statistics, Subject, TOPIC_WINDOW_SAMPLES,
     TopicActivity, Traffic,
 };
-use crate::metadata::image::MetadataImage;
 use crate::node::Broker;
 use crate::partition::PartitionService;
 

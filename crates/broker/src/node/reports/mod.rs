@@ -5,6 +5,5 @@ pub(crate) mod group_overview;
 pub(crate) mod lag;
 pub(crate) mod log_status;
 pub(crate) mod metrics;
-pub mod prometheus;
 pub(crate) mod ranges;
 pub(crate) mod sampler;

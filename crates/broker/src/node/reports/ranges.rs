@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::activity::Rates;
-use crate::api::{TopicRef, TopicView};
+use crate::metadata::describe::TopicView;
+use crate::metadata::image::TopicRef;
+use crate::monitoring::activity::Rates;
 use crate::node::Broker;
 use crate::replica::{Replica, disk_read};
 

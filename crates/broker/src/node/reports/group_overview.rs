@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use duolog_leader::groups::{ConsumerGroupDescription, GroupDescription, GroupStatus, Phase};
 use duolog_record::consumer_protocol::decode_assignment;
 use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_replication::{Call, CallResult};
@@ -10,7 +11,7 @@ use duolog_types::{BrokerGroupId, NodeId, TopicPartition};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{ConsumerGroupDescription, GroupDescription, GroupStatus, ItemResult, Phase};
+use crate::error::ItemResult;
 use crate::node::Broker;
 use crate::replica::term::published::MARK;
 

@@ -5,7 +5,7 @@ use duolog_types::{BrokerGroupId, LatencyCounts, TimestampMs};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::api::ItemResult;
+use crate::error::ItemResult;
 use crate::node::Broker;
 use crate::replica::{PARK_MAX, disk_read};
 

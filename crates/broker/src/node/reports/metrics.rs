@@ -15,11 +15,12 @@ use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
-use crate::activity::Traffic;
 use crate::delivery::share::progress;
 use crate::metadata::image::{MetadataImage, Topic};
+use crate::monitoring::activity::Traffic;
+use crate::monitoring::prometheus;
 use crate::node::Broker;
-use crate::node::monitoring::{lag, prometheus};
+use crate::node::reports::lag;
 use crate::replica::Replica;
 use crate::replica::counters::Counters;
 
