@@ -17,7 +17,7 @@ pub use crate::group::offset_commit::{OffsetCommits, PartitionOffset};
 pub use crate::group::offset_fetch::GroupOffset;
 pub use crate::group::resets::{PullPosition, Redirect, RunningConsumers};
 pub use crate::message::delay_levels::DelayLevels;
-pub use crate::message::properties;
+pub use crate::message::{handles, properties};
 pub use crate::metadata::authorizer::Signer;
 pub use crate::metadata::describe::{ClusterView, NodeView, PartitionView, QuorumReplica, QuorumView, TopicView};
 pub use crate::metadata::image::TopicRef;
@@ -75,6 +75,7 @@ pub mod messages {
     pub use crate::deferred::transaction_check::TransactionCheck;
     pub use crate::delivery::DeliveredMessage;
     pub use crate::delivery::pop::receive::Receive;
+    pub use crate::message::fields::{MessageFields, ReservedHeaders};
     pub use crate::message::filter::Filter;
     pub use crate::message::{
         BORN_TIME_HEADER, DELIVER_AT_HEADER, DeferredHandle, FIFO_HEADER, ReceiptHandle, STORE_TIME_HEADER,

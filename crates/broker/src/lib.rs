@@ -45,7 +45,6 @@ pub use group::GroupCoordinator;
 pub use metadata::authorizer::Authorizer;
 pub use metadata::cache::MetadataCache;
 pub use monitoring::{activity, prometheus};
-pub use node::Broker;
 pub use node::admin::expiry::{Overdue, OverdueKind};
 pub use node::reports::exposure::{LedExposure, TopicDurability};
 pub use node::reports::group_overview::{GroupOverview, GroupProgress, MemberOverview, RebalanceProtocol};
@@ -53,6 +52,7 @@ pub use node::reports::log_status::LogStatus;
 pub use node::reports::ranges::{PartitionRange, Ranges};
 #[cfg(feature = "test-util")]
 pub use node::term_probe::TermProbe;
+pub use node::{Broker, admin, clients};
 pub use partition::PartitionService;
 pub use partition::read::boundary::Boundary;
 pub use quota::{Quota, QuotaLimiter};

@@ -9,6 +9,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use duolog_admin_api::{CONSOLE_HEADER, ErrorCode, LoginMethod, name_in};
 use duolog_broker::Broker;
+use duolog_broker::admin::health::{self, HealthStatus};
+use duolog_broker::admin::survey::survey;
 use duolog_security::audit;
 use duolog_security::login::{FAILURE_DELAY, LoginError, check_enabled};
 use duolog_types::{AclOperation, Action, Principal, Session, User};
@@ -16,7 +18,7 @@ use duolog_types::{AclOperation, Action, Principal, Session, User};
 use super::error::{ApiError, ApiResult};
 use super::listener::{Connection, LongRequestGuard};
 use super::routes::Permission;
-use super::{HttpState, NodeHandles, cross_site, survey};
+use super::{HttpState, NodeHandles, cross_site};
 
 /// The name of the session cookie.
 pub(super) const COOKIE: &str = "duolog_session";
@@ -125,7 +127,7 @@ pub(super) async fn guard(
             if matches!(error.code, ErrorCode::Unavailable | ErrorCode::TimedOut)
                 && caller.may(Action::on_cluster(AclOperation::Describe)) =>
         {
-            Err(survey::explain(node, error).await)
+            Err(explain(node, error).await)
         }
         _ => Ok(response),
     }
@@ -236,4 +238,14 @@ async fn challenge(node: &NodeHandles, connection: &Connection, headers: &Header
         }
     }
     response
+}
+
+/// Adds what the cluster lacks to an error.
+async fn explain(node: &NodeHandles, mut error: ApiError) -> ApiError {
+    let health = health::evaluate(&survey(&node.broker).await.1);
+    let worst = health.problems.into_iter().filter(|problem| problem.status == health.status);
+    for problem in worst.take(if health.status == HealthStatus::Unavailable { 3 } else { 1 }) {
+        error.message = format!("{}; {}", error.message, problem.message);
+    }
+    error
 }

@@ -9,23 +9,20 @@ mod console;
 mod cross_site;
 mod error;
 mod extract;
-mod health;
 mod host;
 mod listener;
 mod probes;
 mod routes;
-mod stop_check;
-mod survey;
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::extract::FromRequestParts;
 use axum::http::request;
 use duolog_admin_api::ErrorCode;
-use duolog_broker::{Broker, CallOptions, CallService, Calls};
+use duolog_broker::{Broker, CallService, Calls};
 use duolog_frontend::listener::Port;
 use duolog_security::login::Authenticator;
 use duolog_types::NodeId;
@@ -77,16 +74,10 @@ struct NodeHandles {
     config: Arc<HttpConfig>,
     registry: Arc<Registry>,
     node_id: NodeId,
-    started: Instant,
     is_accepting: Arc<AtomicBool>,
     authenticator: Arc<Authenticator>,
     /// `auth.init_user`, until the catalog is known to have users.
     awaited_user: Arc<Mutex<Option<String>>>,
-}
-
-impl NodeHandles {
-    /// The options of a call that changes something.
-    const CHANGE: CallOptions = CallOptions::at_most_once(Duration::from_secs(15));
 }
 
 /// The calls carry the API's types, which only JSON can decode.
@@ -127,7 +118,6 @@ impl HttpState {
             node_id: broker.node_id(),
             broker,
             registry,
-            started: Instant::now(),
             is_accepting,
             authenticator,
             awaited_user: Arc::new(Mutex::new(config.init_user.clone())),

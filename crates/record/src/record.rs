@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use duolog_types::{Offset, TimestampMs};
+use serde::{Deserialize, Serialize};
 
 use crate::batch::framing::{Input, Parser, STREAM_BUFFER_BYTES};
 use crate::batch::varint::{decode_i32, decode_i64, write_i32};
@@ -14,7 +15,7 @@ use crate::{BATCH_HEADER_BYTES, BatchError, RecordBatch};
 const RECORD_HEAD_BYTES_MAX: u64 = 16;
 
 /// A header of a record.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordHeader {
     /// The name; UTF-8 by convention, not checked here.
     pub key: Bytes,
@@ -31,7 +32,7 @@ impl RecordHeader {
 }
 
 /// A record; its bytes are slices of the (decompressed) batch.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// Its offset: base offset of the batch plus its offset delta.
     pub offset: Offset,

@@ -10,7 +10,7 @@
 //! Each module imports only those above it:
 //!
 //! - [`proto`]: the generated protocol types. [`config`]: settings. [`metrics`]: counters.
-//! - `common`: the rules that both protocols share: names, receipt handles, quotas, transaction checks and [`clients`].
+//! - `common`: the rules that both protocols share: names, quotas and transaction checks.
 //! - `grpc`: [`RocketmqServer`], the handshake and the service. Its folders are `api` (one file per RPC), `auth`
 //!   (signatures and ACLs), `clients` (registry, settings), `limits` (request and response memory),
 //!   `protocol` (validation, conversion and error codes) and `routing` (forwarding to the leader).
@@ -28,10 +28,8 @@ pub mod metrics;
 pub mod proto;
 pub mod testing;
 
-pub use common::clients;
 pub use common::transaction_checks::{Producers, check_transactions};
 pub use config::{AccessConfig, RemotingConfig, RocketmqConfig};
-pub use grpc::protocol::describe::{MessageParts, parts_of, read_transaction_id, transaction_id};
 pub use grpc::server::RocketmqServer;
 pub use metrics::{RemotingMetrics, RocketmqMetrics};
 pub use remoting::protocol::codec::reencode_remoting_frame;

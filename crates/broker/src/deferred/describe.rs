@@ -10,6 +10,7 @@ use duolog_state::keys::TimerKind;
 use duolog_state::reader::{self, Timer};
 use duolog_state::rows::{DeferredRow, DeferredState};
 use duolog_types::{TimestampMs, TopicId, TopicPartition};
+use serde::{Deserialize, Serialize};
 
 use super::record;
 use super::transaction_check::is_too_old;
@@ -28,7 +29,7 @@ const LISTED_KINDS: [&[TimerKind]; 2] =
 const OVERDUE_READS_MAX: usize = 10_000;
 
 /// A half message that is not visible.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Transaction {
     /// Its handle.
     pub handle: DeferredHandle,
@@ -62,7 +63,7 @@ pub struct Delayed {
 }
 
 /// The state of a half message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransactionState {
     /// The transaction is open.
     Open {

@@ -7,6 +7,7 @@ use duolog_leader::sequencer::{DeferredEnd, EndItem};
 use duolog_state::reader;
 use duolog_types::{LogIndex, TimestampMs};
 use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::deferred::DeferredService;
@@ -26,7 +27,7 @@ const GIVEN_UP_KEPT_MS: i64 = 72 * 3_600_000;
 pub(super) const END_BYTES: usize = 256;
 
 /// How a transaction ends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Resolution {
     /// The message becomes visible.
     Commit,

@@ -1,12 +1,15 @@
 //! What a record means as a RocketMQ message: its properties, and the filters on them.
 
 pub(crate) mod delay_levels;
+pub(crate) mod fields;
 pub(crate) mod filter;
+pub mod handles;
 pub mod properties;
 
 use duolog_record::entry::Address;
 use duolog_record::group::GroupId;
 use duolog_types::{DeliveryId, LogIndex, Offset, Term, TopicPartition, limits};
+use serde::{Deserialize, Serialize};
 
 /// Header that marks the record's key as a message group, whose messages are delivered in order. In FIFO topics every
 /// key is a message group.
@@ -28,7 +31,7 @@ pub fn dead_letter_topic(group: &GroupId) -> String {
 }
 
 /// Identifies a half or delayed message until it becomes visible.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DeferredHandle {
     /// The target partition.
     pub partition: TopicPartition,

@@ -1,6 +1,7 @@
 //! The broker of a node: it builds the services, and reports their state.
 
-pub(crate) mod admin;
+pub mod admin;
+pub mod clients;
 mod leader_tasks;
 mod replicas;
 pub(crate) mod reports;
@@ -55,6 +56,7 @@ struct Services {
     bucket: BucketService,
     remote_offsets: Mutex<Arc<crate::node::reports::lag::RemoteOffsets>>,
     history: Arc<Mutex<History>>,
+    started_at: tokio::time::Instant,
 }
 
 impl Broker {

@@ -160,6 +160,7 @@ impl Broker {
             bucket,
             remote_offsets: Default::default(),
             history: Arc::default(),
+            started_at: tokio::time::Instant::now(),
         };
         let broker = Self(Arc::new(ThreadSafe::new(services)));
         recovered.into_iter().for_each(|open| open.start(&broker));
@@ -209,6 +210,7 @@ impl Broker {
         leader_query::register::<transaction::hanging::ListParticipants>(&partitions);
         calls.register::<WaitReconciled>(&Arc::new(self.controller().clone()));
         self.groups().register_calls(&partitions);
+        super::admin::register_calls(self);
         self.replication().serve_calls();
     }
 }

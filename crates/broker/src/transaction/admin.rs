@@ -25,7 +25,7 @@ use crate::replica::{Replica, disk_read};
 use crate::transaction::TransactionalProducer;
 
 /// A transactional id and its current or last transaction.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionView {
     /// The current producer.
     pub producer: TransactionalProducer,

@@ -5,6 +5,7 @@ use duolog_admin_api::{
     AlterBalancer, AlterCluster, Balance, BalanceAlert, CancelMoves, MoveBrokerGroup, NodeLoad, Placement, RemoveNode,
     ReplicaMove,
 };
+use duolog_broker::admin::health::named;
 use duolog_replication::admin::{BalanceReport, ChangeTopology, DescribeBalance, MoveStatus, TopologyChange};
 use duolog_types::AclOperation::{Alter, Describe};
 use duolog_types::{BrokerGroupId, NodeId};
@@ -14,7 +15,6 @@ use crate::NodeHandles;
 use crate::access::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::extract::{Json, Path};
-use crate::health::named;
 use crate::routes::{Permission, Routes, route};
 
 pub(super) fn add(routes: &mut Routes) {

@@ -4,25 +4,23 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_admin_api::{
-    Activity, ActivityQuery, Addresses, BrokerGroup, Cluster, HealthStatus, Latency, Node, NodeActivity, Problem,
-    Rates, Replica, Sample,
+    Activity, ActivityQuery, Addresses, BrokerGroup, Cluster, Disk, DiskState, Health, HealthStatus, Latency, Node,
+    NodeActivity, Problem, Rates, Replica, Sample,
 };
 use duolog_broker::activity::{self, SAMPLE_INTERVAL};
+use duolog_broker::admin::health;
+use duolog_broker::admin::survey::{self, ClusterHealth};
 use duolog_broker::{Call, CallResult};
 use duolog_replication::Member;
 use duolog_replication::admin::{GroupStatus, ReplicaStatus};
 use duolog_types::AclOperation::Describe;
-use duolog_types::topology::Departure;
-use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, NodeId, Protocol, TimestampMs};
-use futures_util::future::join;
+use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, NodeId, Protocol, TimestampMs, millis};
 use serde::{Deserialize, Serialize};
 
 use crate::NodeHandles;
 use crate::access::Caller;
 use crate::extract::{Json, Query};
-use crate::health;
 use crate::routes::{Permission, Routes, route};
-use crate::survey::{Report, survey};
 
 const INTERVAL_MS: i64 = SAMPLE_INTERVAL.as_millis() as i64;
 
@@ -30,7 +28,6 @@ pub(super) fn add(routes: &mut Routes) {
     routes.api(Permission::Authenticated, route!(addresses));
     routes.api(Permission::Cluster(Describe), route!(describe));
     routes.api(Permission::Cluster(Describe), route!(recent_activity));
-    routes.call::<Report>();
     routes.call::<History>();
 }
 
@@ -54,28 +51,12 @@ fn address(member: &Member, protocol: Protocol, caller: &Caller) -> Option<Strin
 /// The nodes, the broker groups and the health of the cluster. It needs no quorum.
 #[utoipa::path(get, path = "/cluster", responses((status = 200, body = Cluster)))]
 async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
-    let ((reports, groups), bucket) = join(survey(&node), node.broker.bucket().status()).await;
-    let mut health = health::evaluate(&groups);
-    let (outages, warnings) = bucket.map(|status| (status.outages, status.problems)).unwrap_or_default();
-    for message in outages {
-        health.status = health.status.max(HealthStatus::Degraded);
-        health.problems.push(Problem { status: HealthStatus::Degraded, message });
-    }
-    // These affect no client, so they must not block a rolling restart that waits for `healthy`.
-    health.problems.extend(warnings.into_iter().map(|message| Problem { status: HealthStatus::Healthy, message }));
-    if node.broker.is_expiry_paused() {
-        health.problems.push(Problem { status: HealthStatus::Healthy, message: super::expiry::PAUSED.to_owned() });
-    }
+    let ClusterHealth { reports, groups, health } = survey::cluster_health(&node.broker).await;
+    let problems =
+        health.problems.into_iter().map(|problem| Problem { status: status(problem.status), message: problem.message });
+    let health = Health { status: status(health.status), problems: problems.collect() };
     let (known, partitions) = (node.broker.replication().members(), node.broker.partition_counts());
     let topology = node.broker.replication().topology();
-    let (count, factor) = (topology.replica_count(), topology.replication_factor as usize);
-    // Other small clusters are small on purpose.
-    if count < factor && topology.departed.values().any(|departure| *departure == Departure::Lost) {
-        let message = format!(
-            "nodes were lost, so each broker group has only {count} of {factor} replicas: add nodes, or lower the replication factor"
-        );
-        health.problems.push(Problem { status: HealthStatus::Healthy, message });
-    }
     // Every member has a replica of the system group.
     let mut replicas: BTreeMap<u64, Vec<&ReplicaStatus>> = BTreeMap::new();
     for replica in groups.iter().flat_map(|group| &group.replicas) {
@@ -101,8 +82,8 @@ async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
             rack: member.and_then(|member| member.rack.clone()),
             leaving: topology.nodes.get(&NodeId(id)).is_some_and(|record| record.is_leaving),
             version: report.map(|report| report.version.clone()),
-            uptime_ms: report.map(|report| report.uptime_ms),
-            disk: report.map(|report| report.disk),
+            uptime_ms: report.map(|report| millis(report.uptime).cast_unsigned()),
+            disk: report.map(disk),
             drained: has_responded.then(|| replicas.iter().any(|replica| replica.drained)),
             guarded: has_responded.then(|| replicas.iter().any(|replica| replica.guarded)),
             unfit: replicas.iter().find(|replica| replica.reachable).map(|replica| {
@@ -144,7 +125,7 @@ fn broker_group(group: &GroupStatus, partitions: u32) -> BrokerGroup {
         id: group.id,
         term: group.term,
         leader: health::leader(group).map(|leader| leader.node_id),
-        status: health::status(group),
+        status: status(health::status(group)),
         partitions,
         replicas,
     }
@@ -207,4 +188,21 @@ pub(super) fn rates(rates: activity::Rates) -> Rates {
 pub(super) fn latency(latency: activity::Latency) -> Latency {
     let ms = |duration: Duration| duration.as_micros() as f64 / 1_000.0;
     Latency { count: latency.count, p50_ms: ms(latency.p50), p99_ms: ms(latency.p99) }
+}
+
+fn status(status: health::HealthStatus) -> HealthStatus {
+    match status {
+        health::HealthStatus::Healthy => HealthStatus::Healthy,
+        health::HealthStatus::Degraded => HealthStatus::Degraded,
+        health::HealthStatus::Unavailable => HealthStatus::Unavailable,
+    }
+}
+
+fn disk(report: &survey::NodeReport) -> Disk {
+    let state = match report.disk {
+        duolog_replication::DiskState::Writable => DiskState::Writable,
+        duolog_replication::DiskState::ReadOnly => DiskState::NearlyFull,
+        duolog_replication::DiskState::Exhausted => DiskState::Full,
+    };
+    Disk { state, total_bytes: report.total_bytes, free_bytes: report.free_bytes }
 }

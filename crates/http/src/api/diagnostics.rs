@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use duolog_admin_api::Diagnostics;
-use duolog_broker::prometheus;
-use duolog_broker::{Call, CallOptions, CallResult};
+use duolog_broker::admin::survey::local_view;
+use duolog_broker::{Call, CallOptions, CallResult, prometheus};
 use duolog_replication::admin::GroupStatus;
 use duolog_types::{AclOperation, NodeId};
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use crate::error::{ApiError, ApiResult};
 use crate::extract::{Json, Path};
 use crate::routes::{Permission, Routes, route};
-use crate::survey::local_view;
 use crate::{NodeHandles, host, now_ms};
 
 pub(super) fn add(routes: &mut Routes) {
@@ -45,7 +44,7 @@ impl Call for Diagnose {
     }
 
     async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
-        let view = local_view(node, node.broker.replication().group_ids());
+        let view = local_view(&node.broker, node.broker.replication().group_ids());
         let (broker_groups, ()) = tokio::join!(view, node.broker.prepare_metrics());
         let node = node.clone();
         // Disk I/O must not block client tasks.

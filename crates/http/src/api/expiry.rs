@@ -12,10 +12,6 @@ use crate::error::ApiResult;
 use crate::extract::Json;
 use crate::routes::{Permission, Routes, route};
 
-/// The warning in the cluster's health.
-pub(super) const PAUSED: &str = "expiry is paused, so the disks fill up: check `duolog cluster expiry status`, and then \
-                                 run `duolog cluster expiry resume`";
-
 pub(super) fn add(routes: &mut Routes) {
     routes.api(Permission::Cluster(Describe), route!(describe_expiry));
     routes.api(Permission::Cluster(Alter), route!(alter_expiry));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use duolog_admin_api::{
     Cleaner, Cleaning, Drain, NodeStateHashes, Outcome, StateHash, StateHashQuery, StateHashes, StopCheck,
 };
+use duolog_broker::admin::stop_check;
 use duolog_broker::{Call, CallOptions, CallResult};
 use duolog_replication::CleanerStatus;
 use duolog_replication::admin::{self, AdminService};
@@ -13,11 +14,11 @@ use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
+use crate::NodeHandles;
 use crate::access::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::extract::{Json, Path, Query};
 use crate::routes::{Permission, Routes, route};
-use crate::{NodeHandles, stop_check};
 
 pub(super) fn add(routes: &mut Routes) {
     routes.api(Permission::Cluster(Describe), route!(can_stop));
@@ -92,7 +93,7 @@ fn cleaners(groups: Vec<(BrokerGroupId, CleanerStatus)>) -> Json<Cleaning> {
 #[utoipa::path(get, path = "/nodes/{node}/can-stop", responses((status = 200, body = StopCheck)))]
 async fn can_stop(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<StopCheck>> {
     member(&node, id)?;
-    Ok(Json(stop_check::check(&node, id).await))
+    Ok(Json(check_node(&node, id).await))
 }
 
 /// Starts or stops draining a node. A drained node leads a broker group only if no other node can.
@@ -105,7 +106,7 @@ async fn drain(
 ) -> ApiResult<Json<Outcome>> {
     if body.drained && !body.force {
         member(&node, id)?;
-        let check = stop_check::check(&node, id).await;
+        let check = check_node(&node, id).await;
         if !check.can_stop {
             return Err(ApiError::conflict(format!(
                 "node {id} was not drained, because it cannot stop now: {}. Wait with `duolog cluster can-stop`, or use --force",
@@ -195,4 +196,16 @@ async fn state_hashes(
         }
     }
     Ok(Json(StateHashes { nodes, warnings }))
+}
+
+async fn check_node(node: &NodeHandles, node_id: u64) -> StopCheck {
+    let stop_check::StopCheck { can_stop, reasons, warnings, route_refresh_wait } =
+        stop_check::check(&node.broker, node_id, node.config.route_refresh_interval).await;
+    StopCheck {
+        node_id,
+        can_stop,
+        reasons,
+        warnings,
+        route_refresh_wait_ms: duolog_types::millis(route_refresh_wait).cast_unsigned(),
+    }
 }

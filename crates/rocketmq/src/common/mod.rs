@@ -1,13 +1,11 @@
 //! The rules that the gRPC and remoting protocols share.
 
-pub mod clients;
 pub(crate) mod filter;
 pub(crate) mod lite;
 pub(crate) mod message;
 pub(crate) mod names;
 pub(crate) mod pop;
 pub(crate) mod quotas;
-pub(crate) mod receipt_handle;
 pub(crate) mod sending;
 pub(crate) mod tasks;
 pub(crate) mod transaction_checks;

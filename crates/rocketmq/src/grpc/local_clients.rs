@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use duolog_broker::api::queues::Queue;
+use duolog_broker::clients::{CLIENT_WAIT, ConnectedClient, DirectDelivery, ListenerResult, LocalClients, Selection};
 use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_types::{ConsumptionMode, MessageType, Protocol};
@@ -11,7 +12,6 @@ use futures_util::future::BoxFuture;
 use prost::Message as _;
 use tokio::time::{Instant, timeout};
 
-use crate::common::clients::{CLIENT_WAIT, ConnectedClient, DirectDelivery, ListenerResult, LocalClients, Selection};
 use crate::grpc::protocol::convert::{RecordLocation, to_message};
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, Message, Resource, VerifyMessageCommand};

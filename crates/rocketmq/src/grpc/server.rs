@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
+use duolog_broker::clients::LocalClients;
 use duolog_frontend::handshake::log_rejection;
 use duolog_frontend::listener::{Accepted, Listener, Port};
 use futures_util::future::BoxFuture;
@@ -13,7 +14,6 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
-use crate::common::clients::LocalClients;
 use crate::common::tasks;
 use crate::common::transaction_checks::Producers;
 use crate::config::RocketmqConfig;
@@ -53,7 +53,7 @@ impl RocketmqServer {
         Self { state: ServerState::new(broker, config) }
     }
 
-    /// This node's clients, for [`crate::clients::register_calls`].
+    /// This node's clients, for [`duolog_broker::clients::register_calls`].
     #[must_use]
     pub fn clients(&self) -> Box<dyn LocalClients> {
         Box::new(self.state.clone())

@@ -7,16 +7,15 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
-use duolog_broker::api::TopicRef;
 use duolog_broker::api::messages::{DeferredHandle, TransactionCheck};
 use duolog_broker::api::properties::CHECK_TIMES;
+use duolog_broker::api::{TopicRef, handles};
 use duolog_broker::{Call, CallResult};
 use duolog_types::{MessageType, NodeId};
 use futures_util::future::BoxFuture;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
-use crate::common::receipt_handle;
 use crate::common::transaction_checks::Producers;
 use crate::grpc::auth::access::{authorize, verify_signature};
 use crate::grpc::auth::permissions;
@@ -147,7 +146,7 @@ fn check_command(server: &ServerState, orphan: &TransactionCheck) -> TelemetryCo
     message.user_properties.insert(CHECK_TIMES.to_owned(), (orphan.checks + 1).to_string());
     message.system_properties.get_or_insert_default().delivery_attempt = Some(1);
     let message_id = message.system_properties.as_ref().map(|system| system.message_id.clone()).unwrap_or_default();
-    let transaction_id = receipt_handle::write_deferred(&orphan.handle, &message_id);
+    let transaction_id = handles::write_deferred(&orphan.handle, &message_id);
     let check = RecoverOrphanedTransactionCommand { message: Some(message), transaction_id };
     TelemetryCommand { status: None, command: Some(Command::RecoverOrphanedTransactionCommand(check)) }
 }

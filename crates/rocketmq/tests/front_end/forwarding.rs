@@ -2,16 +2,18 @@
 
 use std::time::{Duration, Instant};
 
+use duolog_broker::api::handles::write_deferred;
+use duolog_replication::testing::{Ballot, request_vote};
+use duolog_rocketmq::RocketmqConfig;
+use duolog_rocketmq::proto::*;
+use duolog_test_broker::{DATA_GROUP, eventually};
+use duolog_types::{NodeId, TopicPartition, partition_of_key};
+
 use crate::support::{
     Client, Node, WAIT_MS, attempts, code, committed, config, configure_group, create_topic, message, millis,
     receive_all, resource, start, start_isolated, start_two_leaders, start_with, step_down,
 };
 use crate::telemetry::due_check;
-use duolog_replication::testing::{Ballot, request_vote};
-use duolog_rocketmq::proto::*;
-use duolog_rocketmq::{RocketmqConfig, transaction_id};
-use duolog_test_broker::{DATA_GROUP, eventually};
-use duolog_types::{NodeId, TopicPartition, partition_of_key};
 
 async fn send(client: &mut Client, messages: Vec<Message>) -> Vec<Code> {
     let sent = client.send_message(SendMessageRequest { messages }).await.unwrap().into_inner();
@@ -178,7 +180,7 @@ async fn request_without_leader_ends_before_deadline() {
     assert_eq!(send(&mut client, vec![message("t", "01A", 0)]).await, [Code::HaNotAvailable]);
     assert_eq!(receive(&mut client, "t", -1, "node-0").await.0, Code::HaNotAvailable);
     // A handle names its partition, so this request needs no topic lookup and waits for a leader.
-    let recall_handle = transaction_id(&due_check("t", 1, 0).handle, "01A");
+    let recall_handle = write_deferred(&due_check("t", 1, 0).handle, "01A");
     let started_at = Instant::now();
     let recalled = client.recall_message(RecallMessageRequest { topic: resource("t"), recall_handle }).await;
     assert_eq!(code(&recalled.unwrap().into_inner().status), Code::HaNotAvailable);

@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{Client, checks, config, configure_group, create_topic, orphan, start, start_on};
 use bytes::Bytes;
 use duolog_broker::api::messages::{DeferredHandle, TransactionCheck};
 use duolog_broker::api::properties::PRODUCER_GROUP_HEADER;
+use duolog_broker::clients::{self, DirectMessage, Role, Selection};
 use duolog_frontend::config::ListenerConfig;
 use duolog_record::{Record, RecordHeader};
-use duolog_rocketmq::clients::{self, DirectMessage, Role, Selection};
 use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::telemetry_command::Command;
 use duolog_rocketmq::proto::*;
@@ -22,6 +21,8 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
+
+use crate::support::{Client, checks, config, configure_group, create_topic, orphan, start, start_on};
 
 pub struct Stream {
     pub to_node: mpsc::Sender<TelemetryCommand>,

@@ -189,7 +189,7 @@ async fn serve(
         remoting.metrics().register(&mut registry);
     }
     let front_ends = rocketmq.iter().map(RocketmqServer::clients).chain(remoting.iter().map(RemotingServer::clients));
-    duolog_rocketmq::clients::register_calls(&broker, front_ends.collect());
+    duolog_broker::clients::register_calls(&broker, front_ends.collect());
     http_state.open(http_config(config), broker.clone(), Arc::new(registry), authenticator, is_accepting.clone());
     let shutdown = || {
         let mut stopped = stopped.clone();

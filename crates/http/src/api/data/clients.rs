@@ -9,7 +9,7 @@ use duolog_admin_api::{
     ConsumerType, Member, Producer, ProducerList, RocketmqClient, RocketmqMember, RocketmqProtocol,
 };
 use duolog_broker::api::GroupId;
-use duolog_rocketmq::clients::{self, ConnectedClient, Role, Selection};
+use duolog_broker::clients::{self, ConnectedClient, Role, Selection};
 use duolog_types::{AclOperation, Action, Protocol};
 
 use super::Context;

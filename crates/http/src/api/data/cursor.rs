@@ -5,20 +5,7 @@
 //! ```
 //! A partition whose leader was missing keeps its symbolic position, so a later request resolves it.
 
-use serde::{Deserialize, Serialize};
-
-/// Where a reader continues in a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Position {
-    /// The partition is not selected.
-    Skipped,
-    Earliest,
-    Latest,
-    /// The first record at or after a time that is not negative.
-    Time(i64),
-    /// An offset that is not negative.
-    Offset(i64),
-}
+use duolog_broker::admin::scan::Position;
 
 /// Writes the positions of partitions 0, 1, ….
 pub(super) fn encode(positions: &[Position]) -> String {

@@ -1,14 +1,14 @@
 //! Records as the API shows them, with the RocketMQ message fields in their headers. `docs/reference/rocketmq.md` has the
 //! mapping.
 
-use duolog_admin_api::{self as api, Header, MessageFields, Payload};
+use duolog_admin_api as api;
+use duolog_admin_api::{Header, MessageFields, Payload};
+use duolog_broker::admin::scan::ScannedRecord;
 use duolog_broker::api::messages::{BORN_TIME_HEADER, STORE_TIME_HEADER};
 use duolog_broker::api::properties::{BORN_HOST_HEADER, ORIGIN_PREFIX, STORE_HOST_HEADER, property_of};
 use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, Record, TAG_HEADER};
 
-/// Converts a record, and cuts its value to at most `value_bytes_max`.
-pub(super) fn shown(partition: u32, record: &Record, value_bytes_max: usize) -> api::Record {
-    let value_bytes = record.value.as_ref().map_or(0, bytes::Bytes::len);
+pub(super) fn shown(ScannedRecord { partition, record, value_bytes }: ScannedRecord) -> api::Record {
     let headers = record.headers.iter().map(|header| Header {
         name: String::from_utf8_lossy(&header.key).into_owned(),
         value: header.value.as_deref().map(Payload::of),
@@ -18,33 +18,12 @@ pub(super) fn shown(partition: u32, record: &Record, value_bytes_max: usize) -> 
         offset: record.offset.0,
         timestamp_ms: record.timestamp.0,
         key: record.key.as_deref().map(Payload::of),
-        value: record.value.as_deref().map(|value| Payload::of(cut(value, value_bytes_max))),
+        value: record.value.as_deref().map(Payload::of),
         value_bytes: value_bytes as u64,
-        truncated: value_bytes > value_bytes_max,
+        truncated: record.value.as_ref().is_some_and(|value| value.len() < value_bytes),
         headers: headers.collect(),
-        message: message_fields(record),
+        message: message_fields(&record),
     }
-}
-
-/// The start of a value. Text is cut between characters, so that it remains text.
-fn cut(value: &[u8], bytes_max: usize) -> &[u8] {
-    let Some(start) = value.get(..bytes_max).filter(|start| start.len() < value.len()) else { return value };
-    match std::str::from_utf8(start) {
-        Err(error) if error.error_len().is_none() => &start[..error.valid_up_to()],
-        _ => start,
-    }
-}
-
-/// An estimate of the memory that [`shown`] needs, in bytes.
-pub(super) fn weight(record: &Record, value_bytes_max: usize) -> usize {
-    const FIXED: usize = 64;
-    let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-    let headers = record.headers.iter().map(|header| FIXED + header.key.len() + length(header.value.as_deref()));
-    // A header is shown again as a message field.
-    FIXED
-        + length(record.key.as_deref())
-        + length(record.value.as_deref()).min(value_bytes_max)
-        + 2 * headers.sum::<usize>()
 }
 
 fn message_fields(record: &Record) -> MessageFields {
@@ -115,7 +94,7 @@ mod tests {
     #[test]
     fn message_shows_keys_and_user_properties() {
         let sent = record("k1", &[("UNIQ_KEY", "01A"), ("KEYS", "k1 k2"), ("colour", "red"), ("__TYPE", "FIFO")]);
-        let message = shown(3, &sent, usize::MAX).message;
+        let message = shown(ScannedRecord::new(3, &sent, usize::MAX)).message;
         assert_eq!(message.properties, BTreeMap::from([("colour".to_owned(), "red".to_owned())]));
         assert_eq!(message.keys, ["k1", "k2"]);
     }
@@ -123,7 +102,7 @@ mod tests {
     #[test]
     fn text_is_cut_between_characters() {
         for (bytes_max, text, is_cut) in [(2, "b", true), (3, "b\u{f6}", true), (5, "b\u{f6}dy", false)] {
-            let cut = shown(0, &record("k", &[]), bytes_max);
+            let cut = shown(ScannedRecord::new(0, &record("k", &[]), bytes_max));
             assert_eq!((cut.value, cut.truncated, cut.value_bytes), (Some(Payload::Text(text.to_owned())), is_cut, 5));
         }
     }

@@ -12,7 +12,7 @@ use duolog_types::AclOperation::{Delete, Describe, Read, Write};
 use duolog_types::Offset;
 
 use super::configs::{self, Owner};
-use super::{Context, clients, groups, lite_topics, messages, now, produce, read, resend, reset, scan, topics};
+use super::{Context, clients, groups, lite_topics, messages, now, produce, read, resend, reset, topics};
 use crate::error::ApiResult;
 use crate::extract::{Json, Name, Path, Query, RawBody};
 use crate::routes::Permission::{Cluster, Group, InHandler, Topic};
@@ -50,9 +50,6 @@ pub(in crate::api) fn add(routes: &mut Routes) {
     );
     routes.api(InHandler("READ on the group and its topics; DESCRIBE for a preview"), route!(reset_offsets));
     routes.api(InHandler("READ on the dead-letter topic"), route!(read_dead_letters));
-    routes.call::<scan::ScanRequest>();
-    routes.call::<produce::Append>();
-    routes.call::<lite_topics::ListLiteTopics>();
 }
 
 /// Lists the topics.

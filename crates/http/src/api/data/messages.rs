@@ -6,23 +6,21 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use duolog_admin_api::{
-    self as api, Deliver, Delivered, ErrorCode, GroupProgress, SearchQuery, SearchResult, Trace, TraceEvent,
-};
+use duolog_admin_api as api;
+use duolog_admin_api::{Deliver, Delivered, ErrorCode, GroupProgress, SearchQuery, SearchResult, Trace, TraceEvent};
+use duolog_broker::admin::scan::{Goal, Position, Scanned};
 use duolog_broker::api::properties::{ORIGIN_TOPIC_HEADER, holds_copies};
 use duolog_broker::api::search::Criterion;
 use duolog_broker::api::{TopicRef, TopicView};
+use duolog_broker::clients::DirectMessage;
 use duolog_broker::{BrokerError, PartitionRange};
 use duolog_record::Record;
-use duolog_rocketmq::clients::DirectMessage;
 use duolog_types::limits::TRACE_TOPIC;
 use duolog_types::{AclOperation, Action, Offset, QuotaKind, TimestampMs, TopicPartition};
 
-use super::cursor::Position;
-use super::fields::{header, made_ms};
+use super::fields::{header, made_ms, shown};
 use super::partitions::no_leader;
 use super::read::{LIMIT_MAX, Reader};
-use super::scan::{Goal, Scanned};
 use super::{Context, at_most, check_partition, clients, groups, now, produce, throttle, topic};
 use crate::error::{ApiError, ApiResult};
 
@@ -56,7 +54,7 @@ pub(super) async fn search(context: &Context, name: &str, query: SearchQuery) ->
     found.keep_oldest(limit);
     Ok(SearchResult {
         topic: name.to_owned(),
-        records: found.records.into_iter().map(|(_, record)| record).collect(),
+        records: found.records.into_iter().map(|(_, record)| shown(record)).collect(),
         searched_records: found.examined,
         since_ms,
         warnings: found.warnings,
@@ -77,7 +75,8 @@ async fn record_at(context: &Context, view: &TopicView, partition: u32, offset: 
     positions[partition as usize] = Position::Offset(offset.max(0));
     let reader = Reader { context, view, positions, read_committed: true, time_max: TIME_MAX };
     let mut found = reader.scan(&Goal::Read { limit: 1, value_bytes_max: u32::MAX as usize, wait_ms: 0 }).await;
-    if let Some((_, record)) = found.records.pop().filter(|(_, record)| record.offset == offset) {
+    if let Some(record) = found.records.pop().map(|(_, record)| shown(record)).filter(|record| record.offset == offset)
+    {
         return Ok(record);
     }
     if found.has_failed {
@@ -120,7 +119,7 @@ pub(super) async fn trace(context: &Context, name: &str, partition: u32, offset:
             let criterion = Criterion::Key(format!("{name}/{partition}/{offset}"));
             let goal = Goal::Search { criterion, until_ms: None, limit: LIMIT_MAX as usize };
             let found = find(context, &traces, Some(record.timestamp_ms.saturating_sub(BEFORE_ID_MS)), &goal).await;
-            events.extend(found.records.into_iter().filter_map(|(_, record)| event(record)));
+            events.extend(found.records.into_iter().filter_map(|(_, record)| event(shown(record))));
             events.sort_by_key(|event| event.time_ms);
             warnings.extend(found.warnings.into_iter().map(|warning| format!("topic {TRACE_TOPIC}: {warning}")));
         }
@@ -162,7 +161,7 @@ pub(super) async fn deliver(
         topic: origin.to_owned(),
         store_host: (Ipv4Addr::UNSPECIFIED, 0).into(),
     };
-    let result = duolog_rocketmq::clients::deliver(&context.node.broker, consumer, message).await?;
+    let result = duolog_broker::clients::deliver(&context.node.broker, consumer, message).await?;
     let remark = result.remark.as_ref().filter(|remark| !remark.is_empty()).map(|remark| format!(": {remark:.500}"));
     let failure = format!("{:.80}{}", result.consume_result, remark.unwrap_or_default());
     Ok(Delivered { client_id, failure: (!result.is_success()).then_some(failure) })

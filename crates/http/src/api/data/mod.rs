@@ -16,7 +16,6 @@ mod produce;
 mod read;
 mod resend;
 mod reset;
-mod scan;
 mod topics;
 
 use std::time::Duration;

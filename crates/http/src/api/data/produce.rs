@@ -7,29 +7,23 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use duolog_admin_api::{ErrorCode, NewRecord, Payload, Produced, RecordPosition};
+use duolog_broker::BrokerError;
+use duolog_broker::admin::append::Append;
 use duolog_broker::api::properties::placement;
-use duolog_broker::api::{Acks, ProducePartition, TopicRef, TopicView};
-use duolog_broker::{Broker, BrokerError, Call, CallOptions, CallResult, Traffic};
+use duolog_broker::api::{TopicRef, TopicView};
 use duolog_record::{BatchBuilder, BuildError, Compression, Record, RecordHeader};
-use duolog_types::{AclOperation, NodeId, Offset, PlaceBy, QuotaKind, TimestampMs, TopicId};
+use duolog_types::{AclOperation, NodeId, Offset, PlaceBy, QuotaKind, TimestampMs};
 use futures_util::future::join_all;
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::partitions::{no_leader, wait_for_partition};
-use super::{CHANGE_TIMEOUT, Context, RETRY_INTERVAL, check_partition, throttle, topic};
-use crate::NodeHandles;
+use super::partitions::no_leader;
+use super::{Context, RETRY_INTERVAL, check_partition, throttle, topic};
 use crate::error::{ApiError, ApiResult};
 
 /// How long a request waits for a leader to be elected.
 const ELECTION_LIMIT: Duration = Duration::from_secs(3);
-
-/// The base offset of each batch, or why it was not acknowledged.
-type Appended = Vec<Result<i64, (ErrorCode, String)>>;
 
 /// Spreads requests whose records have no key over the partitions.
 static TURN: AtomicU32 = AtomicU32::new(0);
@@ -93,17 +87,20 @@ pub(super) async fn store(
     }
     throttle(context, QuotaKind::Produce, builders.values().map(BatchBuilder::size_bytes).sum()).await?;
     let leaders = leaders(context, view, &builders.keys().copied().collect::<Vec<_>>()).await?;
-    let mut by_leader: BTreeMap<NodeId, Vec<(u32, String)>> = BTreeMap::new();
+    let mut by_leader: BTreeMap<NodeId, Vec<(u32, Bytes)>> = BTreeMap::new();
     for ((partition, builder), leader) in builders.into_iter().zip(leaders) {
         let is_large = builder.size_bytes() > view.config.max_message_bytes();
         let builder = if is_large { builder.compression(codec_if_large) } else { builder };
         let batch = builder.build().map_err(unbuildable)?;
-        by_leader.entry(leader).or_default().push((partition, STANDARD.encode(batch.bytes())));
+        by_leader.entry(leader).or_default().push((partition, batch.into_bytes()));
     }
     let calls = by_leader.into_iter().map(|(leader, batches)| async move {
         let partitions: Vec<u32> = batches.iter().map(|(partition, _)| *partition).collect();
         let reply = context.node.calls.call(leader, Append { topic: view.id, batches }).await;
-        let results = reply.unwrap_or_else(|failure| vec![Err((failure.code, failure.message)); partitions.len()]);
+        let results: Vec<_> = match reply {
+            Ok(results) => results.into_iter().map(|result| result.map(|offset| offset.0).map_err(failure)).collect(),
+            Err(error) => vec![Err(rejection(error)); partitions.len()],
+        };
         partitions.into_iter().zip(results)
     });
     let results: BTreeMap<u32, _> = join_all(calls).await.into_iter().flatten().collect();
@@ -156,56 +153,23 @@ async fn leaders(context: &Context, view: &TopicView, partitions: &[u32]) -> Api
     }
 }
 
-/// Makes a leader append batches, which are in Base64, to its partitions.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Append {
-    topic: TopicId,
-    batches: Vec<(u32, String)>,
-}
-
-impl Call for Append {
-    const NAME: &'static str = "http.append_batches";
-    type Service = NodeHandles;
-    type Response = Appended;
-
-    fn options(&self) -> CallOptions {
-        NodeHandles::CHANGE.with_traffic(Traffic::Messages)
-    }
-
-    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
-        append(&node.broker, self.topic, self.batches).await
-    }
-}
-
-/// Appends with `acks=all`, which selects the topic's ack point.
-async fn append(broker: &Broker, topic: TopicId, batches: Vec<(u32, String)>) -> ApiResult<Appended> {
-    let mut partitions = Vec::new();
-    for (partition, batch) in batches {
-        if let Err(cause) = wait_for_partition(broker, TopicRef::Id(topic), partition).await {
-            return Err(match cause {
-                BrokerError::NotLeader { .. } | BrokerError::LeaderNotAvailable => {
-                    ApiError::new(ErrorCode::Unavailable, "it has no leader at the moment: retry".to_owned())
-                }
-                cause => cause.into(),
-            });
+/// Why a leader has no result for any batch.
+fn rejection(error: BrokerError) -> (ErrorCode, String) {
+    match error {
+        BrokerError::NotLeader { .. } | BrokerError::LeaderNotAvailable => {
+            (ErrorCode::Unavailable, "it has no leader at the moment: retry".to_owned())
         }
-        let records =
-            STANDARD.decode(batch).map_err(|cause| ApiError::invalid(format!("malformed batch: {cause}")))?.into();
-        partitions.push(ProducePartition { topic: TopicRef::Id(topic), partition: partition.cast_signed(), records });
+        error => failure(error),
     }
-    let results = broker.partitions().produce(partitions, Acks::All { timeout: CHANGE_TIMEOUT }).await;
-    let outcomes =
-        results.into_iter().map(|result| match result.and_then(|produced| broker.partitions().confirm(produced)) {
-            Ok(produced) => Ok(produced.base_offset.0),
-            Err(BrokerError::NotLeader { .. }) => {
-                Err((ErrorCode::TimedOut, "the leader changed, and the records may or may not be stored".to_owned()))
-            }
-            Err(cause) => {
-                let failure = ApiError::from(cause);
-                Err((failure.code, failure.message))
-            }
-        });
-    Ok(outcomes.collect())
+}
+
+/// Why a batch that was submitted is not acknowledged.
+fn failure(error: BrokerError) -> (ErrorCode, String) {
+    if let BrokerError::NotLeader { .. } = error {
+        return (ErrorCode::TimedOut, "the leader changed, and the records may or may not be stored".to_owned());
+    }
+    let ApiError { code, message } = error.into();
+    (code, message)
 }
 
 #[cfg(test)]

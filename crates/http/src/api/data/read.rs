@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use duolog_admin_api::{ReadQuery, Records};
 use duolog_broker::LOAD_WAIT;
+use duolog_broker::admin::scan::{Goal, Position, ScanRequest, Scanned};
 use duolog_broker::api::TopicView;
 use duolog_types::{AclOperation, NodeId, QuotaKind};
 use futures_util::future::{join_all, select_all};
 
-use super::cursor::{self, Position};
-use super::scan::{Goal, ScanRequest, Scanned};
-use super::{Context, PAUSE, at_most, charge, check_partition, throttle, topic};
+use super::fields::shown;
+use super::{Context, PAUSE, at_most, charge, check_partition, cursor, throttle, topic};
 use crate::error::{ApiError, ApiResult};
 
 /// The most records in a response.
@@ -59,7 +59,7 @@ impl Reader<'_> {
 
     async fn call_leader(&self, leader: NodeId, request: ScanRequest) -> Scanned {
         let scanned = self.context.node.calls.call(leader, request).await.unwrap_or_else(|failure| {
-            let warning = format!("the partitions that node {leader} leads were not read: {}", failure.message);
+            let warning = format!("the partitions that node {leader} leads were not read: {}", ApiError::from(failure));
             Scanned { has_failed: true, warnings: vec![warning], ..Scanned::default() }
         });
         charge(self.context, scanned.bytes);
@@ -152,7 +152,7 @@ pub(super) async fn read(context: &Context, name: &str, query: &ReadQuery) -> Ap
     }
     warnings.sort_unstable();
     warnings.dedup();
-    let records = found.records.into_iter().map(|(_, record)| record).collect();
+    let records = found.records.into_iter().map(|(_, record)| shown(record)).collect();
     Ok(Records { topic: name.to_owned(), records, cursor, warnings })
 }
 

@@ -1,6 +1,7 @@
 //! The resend of a message to a topic. Only an origin that the broker has stated or confirmed selects the target (ADR 0073).
 
 use duolog_admin_api::{Resend, Resent};
+use duolog_broker::admin::scan::Goal;
 use duolog_broker::api::TopicView;
 use duolog_broker::api::messages::{BORN_TIME_HEADER, MESSAGE_ID_HEADER};
 use duolog_broker::api::properties::{
@@ -14,10 +15,9 @@ use duolog_record::{Compression, Record, RecordHeader};
 use duolog_types::limits::DEAD_LETTER_TOPIC_PREFIX;
 use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
 
-use super::fields::header;
+use super::fields::{header, shown};
 use super::messages::{decoded_at, find};
 use super::read::LIMIT_MAX;
-use super::scan::Goal;
 use super::{Context, now, produce, topic};
 use crate::error::{ApiError, ApiResult};
 
@@ -96,6 +96,7 @@ async fn find_original(context: &Context, name: &str, letter: &Record) -> Option
     for criterion in [Some(Criterion::Id(id.to_owned())), key.map(Criterion::Key)] {
         let goal = Goal::Search { criterion: criterion?, until_ms: None, limit: LIMIT_MAX as usize };
         for (_, found) in find(context, &view, None, &goal).await.records {
+            let found = shown(found);
             let (partition, offset) = (found.partition, found.offset);
             let derived = || derived_id(TopicPartition { topic: view.id, partition }, Offset(offset));
             if found.message.message_id.unwrap_or_else(derived) == id {

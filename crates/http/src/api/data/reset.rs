@@ -6,16 +6,15 @@ use std::time::Duration;
 use duolog_admin_api::{
     ErrorCode, GroupProtocol, Member, OffsetChange, OffsetReset, ResetOffsets, ResetTarget, RocketmqProtocol,
 };
+use duolog_broker::admin::scan::{Goal, Position};
 use duolog_broker::api::{GroupError, GroupId, RunningConsumers, TopicView};
 use duolog_broker::{Boundary, BrokerError, Ranges};
 use duolog_types::{AclOperation, Action, Offset, TimestampMs, TopicPartition};
 
-use super::cursor::Position;
 use super::group_state::GroupState;
 use super::groups::hide_topics;
 use super::partitions::no_leader;
 use super::read::Reader;
-use super::scan::Goal;
 use super::{Context, check_partition, clients, topic};
 use crate::error::{ApiError, ApiResult};
 

@@ -1,9 +1,9 @@
 //! AckMessage: acknowledges messages. The entries may belong to partitions with different leaders.
 
+use duolog_broker::api::handles;
 use duolog_broker::api::messages::ReceiptHandle;
 use duolog_types::NodeId;
 
-use crate::common::receipt_handle;
 use crate::grpc::names;
 use crate::grpc::protocol::error_codes::{RequestError, ok, overall};
 use crate::grpc::request_context::RequestContext;
@@ -26,7 +26,7 @@ pub(crate) async fn handle(
     let mut statuses: Vec<Option<Status>> = vec![None; request.entries.len()];
     let (mut items, mut indexes) = (Vec::new(), Vec::new());
     for (index, entry) in request.entries.iter().enumerate() {
-        match receipt_handle::read_receipt(&entry.receipt_handle) {
+        match handles::read_receipt(&entry.receipt_handle) {
             Ok(receipt) => {
                 items.push((receipt.partition, (receipt, index)));
                 indexes.push(index);

@@ -1,9 +1,9 @@
 //! ChangeInvisibleDuration: changes when a delivered message becomes visible, and replaces its receipt handle.
 
+use duolog_broker::api::handles;
 use duolog_types::RetryPolicy;
 
 use super::invisible_ms;
-use crate::common::receipt_handle;
 use crate::grpc::names;
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::protocol::time::to_duration;
@@ -45,7 +45,7 @@ async fn change_by(
     policy: Option<&RetryPolicy>,
 ) -> Result<ChangeInvisibleDurationResponse, RequestError> {
     let consumer = names::consumer(request.group.as_ref(), &context)?;
-    let receipt = receipt_handle::read_receipt(&request.receipt_handle)?;
+    let receipt = handles::read_receipt(&request.receipt_handle)?;
     let requested_ms = invisible_ms(request.invisible_duration.as_ref(), 0)?;
     let is_suspended = request.suspend();
     let serve_locally = || async {
@@ -60,7 +60,7 @@ async fn change_by(
                 server.broker.pop().change_invisible(consumer.clone(), receipt, requested_ms.max(least_ms)).await?
             }
         };
-        Ok(ChangeInvisibleDurationResponse { receipt_handle: receipt_handle::write_receipt(&receipt), status: None })
+        Ok(ChangeInvisibleDurationResponse { receipt_handle: handles::write_receipt(&receipt), status: None })
     };
     at_leader(&server, &context, receipt.partition, request, serve_locally).await.map_err(RequestError::about_receipt)
 }

@@ -1,8 +1,8 @@
 //! EndTransaction: commits or rolls back a half message.
 
+use duolog_broker::api::handles;
 use duolog_broker::api::messages::Resolution;
 
-use crate::common::receipt_handle;
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::route::at_leader;
@@ -15,7 +15,7 @@ pub(crate) async fn handle(
     request: EndTransactionRequest,
 ) -> Result<EndTransactionResponse, RequestError> {
     let named = |rejection: RequestError| rejection.with_receipt_code(Code::InvalidTransactionId);
-    let (handle, _) = receipt_handle::read_deferred(&request.transaction_id).map_err(|error| named(error.into()))?;
+    let (handle, _) = handles::read_deferred(&request.transaction_id).map_err(|error| named(error.into()))?;
     let resolution = match request.resolution() {
         TransactionResolution::Commit => Resolution::Commit,
         TransactionResolution::Rollback => Resolution::Rollback,

@@ -1,6 +1,7 @@
 //! ForwardMessageToDeadLetterQueue: a consumer moves a message to the dead-letter topic.
 
-use crate::common::receipt_handle;
+use duolog_broker::api::handles;
+
 use crate::grpc::names;
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
@@ -14,7 +15,7 @@ pub(crate) async fn handle(
     request: ForwardMessageToDeadLetterQueueRequest,
 ) -> Result<ForwardMessageToDeadLetterQueueResponse, RequestError> {
     let consumer = names::consumer(request.group.as_ref(), &context)?;
-    let receipt = receipt_handle::read_receipt(&request.receipt_handle)?;
+    let receipt = handles::read_receipt(&request.receipt_handle)?;
     let serve_locally = || async {
         server.broker.pop().dead_letter(consumer.clone(), receipt).await?;
         Ok(ForwardMessageToDeadLetterQueueResponse::default())

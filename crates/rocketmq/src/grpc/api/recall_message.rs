@@ -1,6 +1,7 @@
 //! RecallMessage: cancels a delayed message.
 
-use crate::common::receipt_handle;
+use duolog_broker::api::handles;
+
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::route::at_leader;
@@ -12,7 +13,7 @@ pub(crate) async fn handle(
     context: RequestContext,
     request: RecallMessageRequest,
 ) -> Result<RecallMessageResponse, RequestError> {
-    let (handle, message_id) = receipt_handle::read_deferred(&request.recall_handle)?;
+    let (handle, message_id) = handles::read_deferred(&request.recall_handle)?;
     let serve_locally = || async {
         server.broker.deferred().recall(handle).await?;
         Ok(RecallMessageResponse { message_id: message_id.clone(), status: None })

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{DeliveredMessage, Filter, Receive};
-use duolog_broker::api::{TopicRef, TopicView};
+use duolog_broker::api::{TopicRef, TopicView, handles};
 use duolog_types::{AssignmentStrategy, GroupConfig, MessageType, NodeId};
 use tokio::time::{Instant, sleep_until};
 
@@ -16,17 +16,15 @@ use super::query_assignment::ANY_QUEUE;
 use super::query_route::node_named;
 use crate::common::filter::tag_filter;
 use crate::common::pop::ATTEMPT_ID_BYTES_MAX;
-use crate::common::receipt_handle;
 use crate::grpc::clients::settings::{self, POLL_MS, RECEIVE_BATCH_MAX};
-use crate::grpc::names;
 use crate::grpc::protocol::convert::{RecordLocation, to_message};
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::protocol::time::{from_duration, to_duration};
-use crate::grpc::quotas;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::forward;
 use crate::grpc::routing::route::{Leader, node_of, retries};
 use crate::grpc::server_state::ServerState;
+use crate::grpc::{names, quotas};
 use crate::proto::{Code, FilterExpression, FilterType, Message, ReceiveMessageRequest, Resource, Status};
 
 /// Invisible duration of a message that is auto-renewed while its consumer is alive.
@@ -272,7 +270,7 @@ async fn receive_locally(
         let mut message = to_message(&delivered.record, location);
         let system = message.system_properties.get_or_insert_default();
         system.queue_offset = Some(delivered.lite_offset.unwrap_or(delivered.record.offset).0);
-        system.receipt_handle = Some(receipt_handle::write_receipt(&delivered.receipt));
+        system.receipt_handle = Some(handles::write_receipt(&delivered.receipt));
         system.delivery_attempt = Some(i32::try_from(delivered.attempt).unwrap_or(i32::MAX));
         system.invisible_duration = Some(to_duration(invisible_ms));
         message

@@ -3,27 +3,25 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use duolog_broker::api::TopicRef;
 use duolog_broker::api::lite::LIGHT_QUEUES_HEADER;
 use duolog_broker::api::messages::{Delivery, SendMessage, Sent};
 use duolog_broker::api::properties::CHECK_IMMUNITY;
+use duolog_broker::api::{TopicRef, handles};
 use duolog_types::limits::DELAY_MS_MAX;
 use duolog_types::{NodeId, PlaceBy, TimestampMs, TimestampType, TopicPartition};
 use tokio::time::Instant;
 
-use crate::common::receipt_handle;
 use crate::common::sending::{confirm_lease, on_commit};
-use crate::grpc::names;
 use crate::grpc::protocol::convert::{Stamp, to_batch};
 use crate::grpc::protocol::error_codes::{RequestError, ok, overall};
 use crate::grpc::protocol::normalize::normalize;
 use crate::grpc::protocol::time::{from_duration, from_timestamp};
 use crate::grpc::protocol::validator::{self, Kind};
-use crate::grpc::quotas;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::forward;
 use crate::grpc::routing::route::scatter;
 use crate::grpc::server_state::ServerState;
+use crate::grpc::{names, quotas};
 use crate::proto::{Code, Message, SendMessageRequest, SendMessageResponse, SendResultEntry, Status, SystemProperties};
 
 /// A validated message.
@@ -237,7 +235,7 @@ fn confirm(
         Stored::Remote(entry) => return Ok(entry),
     };
     confirm_lease(&server.broker, &sent)?;
-    let handle = sent.handle.map(|handle| receipt_handle::write_deferred(&handle, message_id)).unwrap_or_default();
+    let handle = sent.handle.map(|handle| handles::write_deferred(&handle, message_id)).unwrap_or_default();
     let (transaction_id, recall_handle) = match kind {
         Kind::Transaction => (handle, String::new()),
         _ => (String::new(), handle),

@@ -5,11 +5,11 @@
 //! named in the request.
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::TopicRef;
 use duolog_broker::api::lite::LIGHT_QUEUES_HEADER;
+use duolog_broker::api::{TopicRef, handles};
 use duolog_types::{AclOperation, AclResourceType, TopicId};
 
-use crate::common::{lite, receipt_handle};
+use crate::common::lite;
 use crate::grpc::auth::access::{Action, RequiredActions};
 use crate::grpc::names;
 use crate::grpc::protocol::error_codes::RequestError;
@@ -97,7 +97,7 @@ fn consuming<'a>(
         needs.push(topic(SUB, named)?);
     }
     let mut topics: Vec<TopicId> =
-        receipts.filter_map(|text| Some(receipt_handle::read_receipt(text).ok()?.partition.topic)).collect();
+        receipts.filter_map(|text| Some(handles::read_receipt(text).ok()?.partition.topic)).collect();
     topics.sort_unstable();
     topics.dedup();
     for id in topics {
@@ -112,7 +112,7 @@ fn sent(server: &ServerState, named: Option<&Resource>, handle: &str) -> Actions
     if named.is_some() {
         needs.push(topic(PUB, named)?);
     }
-    if let Ok((handle, _)) = receipt_handle::read_deferred(handle) {
+    if let Ok((handle, _)) = handles::read_deferred(handle) {
         needs.extend(topic_of(server, PUB, handle.partition.topic)?);
     }
     Ok(needs)

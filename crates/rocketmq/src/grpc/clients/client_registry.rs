@@ -6,6 +6,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_broker::clients::{self, ConnectedClient, Selection};
 use duolog_record::group::GroupId;
 use duolog_types::{NodeId, Protocol};
 use parking_lot::Mutex;
@@ -13,7 +14,6 @@ use tokio::sync::mpsc::Sender;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::common::clients::{self, ConnectedClient, Selection};
 use crate::grpc::clients::profile::Profile;
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use duolog_broker::clients::Expression;
 use duolog_types::TimestampMs;
 
-use crate::common::clients::Expression;
 use crate::grpc::names;
 use crate::proto::settings::PubSub;
 use crate::proto::{FilterType, Language, Settings};

@@ -1,9 +1,9 @@
 //! Request errors, and the exhaustive mapping from broker errors to protocol codes.
 
+use duolog_broker::api::handles::InvalidHandle;
 use duolog_broker::{BrokerError, CallError};
 use serde::{Deserialize, Serialize};
 
-use crate::common::receipt_handle::InvalidHandle;
 use crate::proto::{Code, Status};
 
 /// The error of a request or of one of its entries.
@@ -137,7 +137,7 @@ fn code_of(error: &BrokerError) -> Code {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::receipt_handle::read_receipt;
+    use duolog_broker::api::handles::read_receipt;
 
     #[test]
     fn malformed_handle_is_an_invalid_receipt() {

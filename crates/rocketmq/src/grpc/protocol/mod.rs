@@ -1,7 +1,6 @@
 //! The messages, signatures and error codes of the gRPC protocol, independent of a connection.
 
 pub(crate) mod convert;
-pub(crate) mod describe;
 pub(crate) mod digest;
 pub(crate) mod error_codes;
 pub(crate) mod normalize;

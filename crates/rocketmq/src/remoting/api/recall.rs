@@ -9,11 +9,11 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
+use duolog_broker::api::handles;
 use duolog_broker::api::messages::DeferredHandle;
 use duolog_broker::api::queues::Queue;
 use duolog_types::{AclOperation, TimestampMs};
 
-use crate::common::receipt_handle;
 use crate::remoting::access;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
@@ -41,7 +41,7 @@ pub(super) async fn recall(server: &Server, request: &Request) -> Result<Command
 
 /// The recall handle of a delayed message.
 pub(super) fn write(queue: &Queue, handle: &DeferredHandle, deliver_at: TimestampMs, message_id: &str) -> String {
-    let (broker, handle) = (broker_name(queue.broker_group), receipt_handle::write_deferred(handle, ""));
+    let (broker, handle) = (broker_name(queue.broker_group), handles::write_deferred(handle, ""));
     URL_SAFE.encode(format!("v1 {} {broker} {} {message_id} {handle}", queue.topic, deliver_at.0))
 }
 
@@ -49,7 +49,7 @@ pub(super) fn write(queue: &Queue, handle: &DeferredHandle, deliver_at: Timestam
 fn read(text: &str) -> Option<(DeferredHandle, String)> {
     let text = String::from_utf8(URL_SAFE.decode(text).ok()?).ok()?;
     let (message_id, handle) = text.strip_prefix("v1 ")?.splitn(4, ' ').nth(3)?.rsplit_once(' ')?;
-    Some((receipt_handle::read_deferred(handle).ok()?.0, message_id.to_owned()))
+    Some((handles::read_deferred(handle).ok()?.0, message_id.to_owned()))
 }
 
 #[cfg(test)]

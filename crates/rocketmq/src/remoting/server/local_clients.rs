@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 
 use bytes::{Bytes, BytesMut};
 use duolog_broker::api::queues::{Queue, retry_topic};
+use duolog_broker::clients::{
+    CLIENT_WAIT, ConnectedClient, DirectDelivery, Expression, ListenerResult, LocalClients, Role, Selection,
+};
 use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_types::Protocol;
 use futures_util::future::BoxFuture;
 
-use crate::common::clients::{
-    CLIENT_WAIT, ConnectedClient, DirectDelivery, Expression, ListenerResult, LocalClients, Role, Selection,
-};
 use crate::remoting::clients::{Client, Consumption, Identity};
 use crate::remoting::convert;
 use crate::remoting::protocol::codes::{self, to_client};

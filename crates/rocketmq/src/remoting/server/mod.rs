@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
+use duolog_broker::clients::LocalClients;
 use duolog_frontend::listener::{Listener, Port};
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -18,7 +19,6 @@ use self::connection_task::Budgets;
 use super::api::transaction::RemotingProducers;
 use super::server_state::{Server, ServerState};
 use super::{api, members};
-use crate::common::clients::LocalClients;
 use crate::common::tasks;
 use crate::common::transaction_checks::Producers;
 use crate::config::RemotingConfig;
@@ -49,7 +49,7 @@ impl RemotingServer {
         Self { state: Server(Arc::new(state)), budgets }
     }
 
-    /// This node's clients, for [`crate::clients::register_calls`].
+    /// This node's clients, for [`duolog_broker::clients::register_calls`].
     #[must_use]
     pub fn clients(&self) -> Box<dyn LocalClients> {
         Box::new(self.state.clone())

@@ -31,8 +31,8 @@ const BELOW: &[(&str, &[&str])] = &[
     ("kafka-client", &["record", "security"]),
     ("cli", &["kafka-client", "admin-api", "local-cluster"]),
     ("console", &[]),
-    ("http", &["rocketmq", "admin-api", "console"]),
-    ("server", &["kafka", "http", "cli"]),
+    ("http", &["broker", "frontend", "admin-api", "console"]),
+    ("server", &["kafka", "rocketmq", "http", "cli"]),
     ("checker", &["types"]),
     ("sim", &["broker", "checker"]),
     ("chaos", &["rocketmq", "checker", "local-cluster"]),
@@ -138,6 +138,7 @@ mod tests {
         for (from, to) in [
             ("duolog-kafka", "duolog-rocketmq"),
             ("duolog-rocketmq", "duolog-kafka"),
+            ("duolog-http", "duolog-rocketmq"),
             ("duolog-broker", "kafka-protocol"),
             ("duolog-cli", "duolog-broker"),
             ("duolog-cli", "duolog-replication"),

@@ -6,7 +6,7 @@
 //!   headers of the same name.
 //! - `to_message` also converts records from Kafka clients, which have no reserved headers.
 
-mod to_message;
+pub(crate) mod to_message;
 mod to_record;
 
 pub(crate) use to_message::{RecordLocation, to_message};

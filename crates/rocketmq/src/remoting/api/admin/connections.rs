@@ -4,17 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use duolog_broker::api::messages::Filter;
+use duolog_broker::clients::{self, CLIENT_WAIT, ConnectedClient, DirectMessage, Role, Selection};
 use duolog_broker::{Call, CallOptions, CallResult, Traffic};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, Protocol};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::common::clients::{self, CLIENT_WAIT, ConnectedClient, DirectMessage, Role, Selection};
-use crate::remoting::access;
 use crate::remoting::api::query;
 use crate::remoting::clients::{Client, Consumption, Identity, Member};
-use crate::remoting::members;
 use crate::remoting::protocol::codes::{self, to_client};
 use crate::remoting::protocol::command::{Command, Kind};
 use crate::remoting::protocol::error::{RemotingError, Result};
@@ -24,6 +22,7 @@ use crate::remoting::protocol::version;
 use crate::remoting::request::Request;
 use crate::remoting::routing::call_reachable;
 use crate::remoting::server_state::Server;
+use crate::remoting::{access, members};
 
 /// A longer list of typical producers would be near the size limit of a frame.
 const LISTED_PRODUCERS_MAX: usize = 50_000;

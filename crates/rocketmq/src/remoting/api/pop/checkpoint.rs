@@ -7,11 +7,11 @@
 //! Spaces separate the words. The first eight are RocketMQ's, and the client reads them by position.
 
 use bytes::Bytes;
+use duolog_broker::api::handles::{read_receipt, write_receipt};
 use duolog_broker::api::messages::ReceiptHandle;
 use duolog_broker::api::queues::Queue;
 use duolog_types::TimestampMs;
 
-use crate::common::receipt_handle::{read_receipt, write_receipt};
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};

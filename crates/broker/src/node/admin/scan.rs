@@ -5,23 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_admin_api as api;
-use duolog_broker::api::search::Criterion;
-use duolog_broker::api::{
-    AbortedTransaction, EpochCheck, Fetch, FetchPartition, Fetched, ItemResult, NameSearch, OffsetQuery, TopicRef,
-};
-use duolog_broker::{Broker, BrokerError, Call, CallOptions, CallResult, LOAD_WAIT, Traffic};
-use duolog_record::{BatchError, BatchView, Record, RecordBatch};
+use duolog_record::{BatchError, BatchView, NameSearch, Record, RecordBatch, RecordHeader};
+use duolog_replication::{Call, CallOptions, CallResult, Traffic};
+use duolog_state::rows::AbortedTransaction;
 use duolog_types::{IsolationLevel, Offset, TimestampMs, TopicId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::cursor::Position;
-use super::fields::{shown, weight};
-use super::partitions::wait_for_partition;
-use crate::NodeHandles;
+use super::{Admin, wait_for_partition};
+use crate::error::{BrokerError, ItemResult};
+use crate::metadata::image::TopicRef;
+use crate::node::Broker;
+use crate::partition::read::fetch::{Fetch, FetchPartition, Fetched};
+use crate::partition::read::list_offsets::OffsetQuery;
+use crate::partition::read::reader::EpochCheck;
+use crate::partition::read::search::Criterion;
+use crate::replica::disk_read;
+use crate::tiering::cache::LOAD_WAIT;
 
 /// The partitions of a tiered topic that are read together. Rounds over all of them would evict each run between its reads.
 const TIERED_PARTITIONS_MAX: usize = 4;
@@ -40,21 +42,70 @@ const WARNINGS_MAX: usize = 8;
 /// Bounds the threads that decompress records.
 static DECODERS: Semaphore = Semaphore::const_new(4);
 
+/// Where a reader continues in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Position {
+    /// The partition is not selected.
+    Skipped,
+    /// The log start.
+    Earliest,
+    /// The end of the readable records.
+    Latest,
+    /// The first record at or after a time that is not negative.
+    Time(i64),
+    /// An offset that is not negative.
+    Offset(i64),
+}
+
+/// A record that a scan returns.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ScannedRecord {
+    /// Its partition.
+    pub partition: u32,
+    /// The record, whose value may be cut.
+    pub record: Record,
+    /// The size of the whole value.
+    pub value_bytes: usize,
+}
+
+impl ScannedRecord {
+    /// Copies a record, so that it does not hold its decompressed batch. Cuts its value to at most `value_bytes_max`.
+    #[must_use]
+    pub fn new(partition: u32, record: &Record, value_bytes_max: usize) -> Self {
+        let copy = Bytes::copy_from_slice;
+        let header =
+            |header: &RecordHeader| RecordHeader { key: copy(&header.key), value: header.value.as_deref().map(copy) };
+        let value_bytes = record.value.as_ref().map_or(0, Bytes::len);
+        let record = Record {
+            key: record.key.as_deref().map(copy),
+            value: record.value.as_deref().map(|value| copy(cut(value, value_bytes_max))),
+            headers: record.headers.iter().map(header).collect(),
+            ..*record
+        };
+        Self { partition, record, value_bytes }
+    }
+}
+
 /// A read of partitions that one node leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct ScanRequest {
-    pub(super) topic: TopicId,
-    pub(super) from: Vec<(u32, Position)>,
-    pub(super) read_committed: bool,
-    pub(super) is_tiered: bool,
+pub struct ScanRequest {
+    /// The topic.
+    pub topic: TopicId,
+    /// The partitions, and where each is read.
+    pub from: Vec<(u32, Position)>,
+    /// Whether open and aborted transactions are left out.
+    pub read_committed: bool,
+    /// Whether records may be in the bucket.
+    pub is_tiered: bool,
     /// How long the leader may work, without the wait for a first record.
-    pub(super) time_max: Duration,
-    pub(super) goal: Goal,
+    pub time_max: Duration,
+    /// What is returned.
+    pub goal: Goal,
 }
 
 impl Call for ScanRequest {
-    const NAME: &'static str = "http.scan_records";
-    type Service = NodeHandles;
+    const NAME: &'static str = "admin.scan_records";
+    type Service = Admin;
     type Response = Scanned;
 
     fn options(&self) -> CallOptions {
@@ -65,49 +116,71 @@ impl Call for ScanRequest {
         .with_traffic(Traffic::LongPolls)
     }
 
-    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
+    async fn serve(self, Admin(broker): &Admin) -> CallResult<Self> {
         if let Some(&(last, _)) = self.from.last() {
             // The scan reports an error for each partition.
-            let _ = wait_for_partition(&node.broker, TopicRef::Id(self.topic), last).await;
+            let _ = wait_for_partition(broker, TopicRef::Id(self.topic), last).await;
         }
-        Ok(serve(&node.broker, self).await)
+        Ok(serve(broker, self).await)
     }
 }
 
+/// What a scan looks for.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) enum Goal {
+pub enum Goal {
     /// Only the offsets of the positions.
     Resolve,
     /// The oldest `limit` records.
-    Read { limit: usize, value_bytes_max: usize, wait_ms: u32 },
+    Read {
+        /// The most records.
+        limit: usize,
+        /// Longer values are cut.
+        value_bytes_max: usize,
+        /// The longest wait for a first record.
+        wait_ms: u32,
+    },
     /// The stamps of the newest `count` records before the positions.
-    Newest { count: usize },
+    Newest {
+        /// The most stamps.
+        count: usize,
+    },
     /// The first `limit` matches before the present end.
-    Search { criterion: Criterion, until_ms: Option<i64>, limit: usize },
+    Search {
+        /// What a record must have.
+        criterion: Criterion,
+        /// The latest timestamp, inclusive.
+        until_ms: Option<i64>,
+        /// The most records.
+        limit: usize,
+    },
 }
 
 /// The order of records across partitions: the greatest timestamp so far in the partition, the partition, and the offset. It
 /// keeps the order of a partition whose timestamps decrease.
-pub(super) type Stamp = (i64, u32, i64);
+pub type Stamp = (i64, u32, i64);
 
+/// The result of a scan.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Scanned {
-    pub(super) records: Vec<(Stamp, api::Record)>,
+pub struct Scanned {
+    /// The records that were found.
+    pub records: Vec<(Stamp, ScannedRecord)>,
     /// The result of [`Goal::Newest`].
-    pub(super) newest: Vec<Stamp>,
+    pub newest: Vec<Stamp>,
     /// The offsets to continue at. A partition whose position was not resolved is left out.
-    pub(super) next: BTreeMap<u32, i64>,
-    pub(super) examined: u64,
+    pub next: BTreeMap<u32, i64>,
+    /// The number of records that were decoded.
+    pub examined: u64,
     /// The stored bytes that were read.
-    pub(super) bytes: usize,
+    pub bytes: usize,
     /// Whether a partition could not be read.
-    pub(super) has_failed: bool,
-    pub(super) warnings: Vec<String>,
+    pub has_failed: bool,
+    /// What was not read, one sentence each.
+    pub warnings: Vec<String>,
 }
 
 impl Scanned {
     /// Keeps the first `limit` records in the order of their stamps, and moves the positions back to the others.
-    pub(super) fn keep_oldest(&mut self, limit: usize) {
+    pub fn keep_oldest(&mut self, limit: usize) {
         self.records.sort_by_key(|(stamp, _)| *stamp);
         let rest = self.records.split_off(limit.min(self.records.len()));
         for ((_, partition, offset), _) in rest.into_iter().rev() {
@@ -241,7 +314,7 @@ impl Scan<'_> {
                 }
                 *count += 1;
                 total += weight(record, value_bytes_max);
-                records.push((stamp, shown(stamp.1, record, value_bytes_max)));
+                records.push((stamp, ScannedRecord::new(stamp.1, record, value_bytes_max)));
                 Step::Next
             };
             self.step(std::mem::take(&mut wait_ms), BYTES_MAX / 8, visit).await;
@@ -287,7 +360,7 @@ impl Scan<'_> {
                 }
                 if until_ms.is_none_or(|until| record.timestamp.0 <= until) && criterion.matches(record) {
                     total += weight(record, usize::MAX);
-                    records.push((stamp, shown(stamp.1, record, usize::MAX)));
+                    records.push((stamp, ScannedRecord::new(stamp.1, record, usize::MAX)));
                 }
                 Step::Next
             };
@@ -345,7 +418,7 @@ impl Scan<'_> {
             self.deadline = Instant::now() + self.time_max;
         }
         let _permit = DECODERS.acquire().await.expect("the semaphore is never closed");
-        tokio::task::block_in_place(|| {
+        disk_read::cold(|| {
             for (partition, result) in partitions.into_iter().zip(results) {
                 let step = match result {
                     Ok(fetched) => self.decode(partition, fetched, &mut visit),
@@ -369,7 +442,8 @@ impl Scan<'_> {
                     }
                 }
             }
-        });
+        })
+        .await;
         if !self.active.is_empty() && Instant::now() >= self.deadline {
             self.is_late = true;
             self.active.clear();
@@ -457,6 +531,27 @@ fn is_hidden(batch: BatchView<'_>, aborted: &[AbortedTransaction]) -> bool {
             && (transaction.first_offset..transaction.marker_offset).contains(&batch.base_offset())
     };
     batch.is_control() || batch.is_transactional() && aborted.iter().any(covers)
+}
+
+/// The start of a value. Text is cut between characters, so that it remains text.
+fn cut(value: &[u8], bytes_max: usize) -> &[u8] {
+    let Some(start) = value.get(..bytes_max).filter(|start| start.len() < value.len()) else { return value };
+    match std::str::from_utf8(start) {
+        Err(error) if error.error_len().is_none() => &start[..error.valid_up_to()],
+        _ => start,
+    }
+}
+
+/// An estimate of the memory that a front end needs to show a record, in bytes.
+fn weight(record: &Record, value_bytes_max: usize) -> usize {
+    const FIXED: usize = 64;
+    let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+    let headers = record.headers.iter().map(|header| FIXED + header.key.len() + length(header.value.as_deref()));
+    // A header is shown again as a message field.
+    FIXED
+        + length(record.key.as_deref())
+        + length(record.value.as_deref()).min(value_bytes_max)
+        + 2 * headers.sum::<usize>()
 }
 
 #[cfg(test)]

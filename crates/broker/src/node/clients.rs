@@ -1,4 +1,4 @@
-//! The connected clients of both protocols on all nodes, and the direct delivery of a stored message to one of them.
+//! The connected RocketMQ clients of both protocols on all nodes, and the direct delivery of a stored message to one of them.
 //!
 //! Nothing is replicated, so a listing calls every node. The caller authorizes its own client first.
 
@@ -8,17 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::api::ItemResult;
-use duolog_broker::api::queues::Queue;
-use duolog_broker::{Broker, BrokerError, Call, CallOptions, CallResult, CallService, Traffic};
 use duolog_record::Record;
 use duolog_record::group::GroupId;
+use duolog_replication::{Call, CallOptions, CallResult, CallService, Traffic};
 use duolog_types::{BrokerGroupId, NodeId, Offset, Principal, Protocol, Session, TimestampMs, TopicPartition};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
+use crate::error::{BrokerError, ItemResult};
+use crate::metadata::queues::Queue;
+use crate::node::Broker;
+
 /// How long a consumer may take to describe itself, or to consume a message.
-pub(crate) const CLIENT_WAIT: Duration = Duration::from_secs(10);
+pub const CLIENT_WAIT: Duration = Duration::from_secs(10);
 
 /// What a client does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +81,9 @@ pub enum Selection {
 }
 
 impl Selection {
-    pub(crate) fn has_group(&self, group: &GroupId) -> bool {
+    /// Whether it selects the members of a consumer group.
+    #[must_use]
+    pub fn has_group(&self, group: &GroupId) -> bool {
         matches!(self, Self::Consumers(selected) if selected.as_ref().is_none_or(|selected| selected == group))
     }
 }
@@ -105,9 +109,12 @@ pub struct ListenerResult {
     pub consume_result: String,
     /// The consumer's explanation.
     pub remark: Option<String>,
-    pub(crate) order: bool,
-    pub(crate) auto_commit: bool,
-    pub(crate) spent_time_mills: i64,
+    /// Whether the consumer is orderly.
+    pub order: bool,
+    /// Whether it commits its offsets automatically.
+    pub auto_commit: bool,
+    /// How long the listener took, in milliseconds.
+    pub spent_time_mills: i64,
 }
 
 impl ListenerResult {
@@ -268,12 +275,16 @@ impl Call for Encode {
 /// An encoded message for one consumer.
 #[derive(Serialize, Deserialize)]
 pub struct DirectDelivery {
-    pub(crate) group: GroupId,
-    pub(crate) client_id: String,
+    /// The consumer's group.
+    pub group: GroupId,
+    /// Its id.
+    pub client_id: String,
     /// Classic clients of different users can claim the same id.
-    pub(crate) principal: Principal,
-    pub(crate) broker_group: BrokerGroupId,
-    pub(crate) message: Bytes,
+    pub principal: Principal,
+    /// The broker group that stores the message.
+    pub broker_group: BrokerGroupId,
+    /// The result of [`LocalClients::encode`].
+    pub message: Bytes,
 }
 
 #[derive(Serialize, Deserialize)]

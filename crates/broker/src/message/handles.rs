@@ -10,8 +10,9 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf, BufMut};
-use duolog_broker::api::messages::{DeferredHandle, DeliveryId, ReceiptHandle};
-use duolog_types::{LogIndex, Offset, Term, TopicId, TopicPartition};
+use duolog_types::{DeliveryId, LogIndex, Offset, Term, TopicId, TopicPartition};
+
+use crate::message::{DeferredHandle, ReceiptHandle};
 
 const RECEIPT: u8 = b'R';
 const RECEIPT_BYTES: usize = 1 + 20 + 8 + 16;
@@ -23,9 +24,10 @@ const TEXT_BYTES_MAX: usize = 1_024;
 /// The error for a malformed handle. It has the start of the text.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:?} is not a valid handle")]
-pub(crate) struct InvalidHandle(String);
+pub struct InvalidHandle(String);
 
-pub(crate) fn write_receipt(receipt: &ReceiptHandle) -> String {
+/// The text of a receipt handle.
+pub fn write_receipt(receipt: &ReceiptHandle) -> String {
     let mut bytes = Vec::with_capacity(RECEIPT_BYTES);
     bytes.put_u8(RECEIPT);
     put_partition(&mut bytes, receipt.partition);
@@ -34,7 +36,8 @@ pub(crate) fn write_receipt(receipt: &ReceiptHandle) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-pub(crate) fn read_receipt(text: &str) -> Result<ReceiptHandle, InvalidHandle> {
+/// The inverse of [`write_receipt`].
+pub fn read_receipt(text: &str) -> Result<ReceiptHandle, InvalidHandle> {
     let bytes = decode(text).filter(|bytes| bytes.len() == RECEIPT_BYTES && bytes[0] == RECEIPT);
     let bytes = bytes.ok_or_else(|| invalid_handle(text))?;
     let mut rest = &bytes[1..];
@@ -43,7 +46,7 @@ pub(crate) fn read_receipt(text: &str) -> Result<ReceiptHandle, InvalidHandle> {
 }
 
 /// The handle of a half or delayed message, with the message's id.
-pub(crate) fn write_deferred(handle: &DeferredHandle, message_id: &str) -> String {
+pub fn write_deferred(handle: &DeferredHandle, message_id: &str) -> String {
     let mut bytes = Vec::with_capacity(DEFERRED_BYTES_MIN + message_id.len());
     bytes.put_u8(DEFERRED);
     put_partition(&mut bytes, handle.partition);
@@ -54,7 +57,8 @@ pub(crate) fn write_deferred(handle: &DeferredHandle, message_id: &str) -> Strin
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-pub(crate) fn read_deferred(text: &str) -> Result<(DeferredHandle, String), InvalidHandle> {
+/// The inverse of [`write_deferred`].
+pub fn read_deferred(text: &str) -> Result<(DeferredHandle, String), InvalidHandle> {
     let bytes = decode(text).filter(|bytes| bytes.len() >= DEFERRED_BYTES_MIN && bytes[0] == DEFERRED);
     let bytes = bytes.ok_or_else(|| invalid_handle(text))?;
     let mut rest = &bytes[1..];

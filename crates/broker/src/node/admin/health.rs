@@ -3,10 +3,39 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use duolog_admin_api::HealthStatus::{Degraded, Healthy, Unavailable};
-use duolog_admin_api::{Health, HealthStatus, Problem};
 use duolog_replication::admin::{GroupStatus, ReplicaStatus};
 use duolog_replication::{DiskState, UnfitReason};
+
+use self::HealthStatus::{Degraded, Healthy, Unavailable};
+
+/// How well clients are served, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HealthStatus {
+    /// No client is affected.
+    Healthy,
+    /// Writes succeed, but a replica or a function is impaired.
+    Degraded,
+    /// A broker group accepts no writes.
+    Unavailable,
+}
+
+/// A verdict and its reasons.
+#[derive(Debug)]
+pub struct Health {
+    /// That of the worst problem.
+    pub status: HealthStatus,
+    /// Those of broker groups come first.
+    pub problems: Vec<Problem>,
+}
+
+/// One reason for a verdict.
+#[derive(Debug)]
+pub struct Problem {
+    /// How severe it is.
+    pub status: HealthStatus,
+    /// One sentence.
+    pub message: String,
+}
 
 /// A problem of one broker group. Equal problems of several groups are reported once.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,7 +125,7 @@ impl Finding {
 }
 
 /// "node 1", "nodes 0 and 2", "nodes 0, 1 and 2".
-pub(super) fn named(noun: &str, items: &[impl Display]) -> String {
+pub fn named(noun: &str, items: &[impl Display]) -> String {
     let items: Vec<String> = items.iter().map(ToString::to_string).collect();
     match items.split_last() {
         Some((last, [])) => format!("{noun} {last}"),
@@ -106,7 +135,7 @@ pub(super) fn named(noun: &str, items: &[impl Display]) -> String {
 }
 
 /// The verdict on all broker groups.
-pub(super) fn evaluate(groups: &[GroupStatus]) -> Health {
+pub fn evaluate(groups: &[GroupStatus]) -> Health {
     if groups.iter().all(|group| group.replicas.is_empty()) {
         let message =
             "this node knows no member: it waits for the other nodes to start, or for `duolog cluster add-node`";
@@ -138,24 +167,24 @@ pub(super) fn evaluate(groups: &[GroupStatus]) -> Health {
 }
 
 /// The verdict on one broker group.
-pub(super) fn status(group: &GroupStatus) -> HealthStatus {
+pub fn status(group: &GroupStatus) -> HealthStatus {
     findings(group).iter().map(Finding::status).max().unwrap_or(Healthy)
 }
 
 /// The leader, if it and a quorum are reachable.
-pub(super) fn leader(group: &GroupStatus) -> Option<&ReplicaStatus> {
+pub fn leader(group: &GroupStatus) -> Option<&ReplicaStatus> {
     let leader = group.replicas.iter().find(|replica| Some(replica.node_id) == group.leader && replica.reachable);
     leader.filter(|_| has_quorum(group))
 }
 
 /// The log entries that the leader has and a replica lacks.
-pub(super) fn lag(group: &GroupStatus, replica: &ReplicaStatus) -> Option<u64> {
+pub fn lag(group: &GroupStatus, replica: &ReplicaStatus) -> Option<u64> {
     let entries = |replica: &ReplicaStatus| replica.last_index.map_or(0, |index| index + 1);
     leader(group).filter(|_| replica.reachable).map(|leader| entries(leader).saturating_sub(entries(replica)))
 }
 
 /// Whether the leader finds a replica in sync. `None` without a leader.
-pub(super) fn in_sync(group: &GroupStatus, replica: &ReplicaStatus) -> Option<bool> {
+pub fn in_sync(group: &GroupStatus, replica: &ReplicaStatus) -> Option<bool> {
     leader(group).map(|_| replica.in_sync)
 }
 

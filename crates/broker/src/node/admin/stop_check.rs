@@ -1,32 +1,44 @@
 //! Whether a node can stop now: without it, every broker group must keep enough voters that accept writes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use duolog_admin_api::StopCheck;
 use duolog_replication::admin::{GroupStatus, ReplicaStatus};
 use duolog_replication::{DiskState, UnfitReason};
 use duolog_types::NodeId;
 use futures_util::future::join;
 
-use crate::NodeHandles;
-use crate::health::{leader, named, quorum, voters};
-use crate::survey::survey;
+use crate::node::Broker;
+use crate::node::admin::health::{leader, named, quorum, voters};
+use crate::node::admin::survey::survey;
 
 /// The pairs of a broker group and the `min.insync.replicas` of one of its topics.
 type Minimums = BTreeSet<(u32, usize)>;
 
+/// The result of [`check`].
+#[derive(Debug)]
+pub struct StopCheck {
+    /// Whether there are no reasons against it.
+    pub can_stop: bool,
+    /// Why the node is needed.
+    pub reasons: Vec<String>,
+    /// What fails while the node is stopped.
+    pub warnings: Vec<String>,
+    /// How long RocketMQ clients may still need to refresh their routes.
+    pub route_refresh_wait: Duration,
+}
+
 /// Queries the leaders of all broker groups.
-pub(crate) async fn check(node: &NodeHandles, id: u64) -> StopCheck {
+pub async fn check(broker: &Broker, id: u64, route_refresh_interval: Duration) -> StopCheck {
     let mut minimums = Minimums::new();
-    for topic in node.broker.metadata().topics().await {
+    for topic in broker.metadata().topics().await {
         if let Some(minimum) = topic.config.min_insync_replicas() {
             minimums.extend(topic.partitions.iter().map(|partition| (partition.broker_group.0, minimum)));
         }
     }
-    let wait = node.broker.metadata().route_refresh_wait(NodeId(id), node.config.route_refresh_interval);
-    let (surveyed, wait) = join(survey(node), wait).await;
-    let route_refresh_wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-    StopCheck { route_refresh_wait_ms, ..evaluate(id, &surveyed.1, &minimums) }
+    let wait = broker.metadata().route_refresh_wait(NodeId(id), route_refresh_interval);
+    let (surveyed, wait) = join(survey(broker), wait).await;
+    StopCheck { route_refresh_wait: wait, ..evaluate(id, &surveyed.1, &minimums) }
 }
 
 fn evaluate(node_id: u64, groups: &[GroupStatus], minimums: &Minimums) -> StopCheck {
@@ -48,11 +60,10 @@ fn evaluate(node_id: u64, groups: &[GroupStatus], minimums: &Minimums) -> StopCh
         }
     }
     StopCheck {
-        node_id,
         can_stop: reasons.is_empty(),
         reasons: lines(&reasons),
         warnings: lines(&warnings),
-        route_refresh_wait_ms: 0,
+        route_refresh_wait: Duration::ZERO,
     }
 }
 
@@ -105,7 +116,7 @@ fn fault(voter: &ReplicaStatus) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::tests::group;
+    use crate::node::admin::health::tests::group;
 
     fn stoppable(groups: &[GroupStatus], minimums: &Minimums) -> Vec<u64> {
         let nodes = groups[0].replicas.iter().map(|replica| replica.node_id);

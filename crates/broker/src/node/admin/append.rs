@@ -1,0 +1,46 @@
+//! The append of records that an administrator has sent to any node.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use duolog_replication::{Call, CallOptions, CallResult, Traffic};
+use duolog_types::{Offset, TopicId};
+use serde::{Deserialize, Serialize};
+
+use super::{Admin, wait_for_partition};
+use crate::error::ItemResult;
+use crate::metadata::image::TopicRef;
+use crate::partition::produce::{Acks, ProducePartition};
+
+const ACK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Makes a leader append batches at the topic's ack point. It is sent once, because the batches have no producer id.
+///
+/// It returns the base offset of each batch. If the node does not lead all the partitions, it fails and stores nothing.
+#[derive(Serialize, Deserialize)]
+pub struct Append {
+    /// The topic.
+    pub topic: TopicId,
+    /// The batches, each with its partition.
+    pub batches: Vec<(u32, Bytes)>,
+}
+
+impl Call for Append {
+    const NAME: &'static str = "admin.append_batches";
+    type Service = Admin;
+    type Response = Vec<ItemResult<Offset>>;
+
+    fn options(&self) -> CallOptions {
+        Admin::CHANGE.with_traffic(Traffic::Messages)
+    }
+
+    async fn serve(self, Admin(broker): &Admin) -> CallResult<Self> {
+        let (topic, mut partitions) = (TopicRef::Id(self.topic), Vec::new());
+        for (partition, records) in self.batches {
+            wait_for_partition(broker, topic.clone(), partition).await?;
+            partitions.push(ProducePartition { topic: topic.clone(), partition: partition.cast_signed(), records });
+        }
+        let results = broker.partitions().produce(partitions, Acks::All { timeout: ACK_TIMEOUT }).await;
+        Ok(results.into_iter().map(|result| Ok(broker.partitions().confirm(result?)?.base_offset)).collect())
+    }
+}

@@ -1,0 +1,131 @@
+//! The state of the nodes and the broker groups, gathered from all nodes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use duolog_replication::admin::GroupStatus;
+use duolog_replication::{Call, CallResult, DiskState, Member};
+use duolog_types::topology::Departure;
+use duolog_types::{BrokerGroupId, NodeId};
+use futures_util::future::{join, join_all};
+use serde::{Deserialize, Serialize};
+
+use super::Admin;
+use super::health::{self, Health, HealthStatus, Problem};
+use crate::node::Broker;
+
+/// The warning in the cluster's health.
+const EXPIRY_PAUSED: &str = "expiry is paused, so the disks fill up: check `duolog cluster expiry status`, and then \
+                                 run `duolog cluster expiry resume`";
+
+/// Returns the state of a node and of the broker groups that it leads.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Report;
+
+/// What a node says about itself.
+#[derive(Serialize, Deserialize)]
+pub struct NodeReport {
+    /// Its release.
+    pub version: String,
+    /// The time since its recovery.
+    pub uptime: Duration,
+    /// Whether its disk accepts writes.
+    pub disk: DiskState,
+    /// The size of that disk.
+    pub total_bytes: u64,
+    /// The free space on it.
+    pub free_bytes: u64,
+    /// Its addresses.
+    pub member: Member,
+    led: Vec<GroupStatus>,
+    /// The highest broker group that it knows.
+    last_group: Option<BrokerGroupId>,
+}
+
+impl Call for Report {
+    const NAME: &'static str = "admin.cluster_report";
+    type Service = Admin;
+    type Response = NodeReport;
+
+    async fn serve(self, Admin(broker): &Admin) -> CallResult<Self> {
+        let replication = broker.replication();
+        let space = replication.disk_space();
+        let led =
+            replication.groups().filter(|group| group.leadership().borrow().is_self).map(|group| group.id()).collect();
+        Ok(NodeReport {
+            version: duolog_types::VERSION.to_owned(),
+            uptime: broker.0.started_at.elapsed(),
+            disk: space.state,
+            total_bytes: space.usage.total_bytes,
+            free_bytes: space.usage.free_bytes,
+            member: replication.own_member(),
+            led: local_view(broker, led).await,
+            last_group: replication.group_ids().into_iter().max(),
+        })
+    }
+}
+
+/// Queries the replicas of some broker groups, as this node knows them. A group that it does not know has none.
+pub async fn local_view(broker: &Broker, ids: Vec<BrokerGroupId>) -> Vec<GroupStatus> {
+    let status = |id: BrokerGroupId| async move {
+        let unknown = GroupStatus { id: id.0, term: 0, leader: None, replicas: Vec::new() };
+        broker.replication().group_status(id).await.unwrap_or(unknown)
+    };
+    join_all(ids.into_iter().map(status)).await
+}
+
+/// The nodes that respond, and each broker group as its newest leader sees it. This node's view may be stale, so it stands in only
+/// for a group without a leader.
+pub async fn survey(broker: &Broker) -> (BTreeMap<NodeId, NodeReport>, Vec<GroupStatus>) {
+    let mut reports = broker.calls().call_all(Report).await.responses;
+    let mut led: Vec<GroupStatus> = reports.values_mut().flat_map(|report| std::mem::take(&mut report.led)).collect();
+    led.sort_by_key(|group| group.term);
+    let mut groups: BTreeMap<u32, GroupStatus> = led.into_iter().map(|group| (group.id, group)).collect();
+    // This node's topology may be old, or still empty. Every cluster has at least one data group.
+    let known = reports.values().filter_map(|report| report.last_group).chain(broker.replication().group_ids());
+    let last = known.map(|group| group.0).fold(1, u32::max);
+    let missing = (0..=last).filter(|id| !groups.contains_key(id)).map(BrokerGroupId).collect();
+    let others = local_view(broker, missing).await;
+    // A node that responded did not claim to lead these.
+    let leaderless = |group: GroupStatus| {
+        (group.id, GroupStatus { leader: group.leader.filter(|id| !reports.contains_key(&NodeId(*id))), ..group })
+    };
+    groups.extend(others.into_iter().map(leaderless));
+    (reports, groups.into_values().collect())
+}
+
+/// The result of [`cluster_health`].
+pub struct ClusterHealth {
+    /// The nodes that respond.
+    pub reports: BTreeMap<NodeId, NodeReport>,
+    /// The broker groups.
+    pub groups: Vec<GroupStatus>,
+    /// The verdict on them and on the bucket.
+    pub health: Health,
+}
+
+/// Surveys and judges the cluster. It needs no quorum.
+pub async fn cluster_health(broker: &Broker) -> ClusterHealth {
+    let ((reports, groups), bucket) = join(survey(broker), broker.bucket().status()).await;
+    let mut health = health::evaluate(&groups);
+    let (outages, warnings) = bucket.map(|status| (status.outages, status.problems)).unwrap_or_default();
+    for message in outages {
+        health.status = health.status.max(HealthStatus::Degraded);
+        health.problems.push(Problem { status: HealthStatus::Degraded, message });
+    }
+    // These affect no client, so they must not block a rolling restart that waits for `healthy`.
+    health.problems.extend(warnings.into_iter().map(|message| Problem { status: HealthStatus::Healthy, message }));
+    if broker.is_expiry_paused() {
+        health.problems.push(Problem { status: HealthStatus::Healthy, message: EXPIRY_PAUSED.to_owned() });
+    }
+    let topology = broker.replication().topology();
+    let (count, factor) = (topology.replica_count(), topology.replication_factor as usize);
+    // Other small clusters are small on purpose.
+    if count < factor && topology.departed.values().any(|departure| *departure == Departure::Lost) {
+        let message = format!(
+            "nodes were lost, so each broker group has only {count} of {factor} replicas: add nodes, or lower the replication factor"
+        );
+        health.problems.push(Problem { status: HealthStatus::Healthy, message });
+    }
+    ClusterHealth { reports, groups, health }
+}
