@@ -6,11 +6,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use duolog_net::Socket;
 use duolog_security::audit;
 use duolog_security::tls::ServerStream;
 use duolog_types::Principal;
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
 use crate::config::{ListenerConfig, TlsMode};
@@ -27,7 +27,7 @@ const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 const REJECTIONS_LOGGED_MAX: usize = 16;
 
 /// A plaintext or TLS stream. TLS buffers writes until they are flushed.
-pub type Stream = Either<TcpStream, Box<ServerStream<TcpStream>>>;
+pub type Stream = Either<Socket, Box<ServerStream<Socket>>>;
 
 /// A connection that is ready for its protocol.
 pub struct Established {
@@ -58,25 +58,24 @@ pub enum HandshakeError {
 /// # Errors
 /// See [`HandshakeError`].
 pub async fn establish(
-    mut tcp: TcpStream,
+    mut socket: Socket,
     mut peer: SocketAddr,
     listener: &ListenerConfig,
 ) -> Result<Established, HandshakeError> {
-    tcp.set_nodelay(true)?;
     if listener.proxy_protocol {
-        first_byte(&tcp).await?;
-        peer = proxy_protocol::read_header(&mut tcp).await?.unwrap_or(peer);
+        first_byte(&socket).await?;
+        peer = proxy_protocol::read_header(&mut socket).await?.unwrap_or(peer);
     }
     let acceptor = match &listener.tls {
         TlsMode::Off => None,
-        TlsMode::Optional(acceptor) => (first_byte(&tcp).await? == TLS_HANDSHAKE).then_some(acceptor),
-        TlsMode::Required(acceptor) if first_byte(&tcp).await? == TLS_HANDSHAKE => Some(acceptor),
+        TlsMode::Optional(acceptor) => (first_byte(&socket).await? == TLS_HANDSHAKE).then_some(acceptor),
+        TlsMode::Required(acceptor) if first_byte(&socket).await? == TLS_HANDSHAKE => Some(acceptor),
         TlsMode::Required(_) => return Err(HandshakeError::Plaintext),
     };
     let (stream, principal) = match acceptor {
-        None => (Either::Left(tcp), None),
+        None => (Either::Left(socket), None),
         Some(acceptor) => {
-            let (stream, principal) = Box::pin(acceptor.accept(tcp)).await.inspect_err(|error| {
+            let (stream, principal) = Box::pin(acceptor.accept(socket)).await.inspect_err(|error| {
                 if error.kind() == io::ErrorKind::PermissionDenied {
                     audit::login_failed(&listener.name, peer.ip(), "certificate", None, error);
                 }
@@ -105,7 +104,6 @@ pub fn log_rejection(protocol: &str, listener: &str, peer: SocketAddr, reason: &
     }
 }
 
-async fn first_byte(tcp: &TcpStream) -> Result<u8, HandshakeError> {
-    let mut first = [0];
-    if tcp.peek(&mut first).await? == 0 { Err(HandshakeError::Silent) } else { Ok(first[0]) }
+async fn first_byte(socket: &Socket) -> Result<u8, HandshakeError> {
+    socket.peek().await?.ok_or(HandshakeError::Silent)
 }

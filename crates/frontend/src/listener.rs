@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use duolog_security::net::oldest_of_busiest;
+use duolog_net::{ServerSocket, Socket, oldest_of_busiest};
 use futures_util::future::select_all;
 use parking_lot::Mutex;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
@@ -26,13 +25,13 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// A listening socket with its settings.
 pub struct Port {
     /// The socket.
-    pub socket: TcpListener,
+    pub socket: ServerSocket,
     /// The settings.
     pub config: Arc<ListenerConfig>,
 }
 
-impl From<TcpListener> for Port {
-    fn from(socket: TcpListener) -> Self {
+impl From<ServerSocket> for Port {
+    fn from(socket: ServerSocket) -> Self {
         Self { socket, config: Arc::default() }
     }
 }
@@ -78,7 +77,7 @@ impl EvictionGuard {
 /// A connection within the limit.
 pub struct Accepted {
     /// The socket.
-    pub stream: TcpStream,
+    pub stream: Socket,
     /// The remote address.
     pub peer: SocketAddr,
     /// The settings of the port.
@@ -250,6 +249,7 @@ impl Listener {
 #[cfg(test)]
 mod tests {
     use tokio::io::AsyncReadExt;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
 
@@ -258,7 +258,7 @@ mod tests {
         for (requires_credentials, protected, expected) in
             [(true, 1, Some([false, true])), (true, 2, None), (false, 0, None)]
         {
-            let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let socket = ServerSocket::Tcp(TcpListener::bind("127.0.0.1:0").await.unwrap());
             let address = socket.local_addr().unwrap();
             let config = Arc::new(ListenerConfig { requires_credentials, ..ListenerConfig::default() });
             let mut listener = Listener::new("test", vec![Port { socket, config }], 2, Arc::default());

@@ -57,11 +57,9 @@ async fn serve_connection(Accepted { stream, peer, config, permit }: Accepted, r
     let is_loopback = stream.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback());
     let opening = async {
         let established = establish(stream, peer, &config).await?;
-        let mut first = [0];
-        if let Stream::Left(tcp) = &established.stream {
-            tcp.peek(&mut first).await?;
-        }
-        Ok((established, first == [handshake::TLS_HANDSHAKE]))
+        let is_tls =
+            matches!(&established.stream, Stream::Left(plain) if plain.peek().await? == Some(handshake::TLS_HANDSHAKE));
+        Ok((established, is_tls))
     };
     let Established { stream, peer, principal } = match timeout(HEAD_TIMEOUT, opening).await {
         Ok(Ok((established, false))) => established,

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use duolog_security::net::connect_tcp;
+use duolog_net::connect_tcp;
 use duolog_security::sasl::Mechanism;
 use duolog_security::tls::{ClientStream, Connector, is_certificate_error};
 use tokio::net::TcpStream;

@@ -48,7 +48,6 @@ pub use storage::cleaning::{CleanerOptions, CleanerStatus};
 pub use storage::log_store::AppendListener;
 pub use storage::scrub::{ScrubCounts, ScrubOptions};
 pub use storage::state_dir::{ReplicatedState, StateFactory, StateFiles};
-pub use transport::connector::{Connection, Incoming, Net};
 pub use transport::dialer::Traffic;
 pub use transport::tls::NodeTls;
 pub use util::backoff::Backoff;

@@ -34,7 +34,8 @@ pub fn balancer_has_decided(node: &Cluster) -> impl Fn() -> bool {
 
 /// Calls a method of the inter-node port on loopback with an empty message. Returns the gRPC status code.
 pub async fn call_method(port: u16, tls: Option<Connector>, method: &str) -> Code {
-    let mut grpc = Grpc::new(client::channel(move || client::dial("127.0.0.1".to_owned(), port, tls.clone())));
+    let mut grpc =
+        Grpc::new(client::channel(move || client::dial(Default::default(), "127.0.0.1".to_owned(), port, tls.clone())));
     let path = format!("/{}/{method}", proto::cluster_server::SERVICE_NAME).parse().expect("a method name");
     if grpc.ready().await.is_err() {
         return Code::Unavailable;
@@ -45,8 +46,15 @@ pub async fn call_method(port: u16, tls: Option<Connector>, method: &str) -> Cod
 
 /// Opens a lane on loopback without identity metadata. Returns why it was not accepted.
 pub async fn open_lane(port: u16, tls: Option<Connector>) -> Option<String> {
-    let opened =
-        async { Lane::open(client::dial("127.0.0.1".to_owned(), port, tls).await?, &Request::new(()), 0, None).await };
+    let opened = async {
+        Lane::open(
+            client::dial(Default::default(), "127.0.0.1".to_owned(), port, tls).await?,
+            &Request::new(()),
+            0,
+            None,
+        )
+        .await
+    };
     opened.await.err().map(|error| error.to_string())
 }
 

@@ -4,7 +4,6 @@
 pub mod audit;
 pub mod login;
 mod mechanism;
-pub mod net;
 pub mod sasl;
 pub mod scram;
 pub mod secrets;

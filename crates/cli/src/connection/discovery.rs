@@ -86,7 +86,7 @@ async fn unless_tls(address: &Address, security: &Security, error: Error) -> Err
 
 async fn has_tls(address: &Address) -> bool {
     let handshake = async {
-        let tcp = duolog_security::net::connect_tcp(&address.host, address.port).await.ok()?;
+        let tcp = duolog_net::connect_tcp(&address.host, address.port).await.ok()?;
         let result = Connector::for_client(&ClientFiles::default(), false).ok()?.connect(&address.host, tcp).await;
         Some(result.err().is_none_or(|error| is_certificate_error(&error)))
     };

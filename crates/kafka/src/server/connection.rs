@@ -33,10 +33,10 @@ use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish,
 use duolog_frontend::listener::Accepted;
 use duolog_frontend::memory_pool::MemoryPool;
 use duolog_frontend::pipeline::{advance_during, advance_until};
+use duolog_net::Socket;
 use futures_util::poll;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::unconstrained;
 use tokio::time::{Sleep, sleep, timeout};
@@ -120,8 +120,8 @@ pub(crate) async fn run(server: ServerState, budget: MemoryPool, accepted: Accep
     };
     permit.eviction_guard.protect(true);
     let result = match stream {
-        Either::Left(tcp) => {
-            let (input, output) = tcp.into_split();
+        Either::Left(plain) => {
+            let (input, output) = plain.into_split();
             serve(&server, &budget, authenticator, input, output, &stop).await
         }
         // One task uses both halves, so their lock is never contended.
@@ -138,7 +138,7 @@ pub(crate) async fn run(server: ServerState, budget: MemoryPool, accepted: Accep
 /// Performs the handshake and the first login. Logs a failure.
 async fn open(
     server: &ServerState,
-    stream: TcpStream,
+    stream: Socket,
     peer: SocketAddr,
     listener: &ListenerConfig,
 ) -> Option<(Stream, SocketAddr, Authenticator)> {

@@ -407,7 +407,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_failure_to_connect_is_not_sent() {
-        let mut client = client::over(client::channel(|| client::dial("127.0.0.1".to_owned(), 1, None)));
+        let mut client =
+            client::over(client::channel(|| client::dial(Default::default(), "127.0.0.1".to_owned(), 1, None)));
         let status = client.call_node(proto::CallRequest::default()).await.unwrap_err();
         assert_eq!(OPTIONS.error(NODE, &status), CallError::NotSent(NODE), "{status:?}");
         assert_eq!(OPTIONS.error(NODE, &Status::unavailable("keep-alive timed out")), CallError::OutcomeUnknown(NODE));

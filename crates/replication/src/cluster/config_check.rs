@@ -5,7 +5,6 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_security::net::connect_tcp;
 use duolog_types::{Endpoint, NodeId};
 use tokio::time::{Instant, sleep};
 
@@ -93,7 +92,7 @@ impl Reached {
             if !self.endpoints.contains(endpoint)
                 && let Some((peer, listed)) = configs.disputed_endpoint(endpoint)
             {
-                if connect_tcp(&endpoint.host, endpoint.port).await.is_err() {
+                if shared.hooks.network.connect(&endpoint.host, endpoint.port).await.is_err() {
                     return Some(describe(&endpoint.address(), peer, &listed.address()));
                 }
                 self.endpoints.insert(endpoint.clone());
@@ -109,13 +108,20 @@ impl Reached {
             if self.endpoints.contains(own) {
                 continue;
             }
-            if !connect_tcp(&own.host, own.port).await.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+            if !shared
+                .hooks
+                .network
+                .connect(&own.host, own.port)
+                .await
+                .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
             {
                 self.endpoints.insert(own.clone());
                 continue;
             }
             for theirs in configs.peers.iter().filter_map(|peer| same_listener(&peer.advertised, own)) {
-                if !self.endpoints.contains(theirs) && connect_tcp(&theirs.host, theirs.port).await.is_ok() {
+                if !self.endpoints.contains(theirs)
+                    && shared.hooks.network.connect(&theirs.host, theirs.port).await.is_ok()
+                {
                     self.endpoints.insert(theirs.clone());
                 }
             }

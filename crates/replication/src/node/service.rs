@@ -68,12 +68,12 @@ impl ClusterService {
 /// The address cannot be bound.
 pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
     let address = shared.options.grpc_listen;
-    let incoming = match (&shared.hooks.net, &shared.options.tls) {
-        (Some(net), _) => net.listen(address).await,
-        (None, Some(own)) => tls::listen(address, own.acceptor.clone()).await,
-        (None, None) => connector::listen_tcp(address).await,
+    let listener =
+        shared.hooks.network.listen(address).await.map_err(|source| StartError::Listen { address, source })?;
+    let incoming = match &shared.options.tls {
+        Some(own) => tls::accept(listener, own.acceptor.clone()),
+        None => connector::accept(listener),
     };
-    let incoming = incoming.map_err(|source| StartError::Listen { address, source })?;
     let [rpcs, calls] = lanes::divert(shared.clone(), incoming);
     *shared.call_connections.lock() = Some(calls);
     shared.tasks.spawn("grpc-server", None, serve(shared.clone(), rpcs));

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use duolog_security::net::{CONNECT_TIMEOUT, connect_tcp};
+use duolog_net::{CONNECT_TIMEOUT, Network};
 use duolog_security::tls::Connector;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
@@ -25,12 +25,12 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 pub(crate) type Client = proto::cluster_client::ClusterClient<Channel>;
 
-/// Opens a TCP connection, with TLS if there is a connector.
-pub(crate) async fn dial(host: String, port: u16, tls: Option<Connector>) -> io::Result<Connection> {
-    let tcp = connect_tcp(&host, port).await?;
+/// Opens a connection, with TLS if there is a connector.
+pub(crate) async fn dial(network: Network, host: String, port: u16, tls: Option<Connector>) -> io::Result<Connection> {
+    let socket = network.connect(&host, port).await?;
     Ok(Connection::new(match tls {
-        Some(tls) => Box::new(timeout(HANDSHAKE_TIMEOUT, tls.connect(&host, tcp)).await??),
-        None => Box::new(tcp),
+        Some(tls) => Box::new(timeout(HANDSHAKE_TIMEOUT, tls.connect(&host, socket)).await??),
+        None => Box::new(socket),
     }))
 }
 

@@ -1,19 +1,16 @@
-//! Inter-node transport: TCP or a simulated network.
+//! The connections between nodes, with or without TLS.
 
 use std::any::Any;
 use std::io;
-use std::net::SocketAddr;
-use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use duolog_net::{ServerSocket, Socket};
 use duolog_security::tls::ServerStream;
 use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
-use tonic::transport::server::{Connected, TcpIncoming};
+use tonic::transport::server::Connected;
 
 /// A byte stream.
 pub trait Stream: Any + AsyncRead + AsyncWrite + Send + Sync + Unpin {}
@@ -34,39 +31,26 @@ impl Connection {
         Self { stream, unread: Vec::new() }
     }
 
-    /// Registers an accepted socket with the current runtime. Otherwise each of its events would first wake a thread of
-    /// the runtime that accepted it.
+    /// See [`Socket::move_to_current_runtime`].
     pub(crate) fn move_to_current_runtime(&mut self) -> io::Result<()> {
         let stream: &mut dyn Any = &mut *self.stream;
-        let socket = match stream.downcast_mut::<ServerStream<TcpStream>>() {
+        let socket = match stream.downcast_mut::<ServerStream<Socket>>() {
             Some(tls) => Some(tls.get_mut().0.get_mut()),
-            None => stream.downcast_mut::<TcpStream>(),
+            None => stream.downcast_mut::<Socket>(),
         };
-        if let Some(socket) = socket {
-            *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
-        }
-        Ok(())
+        socket.map_or(Ok(()), Socket::move_to_current_runtime)
     }
 }
 
 /// Incoming connections.
 pub type Incoming = BoxStream<'static, io::Result<Connection>>;
 
-/// A network that is not TCP.
-pub trait Net: Send + Sync {
-    /// Accepts connections.
-    fn listen(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Incoming>>;
-    /// Connects to a node.
-    fn connect(&self, host: String, port: u16) -> BoxFuture<'static, io::Result<Connection>>;
-}
-
-/// Accepts TCP connections.
-pub(crate) async fn listen_tcp(address: SocketAddr) -> io::Result<Incoming> {
-    let listener = tokio::net::TcpListener::bind(address).await?;
-    // The server builder's setting does not apply to an external listener. With Nagle's algorithm, a follower's
-    // responses wait 40 ms for the leader's delayed ACK.
-    let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-    Ok(incoming.map(|stream| Ok(Connection::new(Box::new(stream?)))).boxed())
+/// Accepts connections without TLS.
+pub(crate) fn accept(listener: ServerSocket) -> Incoming {
+    let next = |listener: ServerSocket| async move {
+        Some((listener.accept().await.map(|(socket, _)| Connection::new(Box::new(socket))), listener))
+    };
+    futures_util::stream::unfold(listener, next).boxed()
 }
 
 impl Connected for Connection {

@@ -8,7 +8,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_security::net::CONNECT_TIMEOUT;
 use duolog_security::tls::Connector;
 use duolog_types::NodeId;
 use duolog_types::topology::Topology;
@@ -201,24 +200,13 @@ impl Dialer {
     }
 
     fn dial(&self, (host, port): Address) -> impl Fn() -> Attempt + Send + 'static {
-        let (net, tls) = (self.hooks.net.clone(), self.tls.clone());
-        move || {
-            let (host, net, tls) = (host.clone(), net.clone(), tls.clone());
-            Box::pin(async move {
-                match net {
-                    Some(net) => timeout(CONNECT_TIMEOUT, net.connect(host, port)).await?,
-                    None => client::dial(host, port, tls).await,
-                }
-            })
-        }
+        let (network, tls) = (self.hooks.network.clone(), self.tls.clone());
+        move || Box::pin(client::dial(network.clone(), host.clone(), port, tls.clone()))
     }
 
     /// Explains a failed request, if TLS is the cause.
     pub(crate) async fn tls_mismatch(&self, host: &str, port: u16) -> Option<String> {
-        if self.hooks.net.is_some() {
-            return None;
-        }
-        let found = tls::mismatch(host, port, self.tls.as_ref()).await?;
+        let found = tls::mismatch(&self.hooks.network, host, port, self.tls.as_ref()).await?;
         Some(format!("{host}:{port} {found}; set [tls] on all nodes or on none, with the same CA and tls.node_name"))
     }
 }

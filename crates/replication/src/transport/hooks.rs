@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use duolog_net::Network;
 use duolog_types::NodeId;
 use openraft::Config;
 
 use crate::model::injected_bugs::InjectedBugs;
-use crate::transport::connector::Net;
 
 /// Maps a member to its address.
 pub type AddressOf = Arc<dyn Fn(NodeId) -> (String, u16) + Send + Sync>;
@@ -17,8 +17,8 @@ pub type AddressOf = Arc<dyn Fn(NodeId) -> (String, u16) + Send + Sync>;
 pub struct Hooks {
     /// Routes RPCs through the test's proxies instead of the addresses in the membership.
     pub address_of: Option<AddressOf>,
-    /// The network between nodes, when it is not TCP.
-    pub net: Option<Arc<dyn Net>>,
+    /// The network between nodes.
+    pub network: Network,
     /// Changes openraft's configuration before it is checked.
     pub configure: Option<fn(&mut Config)>,
     /// Skips the validation of openraft's configuration.

@@ -2,16 +2,15 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
+use duolog_net::{Network, ServerSocket, Socket, oldest_of_busiest};
 use duolog_security::audit;
-use duolog_security::net::{connect_tcp, oldest_of_busiest};
 use duolog_security::tls::{Acceptor, AcceptorOptions, Connector, NodeFiles, TlsError};
 use duolog_types::Principal;
 use futures_util::StreamExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
@@ -54,15 +53,14 @@ impl NodeTls {
 }
 
 /// Accepts the connections that present a node certificate, and closes all others.
-pub(crate) async fn listen(address: SocketAddr, acceptor: Acceptor) -> io::Result<Incoming> {
-    let listener = TcpListener::bind(address).await?;
+pub(crate) fn accept(listener: ServerSocket, acceptor: Acceptor) -> Incoming {
     let handshakes = Handshakes { listener, acceptor, tasks: JoinSet::new(), pending: VecDeque::new() };
     let next = |mut handshakes: Handshakes| async move { Some((handshakes.next().await, handshakes)) };
-    Ok(futures_util::stream::unfold(handshakes, next).boxed())
+    futures_util::stream::unfold(handshakes, next).boxed()
 }
 
 struct Handshakes {
-    listener: TcpListener,
+    listener: ServerSocket,
     acceptor: Acceptor,
     tasks: JoinSet<Option<Connection>>,
     /// The oldest is first.
@@ -81,14 +79,14 @@ impl Handshakes {
                 }
                 // A replaced handshake holds its socket until its task has ended.
                 accepted = self.listener.accept(), if self.tasks.len() <= HANDSHAKES_MAX => {
-                    let (tcp, peer) = accepted?;
-                    self.begin(tcp, peer.ip());
+                    let (socket, peer) = accepted?;
+                    self.begin(socket, peer.ip());
                 }
             }
         }
     }
 
-    fn begin(&mut self, tcp: TcpStream, peer: IpAddr) {
+    fn begin(&mut self, socket: Socket, peer: IpAddr) {
         self.pending.retain(|(_, task)| !task.is_finished());
         if self.pending.len() >= HANDSHAKES_MAX {
             let oldest = oldest_of_busiest(self.pending.iter().map(|(peer, _)| *peer).enumerate());
@@ -96,13 +94,12 @@ impl Handshakes {
                 task.abort();
             }
         }
-        self.pending.push_back((peer, self.tasks.spawn(handshake(self.acceptor.clone(), tcp, peer))));
+        self.pending.push_back((peer, self.tasks.spawn(handshake(self.acceptor.clone(), socket, peer))));
     }
 }
 
-async fn handshake(acceptor: Acceptor, tcp: TcpStream, peer: IpAddr) -> Option<Connection> {
-    tcp.set_nodelay(true).ok()?;
-    match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(tcp)).await.ok()? {
+async fn handshake(acceptor: Acceptor, socket: Socket, peer: IpAddr) -> Option<Connection> {
+    match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(socket)).await.ok()? {
         Ok((stream, Some(Principal::Node))) => Some(Connection::new(Box::new(stream))),
         Ok(_) => {
             audit::login_failed(LISTENER, peer, "certificate", None, "the inter-node port requires a node certificate");
@@ -120,14 +117,14 @@ async fn handshake(acceptor: Acceptor, tcp: TcpStream, peer: IpAddr) -> Option<C
 }
 
 /// Connects to find out whether TLS keeps a node from responding. The result is a phrase whose subject is that node.
-pub(crate) async fn mismatch(host: &str, port: u16, tls: Option<&Connector>) -> Option<String> {
+pub(crate) async fn mismatch(network: &Network, host: &str, port: u16, tls: Option<&Connector>) -> Option<String> {
     let diagnose = async {
-        let mut tcp = connect_tcp(host, port).await.ok()?;
+        let mut socket = network.connect(host, port).await.ok()?;
         let Some(tls) = tls else {
-            tcp.write_all(HTTP2_PREFACE).await.ok()?;
-            return (tcp.read_u8().await.ok()? == TLS_ALERT).then(|| "requires TLS".to_owned());
+            socket.write_all(HTTP2_PREFACE).await.ok()?;
+            return (socket.read_u8().await.ok()? == TLS_ALERT).then(|| "requires TLS".to_owned());
         };
-        let (error, what) = match tls.connect(host, tcp).await {
+        let (error, what) = match tls.connect(host, socket).await {
             // A node that accepts the certificate responds to the preface with its HTTP/2 settings.
             Ok(mut stream) => {
                 // The read reports why a write failed.

@@ -114,7 +114,7 @@ fn the_panic_of_a_background_task_propagates_out_of_serve() {
     runtime.block_on(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         tokio::select! {
-            () = server.serve(vec![listener.into()], Box::pin(std::future::pending::<()>())) => {}
+            () = server.serve(vec![duolog_net::ServerSocket::Tcp(listener).into()], Box::pin(std::future::pending::<()>())) => {}
             _ = expired => {}
         }
     });

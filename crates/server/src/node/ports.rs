@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use duolog_frontend::config::{ListenerConfig, TlsMode};
 use duolog_frontend::listener::Port;
+use duolog_net::ServerSocket;
 use duolog_security::tls::{Acceptor, AcceptorOptions, TlsError};
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, BrokerPorts, Protocol};
@@ -132,7 +133,7 @@ fn listen(socket: TcpSocket, config: ListenerConfig) -> anyhow::Result<Port> {
     // Lets the next start bind while connections of this process are in TIME_WAIT.
     socket.set_reuseaddr(true)?;
     let socket = socket.listen(BACKLOG).with_context(|| format!("cannot listen on {address}"))?;
-    Ok(Port { socket, config: Arc::new(config) })
+    Ok(Port { socket: ServerSocket::Tcp(socket), config: Arc::new(config) })
 }
 
 fn bind(ResolvedListener { key, endpoint, .. }: &ResolvedListener, address: SocketAddr) -> anyhow::Result<TcpSocket> {

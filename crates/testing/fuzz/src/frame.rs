@@ -16,6 +16,7 @@ use duolog_broker::api::{NewTopic, TopicRef};
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::listener::Port;
 use duolog_kafka::{KafkaConfig, KafkaMetrics, KafkaServer};
+use duolog_net::ServerSocket;
 use duolog_test_broker::{TIMEOUT, TestNode};
 use duolog_types::AclResourceType::{Cluster, Group, Topic, TransactionalId};
 use duolog_types::{Acl, AclFilter, AclOperation};
@@ -161,7 +162,7 @@ async fn exchange(
         ..KafkaConfig::default()
     };
     let address = listener.local_addr().expect("it is bound");
-    let socket = tokio::net::TcpListener::from_std(listener).expect("it is non-blocking");
+    let socket = ServerSocket::Tcp(tokio::net::TcpListener::from_std(listener).expect("it is non-blocking"));
     let (stop, stopped) = oneshot::channel::<()>();
     let port = Port { socket, config: Arc::new(ListenerConfig { requires_credentials, ..ListenerConfig::default() }) };
     let server = KafkaServer::new(node.broker.clone(), config);

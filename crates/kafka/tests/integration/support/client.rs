@@ -48,7 +48,7 @@ impl TestServer {
         let server = KafkaServer::new(node.broker.clone(), config);
         let metrics = server.metrics();
         let (stop, stopped) = oneshot::channel();
-        let ports = vec![Port { socket: listener, config: Arc::new(settings) }];
+        let ports = vec![Port { socket: duolog_net::ServerSocket::Tcp(listener), config: Arc::new(settings) }];
         let task = tokio::spawn(async move { server.serve(ports, Box::pin(async { drop(stopped.await) })).await });
         Self { node, port, metrics, stop, task }
     }

@@ -28,12 +28,12 @@ use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish,
 use duolog_frontend::listener::{Accepted, EvictionGuard};
 use duolog_frontend::memory_pool::{MemoryPool, Reservation};
 use duolog_frontend::pipeline::{Pipeline, advance_during, advance_until};
+use duolog_net::Socket;
 use duolog_types::{Principal, Protocol, Session};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::either::Either;
@@ -112,8 +112,8 @@ pub(super) async fn run(server: Server, budgets: Budgets, accepted: Accepted) {
     let scope =
         Scope { server: &server, budgets: &budgets, connection: &connection, eviction_guard: &permit.eviction_guard };
     match stream {
-        Either::Left(tcp) => {
-            let (input, output) = tcp.into_split();
+        Either::Left(plain) => {
+            let (input, output) = plain.into_split();
             Task::new(scope, origin, output).serve(Reader::new(input), &stop).await;
         }
         Either::Right(tls) => {
@@ -127,7 +127,7 @@ pub(super) async fn run(server: Server, budgets: Budgets, accepted: Accepted) {
 /// Performs the handshake, and logs a failure. The last value is whether requests must be signed.
 async fn open(
     server: &Server,
-    socket: TcpStream,
+    socket: Socket,
     peer: SocketAddr,
     listener: &ListenerConfig,
 ) -> Option<(Stream, Origin, bool)> {

@@ -204,7 +204,7 @@ async fn bind(listeners: &[ListenerConfig]) -> Vec<Port> {
     let mut ports = Vec::new();
     for listener in listeners {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        ports.push(Port { socket, config: Arc::new(listener.clone()) });
+        ports.push(Port { socket: duolog_net::ServerSocket::Tcp(socket), config: Arc::new(listener.clone()) });
     }
     ports
 }
