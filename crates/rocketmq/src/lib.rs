@@ -16,10 +16,12 @@
 //!   `protocol` (validation, conversion and error codes) and `routing` (forwarding to the leader).
 //! - `remoting`: [`RemotingServer`], the name server and the brokers of the classic clients. Its folders are `protocol`
 //!   (wire formats), `connection` (reading, writing and their limits) and `api` (one file per family of requests).
+//! - `front_ends`: [`FrontEnds`], the start of both.
 //! - [`testing`]: a client's frames of the remoting protocol.
 #![warn(missing_docs)]
 
 mod common;
+mod front_ends;
 mod grpc;
 mod remoting;
 
@@ -30,6 +32,7 @@ pub mod testing;
 
 pub use common::transaction_checks::{Producers, check_transactions};
 pub use config::{AccessConfig, RemotingConfig, RocketmqConfig};
+pub use front_ends::{FrontEnds, Ports};
 pub use grpc::server::RocketmqServer;
 pub use metrics::{RemotingMetrics, RocketmqMetrics};
 pub use remoting::protocol::codec::reencode_remoting_frame;

@@ -29,15 +29,13 @@ use duolog_kafka::{KafkaConfig, KafkaServer};
 use duolog_replication::{
     CleanerOptions, ClusterOptions, Identity, NodeAddress, NodeFile, NodeTls, RaftTimes, ScrubOptions, StartError,
 };
-use duolog_rocketmq::{
-    AccessConfig, RemotingConfig, RemotingServer, RocketmqConfig, RocketmqServer, check_transactions,
-};
+use duolog_rocketmq::{AccessConfig, FrontEnds, RemotingConfig, RocketmqConfig};
 use duolog_security::scram;
 use duolog_types::{NodeId, Protocol, User, UserType, VERSION, quick_build_notice};
 use prometheus_client::registry::Registry;
 use tokio::runtime::Runtime;
-use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
+use tokio_util::sync::CancellationToken;
 
 use crate::config::{self, FromEnvironment, Loaded, Node, NodeConfig, ResolvedListener};
 use crate::node::certificate_metrics::CertificateMetrics;
@@ -161,7 +159,7 @@ async fn serve(
     http_state: &HttpState,
     mut http: JoinHandle<()>,
 ) -> anyhow::Result<Stop> {
-    let (stop, stopped) = watch::channel(false);
+    let stop = CancellationToken::new();
     let authenticator = Arc::new(config.auth.authenticator().map_err(anyhow::Error::msg)?);
     let kafka_config = KafkaConfig {
         request_budget_bytes: config.memory.connection_bytes,
@@ -171,10 +169,11 @@ async fn serve(
         ..KafkaConfig::default()
     };
     let kafka = KafkaServer::new(broker.clone(), kafka_config);
-    let rocketmq =
-        (!ports.rocketmq.is_empty()).then(|| RocketmqServer::new(broker.clone(), rocketmq_config(config, limits)));
-    let remoting =
-        (!ports.remoting.is_empty()).then(|| RemotingServer::new(broker.clone(), remoting_config(config, limits)));
+    let rocketmq = FrontEnds::new(
+        broker.clone(),
+        (!ports.rocketmq.is_empty()).then(|| rocketmq_config(config, limits)),
+        (!ports.remoting.is_empty()).then(|| remoting_config(config, limits)),
+    );
     let is_accepting = Arc::new(AtomicBool::new(false));
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics::new()));
@@ -182,56 +181,20 @@ async fn serve(
     registry.register_collector(Box::new(ports.certificates));
     broker.register_metrics(&mut registry, config.metrics.per_partition);
     kafka.metrics().register(&mut registry);
-    if let Some(rocketmq) = &rocketmq {
-        rocketmq.metrics().register(&mut registry);
-    }
-    if let Some(remoting) = &remoting {
-        remoting.metrics().register(&mut registry);
-    }
-    let front_ends = rocketmq.iter().map(RocketmqServer::clients).chain(remoting.iter().map(RemotingServer::clients));
-    duolog_broker::clients::register_calls(&broker, front_ends.collect());
+    rocketmq.register_metrics(&mut registry);
     http_state.open(http_config(config), broker.clone(), Arc::new(registry), authenticator, is_accepting.clone());
-    let shutdown = || {
-        let mut stopped = stopped.clone();
-        async move {
-            // The sender lives as long as the node.
-            let _ = stopped.wait_for(|stop| *stop).await;
-        }
-    };
     let mut serving = JoinSet::new();
-    let [kafka_shutdown, rocketmq_shutdown, remoting_shutdown, checks_shutdown, stops] =
-        std::array::from_fn(|_| shutdown());
-    let known = broker.clone();
+    let (known, stopped) = (broker.clone(), stop.clone());
     serving.spawn(async move {
-        tokio::select! {
-            () = known.wait_until_loaded(METADATA_LOAD_TIMEOUT) => {}
-            () = stops => {}
-        }
-        let (open_ports, added_ports) = ports.remoting.follow_topology(known.replication().watch_topology());
-        let (kafka_ports, rocketmq_ports, remoting_ports) =
-            (ports.kafka.listen()?, ports.rocketmq.listen()?, ports.remoting.listen()?);
+        stopped.run_until_cancelled(known.wait_until_loaded(METADATA_LOAD_TIMEOUT)).await;
+        let (open_ports, added_remoting) = ports.remoting.follow_topology(known.replication().watch_topology());
+        let (kafka_ports, grpc, remoting) = (ports.kafka.listen()?, ports.rocketmq.listen()?, ports.remoting.listen()?);
         is_accepting.store(true, Ordering::Relaxed);
-        let grpc_producers = rocketmq.as_ref().map(|server| server.producers());
-        let remoting_producers = remoting.as_ref().map(|server| server.producers());
-        let check = async move {
-            if grpc_producers.is_some() || remoting_producers.is_some() {
-                tokio::select! {
-                    () = check_transactions(known, grpc_producers, remoting_producers) => {}
-                    () = checks_shutdown => {}
-                }
-            }
-        };
-        let serve_rocketmq = async {
-            if let Some(server) = rocketmq {
-                server.serve(rocketmq_ports, Box::pin(rocketmq_shutdown)).await;
-            }
-        };
-        let serve_remoting = async {
-            if let Some(server) = remoting {
-                tokio::join!(server.serve(remoting_ports, added_ports, Box::pin(remoting_shutdown)), open_ports);
-            }
-        };
-        tokio::join!(kafka.serve(kafka_ports, Box::pin(kafka_shutdown)), serve_rocketmq, serve_remoting, check);
+        tokio::join!(
+            kafka.serve(kafka_ports, Box::pin(stopped.clone().cancelled_owned())),
+            rocketmq.serve(duolog_rocketmq::Ports { grpc, remoting, added_remoting }, stopped),
+            open_ports,
+        );
         anyhow::Ok(())
     });
     let rocketmq_listen = config.listen.rocketmq.map(|address| address.to_string());
@@ -254,7 +217,7 @@ async fn serve(
     if matches!(outcome, Ok(Stop::Removed)) {
         shutdown::prepare_after_removal(config, &broker, &mut signals).await;
     }
-    stop.send_replace(true);
+    stop.cancel();
     http.abort();
     if outcome.is_ok() {
         // Connections that are still open after the timeout are dropped.

@@ -15,7 +15,7 @@ const ORDER: &[(&str, &str)] = &[
         "kafka",
         "config protocol metrics fetch_sessions throttle request_context response_budget server_state response_limits authorization handler api server",
     ),
-    ("rocketmq", "proto config metrics common grpc remoting testing"),
+    ("rocketmq", "proto config metrics common grpc remoting front_ends testing"),
     (
         "rocketmq/remoting",
         "protocol convert connection clients server_state request access quotas routing members api server",
