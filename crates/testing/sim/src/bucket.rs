@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use duolog_bucket::{Bucket, BucketError, ErrorKind, Store};
 use duolog_replication::backup::Manifest;
+use duolog_simulator::Random;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::injected_bug::InjectedBug;
-use crate::random::Random;
 
 const LATENCY_MS: Range<u64> = 0..20;
 /// Spans several bucket epochs, and sometimes the timeout of a request.

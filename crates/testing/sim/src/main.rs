@@ -1,24 +1,19 @@
 //! `duolog-sim`: deterministic simulation of a cluster with faults, on one thread in virtual time.
 //!
 //! ```text
-//!  workload ─▶ Broker ×3 ─▶ sequencer, openraft, apply, commit log ─▶ SimDisk      clocks and randomness: interpose.rs
-//!                 └────────── gRPC over simulated links (turmoil) ──────┘          verdict: the checkers of the chaos tests
+//!  workload ─▶ Broker ×3 ─▶ sequencer, openraft, apply, commit log ─▶ SimDisk      clocks and randomness: the simulator
+//!                 └────────── gRPC over simulated links ────────────────┘          verdict: the checkers of the chaos tests
 //! ```
 
 mod bucket;
 mod cluster;
 mod cold_files;
+mod front_ends;
 mod injected_bug;
-mod interpose;
 mod load_profile;
-mod log_driver;
-mod machine;
-mod net;
 mod node;
 mod observer;
 mod operator;
-mod process;
-mod random;
 mod store;
 mod theme;
 mod workload;
@@ -37,6 +32,7 @@ use duolog_checker::check::Findings;
 use duolog_checker::check::messages::MessageCounts;
 use duolog_checker::history::messages::{self, MessageEvent};
 use duolog_checker::history::{Event, History};
+use duolog_simulator::interpose;
 use duolog_types::fnv1a;
 use parking_lot::Mutex;
 use tracing_subscriber::EnvFilter;

@@ -11,25 +11,21 @@ use duolog_broker::{Broker, Settings};
 use duolog_commit_log::{LogOptions, SimDisk};
 use duolog_replication::testing::{Hooks, InjectedBugs};
 use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftGroup, RaftTimes, ScrubOptions};
+use duolog_simulator::{DiskTiming, Links, Random, host};
 use duolog_state::tables::MemoryTables;
-use duolog_types::{BrokerGroupId, Endpoint, NodeId, Protocol};
+use duolog_types::{BrokerGroupId, NodeId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::bucket::{BucketSetup, SimBucket};
 use crate::cold_files::{ColdFiles, WatchedDisk};
+use crate::front_ends;
 use crate::injected_bug::InjectedBug;
 use crate::load_profile::LoadProfile;
-use crate::log_driver::Slowness;
-use crate::machine::Machine;
-use crate::net::{Links, SimNet};
-use crate::random::Random;
 use crate::store::SimStore;
-use crate::{interpose, log_driver};
 
 const GRPC_PORT: u16 = 7_070;
-const KAFKA_PORT: u16 = 9_092;
 /// With fewer free bytes a node rejects records. The logs of all broker groups preallocate from this reserve.
 pub const DISK_FREE_BYTES_MIN: u64 = 16 << 20;
 /// Initial number of nodes.
@@ -81,8 +77,7 @@ pub struct SimNode {
     boots: Mutex<u32>,
     life: Mutex<Option<NodeProcess>>,
     links: Links,
-    machine: Mutex<Machine>,
-    slowness: Slowness,
+    timing: DiskTiming,
     end: Mutex<Option<End>>,
     expected: Mutex<Expected>,
     violations: Mutex<Vec<String>>,
@@ -149,6 +144,7 @@ impl Expected {
 struct NodeProcess {
     broker: Broker,
     runtime: Handle,
+    front_ends: front_ends::Running,
 }
 
 /// How a node goes down.
@@ -173,19 +169,9 @@ fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
     })
 }
 
-/// The name of a node's host.
-pub fn host(id: u32) -> String {
-    format!("n{id}")
-}
-
 pub fn address(id: u32) -> NodeAddress {
-    let endpoints = vec![Endpoint::of_default(Protocol::Kafka, &host(id), KAFKA_PORT)];
+    let endpoints = front_ends::endpoints(&host(id));
     NodeAddress { id: node_id(id), host: host(id), grpc_port: GRPC_PORT, endpoints }
-}
-
-/// The node with this host name.
-pub fn node_of_host(name: &str) -> Option<u32> {
-    name.strip_prefix('n')?.parse().ok()
 }
 
 impl Storage {
@@ -214,12 +200,11 @@ impl SimNode {
             join: Mutex::default(),
             former: Mutex::default(),
             storage: Mutex::new(storage),
+            timing: DiskTiming::with_jitter(random.fork()),
             random: Mutex::new(random),
             boots: Mutex::new(0),
             life: Mutex::new(None),
             links,
-            machine: Mutex::new(Machine::new()),
-            slowness: Slowness::default(),
             end: Mutex::default(),
             expected: Mutex::default(),
             violations: Mutex::default(),
@@ -262,11 +247,7 @@ impl SimNode {
     fn hooks(&self) -> Hooks {
         let restores = self.setup.bug == Some(InjectedBug::LeaderRestore);
         Hooks {
-            net: Some(Arc::new(SimNet {
-                own: self.id,
-                links: self.links.clone(),
-                machine: self.machine.lock().clone(),
-            })),
+            network: self.links.network(self.id),
             configure: restores.then_some(|config| config.enable_leader_restore = Some(true)),
             skip_config_check: restores,
             // Otherwise a leader keeps the entries for every node that is down, and few nodes need a snapshot.
@@ -283,27 +264,16 @@ impl SimNode {
         self.storage.lock().clone()
     }
 
-    /// Runs the machine. Each start has a new one.
-    pub async fn run_machine(self: Arc<Self>) -> turmoil::Result {
-        let machine = self.machine.lock().clone();
-        machine.run().await
-    }
-
-    /// Creates the machine for the next start.
-    pub fn renew_machine(&self) {
-        *self.machine.lock() = Machine::new();
-    }
-
     /// Runs the process until a fatal error. A crash drops it.
     pub async fn run(self: Arc<Self>) {
-        interpose::enter(self.id);
         let (settings, store) = (settings(self.setup), self.storage().store);
         let applied = self.applied_from_log();
         let reason = match Broker::join_here(settings, self.options(), store, self.hooks()).await {
             Ok(broker) => {
                 self.check_logs_reach(&broker, &applied);
                 let mut fatal = broker.fatal();
-                *self.life.lock() = Some(NodeProcess { broker, runtime: Handle::current() });
+                let front_ends = front_ends::start(&broker, &host(self.id), self.links.network(self.id));
+                *self.life.lock() = Some(NodeProcess { broker, runtime: Handle::current(), front_ends });
                 let reason = fatal.wait_for(Option::is_some).await;
                 reason.expect("the broker lives as long as this process").clone().unwrap_or_default()
             }
@@ -375,7 +345,7 @@ impl SimNode {
     /// Gives the node an empty disk at its next start.
     pub fn use_empty_disk(&self) {
         let mut random = self.random.lock().fork();
-        let dir = self.storage().dir.with_extension(random.next().to_string());
+        let dir = self.storage().dir.with_extension(random.next_u64().to_string());
         *self.former.lock() = Some(self.storage());
         self.mount(Storage::new(dir, &mut random, self.setup.bug));
         self.boot();
@@ -412,7 +382,7 @@ impl SimNode {
 
     /// Reads from the broker, with the clocks of its process; `None` if the node is down.
     pub fn inspect<T>(&self, read: impl FnOnce(&Broker) -> T) -> Option<T> {
-        let NodeProcess { broker, runtime } = self.life.lock().clone()?;
+        let NodeProcess { broker, runtime, .. } = self.life.lock().clone()?;
         let _runtime = runtime.enter();
         Some(read(&broker))
     }
@@ -446,9 +416,11 @@ impl SimNode {
     /// Starts a clean shutdown. Returns `false` if the node is down.
     pub fn stop(self: &Arc<Self>) -> bool {
         // Client calls fail from here on.
-        let Some(NodeProcess { broker, runtime }) = self.life.lock().take() else { return false };
+        let Some(NodeProcess { broker, runtime, front_ends }) = self.life.lock().take() else { return false };
         let node = self.clone();
         runtime.spawn(async move {
+            broker.transfer_leaderships().await;
+            front_ends.stop().await;
             let stopped = broker.stop_here().await;
             let end = match stopped {
                 Ok(()) => End::Stopped,
@@ -498,7 +470,7 @@ impl SimNode {
 
     /// Adds latency to each flush from now on.
     pub fn slow_down(&self, added: Duration) {
-        self.slowness.set(added);
+        self.timing.slow_down(added);
     }
 
     /// Whether this node believes that it leads a broker group.
@@ -510,7 +482,7 @@ impl SimNode {
 
     /// Starts a leadership transfer if this node leads the broker group. Returns whether it started one.
     pub fn transfer(&self, group: BrokerGroupId, to: NodeId) -> bool {
-        let Some(NodeProcess { broker, runtime }) = self.life.lock().clone() else { return false };
+        let Some(NodeProcess { broker, runtime, .. }) = self.life.lock().clone() else { return false };
         let Some(replica) = broker.replication().group(group) else { return false };
         let leads = replica.leadership().borrow().is_self
             && replica.node_id() != to
@@ -547,7 +519,7 @@ impl SimNode {
                 segment_size_bytes: self.setup.profile.shrink(128 << 10),
                 allocation_step_bytes: self.setup.profile.shrink(64 << 10),
                 queue_bytes_max: 1 << 20,
-                driver: log_driver::driver(self.random.lock().fork(), self.slowness.clone()),
+                driver: self.timing.driver(),
                 ..LogOptions::default()
             },
             disk: Arc::new(WatchedDisk { disk: disk.process(), cold_files: self.cold_files.clone() }),
@@ -570,7 +542,7 @@ impl SimNode {
         match how {
             Crash::Kill => disk.kill(),
             Crash::PowerLoss => {
-                disk.power_loss(self.random.lock().next());
+                disk.power_loss(self.random.lock().next_u64());
                 if self.setup.bug != Some(InjectedBug::NoGuard) {
                     self.boot();
                 }
@@ -590,7 +562,7 @@ impl SimNode {
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let NodeProcess { broker, runtime } = self.life.lock().clone()?;
+        let NodeProcess { broker, runtime, .. } = self.life.lock().clone()?;
         AbortOnDropHandle::new(runtime.spawn(call(broker))).await.ok()
     }
 }

@@ -8,13 +8,13 @@ use duolog_broker::Broker;
 use duolog_replication::admin::{
     AddNode, AdminError, BalanceReport, ChangeTopology, DescribeBalance, RaiseLevel, TopologyChange,
 };
+use duolog_simulator::Random;
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, FeatureLevel};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::SimCluster;
 use crate::node::node_id;
-use crate::random::Random;
 
 /// The timeout of a request to a node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,7 +51,12 @@ pub enum Command {
 pub type Status = Rc<RefCell<Option<String>>>;
 
 /// Carries out the commands in order.
-pub async fn run(cluster: SimCluster, commands: Vec<Command>, random: Random, status: Status) -> turmoil::Result {
+pub async fn run(
+    cluster: SimCluster,
+    commands: Vec<Command>,
+    random: Random,
+    status: Status,
+) -> duolog_simulator::Result {
     let mut operator = Operator { cluster, random, version: 0 };
     for command in commands {
         while let Err(reason) = operator.attempt(command).await {

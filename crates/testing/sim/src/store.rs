@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use duolog_broker::{StateReader, StateStore, StoredTables};
 use duolog_replication::{Mark, StateFiles};
+use duolog_simulator::Random;
 use duolog_state::reader::StoredBatch;
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemorySnapshot, MemoryTables, Row};
@@ -19,7 +20,6 @@ use duolog_types::{BatchLocation, BrokerGroupId, LogIndex};
 use parking_lot::Mutex;
 
 use crate::injected_bug::{self, InjectedBug};
-use crate::random::Random;
 use crate::theme::Extra;
 
 /// One write in this many flushes the tables, like a full write buffer.

@@ -1,8 +1,7 @@
 //! The nodes and topics of a seed, which determine the allowed faults.
 
 use duolog_checker::history::{Sync, Topic};
-
-use crate::random::Random;
+use duolog_simulator::Random;
 
 const PARTITIONS: i32 = 2;
 /// A seed that scales takes as long as several others.

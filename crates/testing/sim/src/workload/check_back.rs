@@ -16,6 +16,7 @@ use duolog_record::check_back::{
     CHECK_ID_HEADER, CHECK_PARTITION_HEADER, COMMIT_HEADER, PREPARE_HEADER, ROLLBACK_HEADER,
 };
 use duolog_record::{BatchBuilder, Compression, RecordHeader};
+use duolog_simulator::Random;
 use duolog_types::TimestampMs;
 use futures_util::future::join_all;
 use tokio::task::spawn_local;
@@ -24,7 +25,6 @@ use tokio::time::sleep;
 use super::extra::{Tail, eventually, header};
 use super::{Clients, Phase, RECOVERY};
 use crate::cluster::{Failure, PAUSE, new_topic, value_of};
-use crate::random::Random;
 use crate::theme::Theme;
 
 const TOPIC: &str = "orders";

@@ -6,12 +6,12 @@
 use duolog_broker::api::{GroupId, ItemResult, RunningConsumers, TopicRef};
 use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::{Event, PartitionKey, WatermarkSource};
+use duolog_simulator::Random;
 use duolog_types::{Offset, TopicPartition};
 use tokio::time::sleep;
 
 use super::{Clients, Phase};
 use crate::cluster::PAUSE;
-use crate::random::Random;
 
 /// The first topic has synchronous replication in every theme, so its high watermark never decreases.
 const TOPIC: u16 = 0;

@@ -11,12 +11,12 @@ use bytes::Bytes;
 use duolog_broker::Broker;
 use duolog_broker::api::{Acks, Fetched, ProducePartition, TopicRef, TransactionalProducer};
 use duolog_record::{BatchBuilder, Compression, RecordBatch};
+use duolog_simulator::Random;
 use duolog_types::{IsolationLevel, TimestampMs, TransactionOutcome, TransactionVersion, TransactionalId};
 use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase, RECOVERY};
 use crate::cluster::{Failure, PAUSE, new_topic};
-use crate::random::Random;
 
 const NAME: &str = "compacted";
 /// Keys in use at a time. The range advances, so that old keys stay as they are.

@@ -2,10 +2,10 @@
 //! on it.
 
 use duolog_broker::api::{ConfigChange, ConfigEdit};
+use duolog_simulator::Random;
 use tokio::time::sleep;
 
 use super::{Clients, Phase};
-use crate::random::Random;
 
 pub async fn change(clients: Clients, mut random: Random) {
     let mut node = 0;

@@ -13,12 +13,12 @@ use duolog_broker::Broker;
 use duolog_broker::api::{
     Assignor, ConfigEdit, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, GroupId, LEAVE_EPOCH, MemberId, Partitions,
 };
+use duolog_simulator::Random;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Clients, Phase};
 use crate::cluster::{Failure, PAUSE};
-use crate::random::Random;
 
 const GROUP: &str = "consumer-protocol";
 const MEMBERS: u32 = 3;

@@ -2,12 +2,12 @@
 
 use duolog_broker::BrokerError;
 use duolog_checker::history::{Event, PartitionKey, Sync, WatermarkSource};
+use duolog_simulator::Random;
 use tokio::time::sleep;
 
 use super::deletions::Deletions;
 use super::{Clients, Phase};
 use crate::cluster::{Failure, PAUSE};
-use crate::random::Random;
 use crate::theme::Theme;
 
 /// Follows a partition. Like Kafka clients, it sends the last record's leader epoch so that the leader can report

@@ -9,11 +9,11 @@ use duolog_broker::api::TopicRef;
 use duolog_broker::api::messages::{Delivery, SendMessage};
 use duolog_checker::history::{Event, PartitionKey, Value};
 use duolog_checker::ledger::Obligation;
+use duolog_simulator::Random;
 use duolog_types::{Offset, TimestampMs};
 use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase, batch, groups, wall_now};
-use crate::random::Random;
 
 const EVERY: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(2);

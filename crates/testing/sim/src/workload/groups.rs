@@ -13,6 +13,7 @@ use duolog_broker::api::{
 };
 use duolog_checker::history::{Event, PartitionKey};
 use duolog_checker::ledger::Obligation;
+use duolog_simulator::Random;
 use duolog_types::{LeaderEpoch, Offset};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep};
@@ -20,7 +21,6 @@ use tokio::time::{Instant, sleep};
 use super::{Clients, Phase};
 use crate::cluster::{Failure, PAUSE};
 use crate::load_profile::LoadProfile;
-use crate::random::Random;
 
 const MEMBERS_PER_GROUP: u32 = 2;
 /// The first reader number of members. Lower numbers belong to partition readers.

@@ -13,13 +13,13 @@ use duolog_broker::api::messages::{Consumer, DeliveredMessage, Filter, Receive};
 use duolog_broker::api::{ConfigEdit, GroupId, TopicRef};
 use duolog_broker::{Broker, BrokerError};
 use duolog_record::{BatchBuilder, Compression, Record, RecordHeader};
+use duolog_simulator::Random;
 use duolog_types::TimestampMs;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase, RECOVERY};
 use crate::cluster::{Failure, PAUSE, new_topic};
-use crate::random::Random;
 use crate::theme::Theme;
 
 /// The name of the parent and of the group.

@@ -81,7 +81,7 @@ fn group_of(key: PartitionKey) -> GroupId {
 }
 
 /// Runs until the load ends.
-pub async fn run(clients: Clients, before: Rc<RefCell<Before>>) -> turmoil::Result {
+pub async fn run(clients: Clients, before: Rc<RefCell<Before>>) -> duolog_simulator::Result {
     let clients = &clients;
     let producers = join_all(plain_keys(&clients.cluster).map(|key| produce_and_commit(clients, key, &before)));
     let transactions = join_all((0..3).map(|worker| async move {

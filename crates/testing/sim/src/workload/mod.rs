@@ -41,7 +41,9 @@ use bytes::Bytes;
 use duolog_checker::history::{PartitionKey, Value};
 use duolog_checker::ledger::Ledger;
 use duolog_checker::recorder::Recorder;
+use duolog_net::Network;
 use duolog_record::BatchBuilder;
+use duolog_simulator::Random;
 use duolog_types::{ProducerId, TimestampMs};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
@@ -49,7 +51,6 @@ use tokio::time::sleep;
 use crate::cluster::SimCluster;
 use crate::injected_bug::InjectedBug;
 use crate::load_profile::LoadProfile;
-use crate::random::Random;
 use crate::theme::{Extra, Theme};
 use deletions::Deleted;
 
@@ -72,6 +73,7 @@ pub enum Phase {
 #[derive(Clone)]
 pub struct Clients {
     pub cluster: SimCluster,
+    pub network: Network,
     pub recorder: Arc<Recorder>,
     pub phase: Rc<Cell<Phase>>,
     /// Whether the faults have ended. The load goes on for a while.
@@ -109,6 +111,7 @@ pub struct Clients {
 impl Clients {
     pub fn new(
         cluster: SimCluster,
+        network: Network,
         recorder: Arc<Recorder>,
         skew: Duration,
         theme: Theme,
@@ -116,6 +119,7 @@ impl Clients {
     ) -> Self {
         Self {
             cluster,
+            network,
             recorder,
             phase: Rc::new(Cell::new(Phase::Load)),
             theme,
@@ -164,7 +168,7 @@ impl Clients {
 }
 
 /// Runs all clients until the run is over.
-pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
+pub async fn run(clients: Clients, mut random: Random) -> duolog_simulator::Result {
     let mut tasks: Vec<JoinHandle<()>> = Vec::new();
     for (partition_key, number) in partition_keys(&clients.cluster).zip(0_u32..) {
         tasks.push(spawn_local(producers::produce(clients.clone(), partition_key, number, random.fork())));

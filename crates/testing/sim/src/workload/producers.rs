@@ -17,6 +17,7 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::ProducerIdentity;
 use duolog_checker::history::{Event, PartitionKey, Value};
 use duolog_record::{BatchBuilder, Compression, RecordHeader};
+use duolog_simulator::Random;
 use duolog_types::{Offset, TimestampMs};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep};
@@ -24,7 +25,6 @@ use tokio::time::{Instant, sleep};
 use super::{Clients, Phase};
 use crate::cluster::{Failure, PAUSE};
 use crate::load_profile::LoadProfile;
-use crate::random::Random;
 
 /// A producer gives up on a record after this time, which is longer than any fault.
 const GIVE_UP: Duration = Duration::from_secs(90);

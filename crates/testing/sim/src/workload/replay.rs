@@ -7,12 +7,12 @@ use std::time::Duration;
 use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::{GroupId, TopicRef};
 use duolog_checker::history::{Event, PartitionKey, Value};
+use duolog_simulator::Random;
 use duolog_types::Offset;
 use tokio::time::sleep;
 
 use super::{Clients, Phase};
 use crate::cluster::{Failure, SimCluster, value_of};
-use crate::random::Random;
 
 /// Each read counts as a new reader. No other reader uses this range.
 const FIRST_READER: u32 = 3_000_000_000;

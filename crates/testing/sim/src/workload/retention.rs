@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::Value;
+use duolog_simulator::Random;
 use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase, RECOVERY, batch, wall_now};
 use crate::cluster::{Failure, PAUSE, Read, new_topic};
-use crate::random::Random;
 
 const NAME: &str = "expiring";
 const RETENTION_MS: i64 = 8_000;

@@ -7,12 +7,12 @@ use std::time::Duration;
 use duolog_broker::api::{ConfigChange, ConfigEdit, NewPartitions, TopicRef};
 use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::Value;
+use duolog_simulator::Random;
 use duolog_types::TopicId;
 use tokio::time::sleep;
 
 use super::{Clients, Phase, batch};
 use crate::cluster::{Failure, PAUSE, new_topic};
-use crate::random::Random;
 
 const NAME: &str = "short-lived";
 /// The first producer number. No other producer uses this range.

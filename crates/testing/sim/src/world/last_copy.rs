@@ -12,7 +12,7 @@ use super::World;
 
 impl World {
     /// Fails if a lost object is the only copy of a record. During the faults, it loses further objects.
-    pub(super) fn check_last_copies(&mut self) -> turmoil::Result {
+    pub(super) fn check_last_copies(&mut self) -> duolog_simulator::Result {
         let states: Vec<_> =
             self.observer.topology.data_groups().filter_map(|group| self.newest_state(group)).collect();
         let cluster = self.clients.cluster.clone();

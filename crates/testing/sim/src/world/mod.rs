@@ -13,30 +13,25 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use duolog_checker::check::{self, Findings};
 use duolog_checker::history::{Event, History, PartitionKey, Run, Value};
 use duolog_checker::reach::Reach;
 use duolog_checker::recorder::Recorder;
+use duolog_simulator::{CLIENT_HOST, Links, Process, Random, Sim};
 use parking_lot::Mutex;
-use turmoil::{Builder, Sim};
 
 use crate::bucket::{BucketSetup, SimBucket};
 use crate::cluster::SimCluster;
 use crate::injected_bug::InjectedBug;
-use crate::interpose;
 use crate::load_profile::LoadProfile;
-use crate::net::Links;
-use crate::node::{NODES, Setup, SimNode, Storage, host};
+use crate::node::{NODES, Setup, SimNode, Storage};
 use crate::observer::Observer;
-use crate::process::{Process, TICK};
-use crate::random::Random;
 use crate::theme::Theme;
 use crate::workload::{self, Clients, Phase};
 use faults::{Ending, LATENCY_MIN, LostDisk, Members, Skew};
 
-const CLIENT: &str = "client";
 /// The longest time from the last fault until every partition accepts records.
 const PROGRESS_MAX: Duration = Duration::from_secs(15);
 /// Faults begin after this time.
@@ -50,7 +45,7 @@ const OBSERVED_EVERY: u64 = 5;
 /// The objects of the bucket are checked once in this many steps.
 const OBJECTS_CHECKED_EVERY: u64 = 500;
 
-/// Steps of this process's simulation so far, a [`TICK`] each.
+/// Steps of this process's simulation so far, one tick each.
 static STEPS: AtomicU64 = AtomicU64::new(0);
 
 /// The number of steps so far, for the watchdog.
@@ -82,20 +77,11 @@ pub struct Plan {
 
 /// Runs a seed. Needs a new thread, because it takes over the thread's clock and random source.
 pub fn run(plan: Plan, home: &Path) -> Outcome {
-    interpose::begin(plan.seed);
+    let sim = Sim::start(plan.seed);
     let mut random = Random::new(plan.seed);
     let recorder = Arc::new(Recorder::start());
-    let (latency_max, skew, links) = (random.ms(2..20), Skew::choose(&mut random), Links::default());
-    let mut sim = Builder::new()
-        .epoch(SystemTime::UNIX_EPOCH)
-        .rng_seed(random.next())
-        .tick_duration(TICK)
-        .simulation_duration(LIMIT)
-        .min_message_latency(LATENCY_MIN)
-        .max_message_latency(latency_max)
-        .tcp_capacity(1 << 16)
-        .enable_random_order()
-        .build();
+    let (latency_max, skew, links) = (random.ms(2..20), Skew::choose(&mut random), sim.links().clone());
+    links.set_latency(LATENCY_MIN, latency_max);
     let Plan { theme, profile, bug, .. } = plan;
     let has_racks = theme == Theme::Large || theme == Theme::Scale && random.one_in(2);
     let auto_join = theme == Theme::Large || random.one_in(2);
@@ -106,10 +92,6 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         .map(|id| SimNode::new(id, home, random.fork(), links.clone(), store.clone(), setup))
         .map(Arc::new)
         .collect();
-    for node in &nodes[..NODES as usize] {
-        let node = node.clone();
-        sim.host(host(node.id), move || node.clone().run_machine());
-    }
     let (topics, message_topics) = (theme.topics(), workload::message_topics(theme, &mut random));
     let transaction_topics = Arc::new(workload::transaction_topics(theme, &mut random));
     let cluster = SimCluster {
@@ -118,7 +100,8 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         message_topics: Arc::new(message_topics),
         transaction_topics,
     };
-    let clients = Clients::new(cluster.clone(), recorder.clone(), skew.max, theme, plan.profile);
+    let clients =
+        Clients::new(cluster.clone(), links.network(CLIENT_HOST), recorder.clone(), skew.max, theme, plan.profile);
     let mut world = World {
         theme,
         sim,
@@ -134,7 +117,6 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         members: Members::default(),
         is_draining: Rc::default(),
         skew,
-        latency_max,
         endings: Vec::new(),
         power_lost_at: None,
         round: 0,
@@ -178,9 +160,9 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
 /// The state of a run, and its schedule of faults.
 pub struct World {
     pub theme: Theme,
-    pub sim: Sim<'static>,
+    pub sim: Sim,
     /// The processes of the nodes that are up.
-    pub processes: BTreeMap<u32, Process>,
+    pub processes: BTreeMap<u32, Rc<Process>>,
     pub clients: Clients,
     pub random: Random,
     pub links: Links,
@@ -195,7 +177,6 @@ pub struct World {
     /// Whether a node is drained, or is about to be.
     pub is_draining: Rc<Cell<bool>>,
     pub skew: Skew,
-    pub latency_max: Duration,
     /// Active faults and their end times.
     pub endings: Vec<(Duration, Ending)>,
     pub power_lost_at: Option<Duration>,
@@ -210,11 +191,11 @@ pub struct World {
 }
 
 impl World {
-    fn live(&mut self, seed: u64, load: Duration) -> turmoil::Result {
+    fn live(&mut self, seed: u64, load: Duration) -> duolog_simulator::Result {
         let is_created = Rc::new(Cell::new(false));
         let created = is_created.clone();
         let cluster = self.clients.cluster.clone();
-        self.sim.client("admin", async move {
+        self.sim.client(async move {
             cluster.ready(workload::RECOVERY).await;
             cluster.create_topics().await;
             created.set(true);
@@ -226,7 +207,7 @@ impl World {
         }
         self.load.0 = self.now_ms();
         let (clients, random) = (self.clients.clone(), self.random.fork());
-        self.sim.client(CLIENT, workload::run(clients, random));
+        self.sim.client(workload::run(clients, random));
         self.for_time(CALM)?;
         self.plan_changes();
         let upgrade = self.plan_upgrade(seed, load);
@@ -251,7 +232,7 @@ impl World {
         self.check_placement()?;
         let is_read = Rc::new(Cell::new(false));
         let (read, clients) = (is_read.clone(), self.clients.clone());
-        self.sim.client("reader", async move {
+        self.sim.client(async move {
             workload::final_read(&clients).await;
             read.set(true);
             Ok(())
@@ -272,7 +253,7 @@ impl World {
     }
 
     /// Checks that, soon after the last fault, every partition accepts records again.
-    fn check_progress(&mut self) -> turmoil::Result {
+    fn check_progress(&mut self) -> duolog_simulator::Result {
         let recorder = self.clients.recorder.clone();
         let partition_keys: BTreeMap<u32, PartitionKey> =
             (0..).zip(workload::partition_keys(&self.clients.cluster)).collect();
@@ -318,33 +299,22 @@ impl World {
     }
 
     /// Steps while the condition holds.
-    pub fn steps(&mut self, condition: impl Fn(&Self) -> bool) -> turmoil::Result {
+    pub fn steps(&mut self, condition: impl Fn(&Self) -> bool) -> duolog_simulator::Result {
         while condition(self) {
             self.step()?;
         }
         Ok(())
     }
 
-    fn for_time(&mut self, time: Duration) -> turmoil::Result {
+    fn for_time(&mut self, time: Duration) -> duolog_simulator::Result {
         let end = self.sim.elapsed() + time;
         self.steps(|world| world.sim.elapsed() < end)
     }
 
-    /// Runs each process for one step, in random order.
-    fn run_processes(&mut self) {
-        let mut nodes: Vec<u32> = self.processes.keys().copied().collect();
-        while !nodes.is_empty() {
-            let node = nodes.swap_remove(self.random.below(nodes.len() as u64) as usize);
-            self.processes[&node].run_for(TICK);
-        }
-    }
-
     /// Moves the time by one step, and returns the number of that step.
-    fn advance(&mut self) -> turmoil::Result<u64> {
-        interpose::set_now(self.sim.elapsed());
+    fn advance(&mut self) -> duolog_simulator::Result<u64> {
         let step = STEPS.fetch_add(1, Ordering::Relaxed);
         self.sim.step()?;
-        self.run_processes();
         self.clients.cluster.bucket().deliver();
         if self.sim.elapsed() >= LIMIT {
             return Err("the simulated time is over".into());
@@ -352,7 +322,7 @@ impl World {
         Ok(step)
     }
 
-    pub fn step(&mut self) -> turmoil::Result {
+    pub fn step(&mut self) -> duolog_simulator::Result {
         let step = self.advance()?;
         if step.is_multiple_of(OBJECTS_CHECKED_EVERY) && self.clients.cluster.has_bucket() {
             self.check_named_objects()?;

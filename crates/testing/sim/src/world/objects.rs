@@ -29,7 +29,7 @@ struct Named {
 
 impl World {
     /// Fails if a named object is missing or truncated.
-    pub(super) fn check_named_objects(&self) -> turmoil::Result {
+    pub(super) fn check_named_objects(&self) -> duolog_simulator::Result {
         let groups = self.observer.topology.groups.keys().filter_map(|group| self.named_by(*group));
         for (key, (size_bytes, owner)) in groups.flat_map(|named| named.objects) {
             let bucket = self.clients.cluster.bucket();
@@ -43,7 +43,7 @@ impl World {
     }
 
     /// Fails if a node has written a stop stamp. The cluster is the only writer, however late its requests take effect.
-    pub(super) fn check_single_writer(&self) -> turmoil::Result {
+    pub(super) fn check_single_writer(&self) -> duolog_simulator::Result {
         match self.stamps().into_iter().find(|(_, id)| id.random == 0) {
             Some((key, _)) => Err(format!("at {} ms, a node has reported another writer: {key}", self.now_ms()).into()),
             None => Ok(()),
@@ -57,7 +57,7 @@ impl World {
     }
 
     /// Waits until the bucket holds exactly the named objects, the newest stamp and the summaries of the retained backups. Returns those backups.
-    pub(super) fn await_no_garbage(&mut self) -> turmoil::Result<Vec<BackupSummary>> {
+    pub(super) fn await_no_garbage(&mut self) -> duolog_simulator::Result<Vec<BackupSummary>> {
         let end = self.sim.elapsed() + RECOVERY;
         loop {
             match self.compare_objects() {

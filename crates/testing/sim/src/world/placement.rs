@@ -37,7 +37,7 @@ impl World {
     }
 
     /// Checks that the nodes, their replicas and the Raft memberships become what the topology says.
-    pub(super) fn check_placement(&mut self) -> turmoil::Result {
+    pub(super) fn check_placement(&mut self) -> duolog_simulator::Result {
         let end = self.sim.elapsed() + CLEANUP_LIMIT;
         while let Some(problem) = self.misplacement() {
             if self.sim.elapsed() >= end {
@@ -80,7 +80,7 @@ impl World {
     }
 
     /// Measures what the nodes send to each other without clients.
-    pub(super) fn measure_traffic(&mut self) -> turmoil::Result {
+    pub(super) fn measure_traffic(&mut self) -> duolog_simulator::Result {
         // The sessions of the clients expire, and the leaders return to their preferred nodes.
         self.for_time(3 * TRAFFIC_TIME)?;
         self.links.take_traffic();

@@ -10,13 +10,12 @@ use duolog_replication::backup::{self, Progress, RestoreOptions};
 use super::World;
 use crate::bucket::{SimBucket, TIERED_READS};
 use crate::cluster::SimCluster;
-use crate::node::{Crash, SimNode, address, host};
-use crate::process::Process;
+use crate::node::{Crash, SimNode, address};
 use crate::{store, workload};
 
 impl World {
     /// Checks that records came from the bucket, that its garbage goes, and that its backups restore.
-    pub(super) fn finish_bucket(&mut self, home: &Path) -> turmoil::Result {
+    pub(super) fn finish_bucket(&mut self, home: &Path) -> duolog_simulator::Result {
         let cluster = self.clients.cluster.clone();
         if !cluster.bucket().counts.contains_key(TIERED_READS) {
             return Err("no record was read from the bucket".into());
@@ -40,10 +39,10 @@ impl World {
         Ok(())
     }
 
-    fn restore(&mut self, backup_id: String, node: Arc<SimNode>) -> turmoil::Result {
+    fn restore(&mut self, backup_id: String, node: Arc<SimNode>) -> duolog_simulator::Result {
         let (id, bucket) = (node.id, SimBucket::connect(&node.bucket, node.id));
         let lost = node.bucket.lock().lost.clone();
-        let (summary, planned, accept_loss) = self.complete(&node, "planner", async move {
+        let (summary, planned, accept_loss) = self.complete(&node, async move {
             let summary = backup::find(&bucket, &backup_id).await?;
             // Its packs have the records of these objects, so the restored node must still serve everything.
             let named = backup::read_manifest(&bucket, &summary).await?.objects();
@@ -57,14 +56,10 @@ impl World {
         }
         store::forget_states();
         node.restore_as(planned.cluster_id);
-        let machine = node.clone();
-        self.sim.host(host(id), move || machine.clone().run_machine());
-        self.processes.insert(id, Process::start(host(id), node.clone().run()));
+        self.run_node(node.clone());
         let clients = self.clients.clone();
         let restored = SimCluster { nodes: Arc::new(vec![node.clone()]), ..clients.cluster.clone() };
-        self.complete(&node, "auditor", async move {
-            Ok(workload::check_restored(&clients, restored, summary.taken_at).await?)
-        })?;
+        self.complete(&node, async move { Ok(workload::check_restored(&clients, restored, summary.taken_at).await?) })?;
         self.destroy(&node);
         Ok(())
     }
@@ -73,12 +68,11 @@ impl World {
     fn complete<T: 'static>(
         &mut self,
         node: &SimNode,
-        name: &str,
-        work: impl Future<Output = turmoil::Result<T>> + 'static,
-    ) -> turmoil::Result<T> {
+        work: impl Future<Output = duolog_simulator::Result<T>> + 'static,
+    ) -> duolog_simulator::Result<T> {
         let output = Rc::new(Cell::new(None));
         let slot = output.clone();
-        self.sim.client(format!("{name}-{}", node.id), async move {
+        self.sim.client(async move {
             slot.set(Some(work.await));
             Ok(())
         });
@@ -97,7 +91,6 @@ impl World {
         if let Some(process) = self.processes.remove(&node.id) {
             node.crash(Crash::Kill);
             drop(process);
-            self.sim.crash(host(node.id));
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use duolog_simulator::Random;
 use duolog_types::feature_level;
 
 use super::World;
 use crate::operator::{self, Command, Status};
-use crate::random::Random;
 
 /// The time limit for the raise after the faults have ended.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -23,7 +23,7 @@ impl World {
             self.faults.insert("raises of the feature level", 1);
             status.replace(Some("no response yet".to_owned()));
             let raise = operator::run(self.clients.cluster.clone(), vec![Command::RaiseLevel], random, status.clone());
-            self.sim.client("upgrade", async move {
+            self.sim.client(async move {
                 tokio::time::sleep(delay).await;
                 raise.await
             });
@@ -31,7 +31,7 @@ impl World {
         status
     }
 
-    pub(super) fn finish_upgrade(&mut self, status: &Status) -> turmoil::Result {
+    pub(super) fn finish_upgrade(&mut self, status: &Status) -> duolog_simulator::Result {
         let end = self.sim.elapsed() + LIMIT;
         self.steps(|world| status.borrow().is_some() && world.sim.elapsed() < end)?;
         status.take().map_or(Ok(()), |reason| Err(format!("the feature level was not raised: {reason}").into()))

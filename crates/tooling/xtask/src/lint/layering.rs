@@ -2,7 +2,7 @@
 //!
 //! A crate may use everything below it, at any depth. An unknown crate is rejected, so that a new one gets its layer on
 //! purpose. The rules also apply to tests and build scripts. From `broker` upwards, tests may use `test-broker`.
-//! All tests may use `local-cluster`.
+//! All tests may use `local-cluster` and `simulator`.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,9 @@ const BELOW: &[(&str, &[&str])] = &[
     ("http", &["broker", "frontend", "admin-api", "console"]),
     ("server", &["kafka", "rocketmq", "http", "cli"]),
     ("checker", &["types"]),
-    ("sim", &["broker", "checker"]),
+    ("scenario-macro", &[]),
+    ("simulator", &["net", "bucket", "commit-log", "scenario-macro"]),
+    ("sim", &["kafka", "rocketmq", "simulator", "checker"]),
     ("chaos", &["rocketmq", "checker", "local-cluster"]),
     ("bench", &["local-cluster"]),
     ("chaos-preload", &[]),
@@ -77,7 +79,7 @@ fn check_crate(package: &Package) -> Vec<String> {
             |why: &str| problems.push(format!("{} must not depend on {dependency_name}: {why}", package.name));
         let is_fixture = dependency.kind.as_deref() == Some("dev")
             && match short(dependency_name) {
-                "local-cluster" => true,
+                "local-cluster" | "simulator" => true,
                 "test-broker" => name == "broker" || allowed.contains("broker"),
                 _ => false,
             };

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use duolog_broker::Broker;
 use duolog_broker::api::bucket::{BackupError, JobRequest};
+use duolog_simulator::Random;
 use duolog_types::bucket::BackupPolicy;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Clients, RECOVERY};
 use crate::cluster::PAUSE;
-use crate::random::Random;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -44,7 +44,7 @@ pub async fn run(clients: Clients, mut random: Random) {
             1..4 => Request::BackUp,
             _ => Request::Collect,
         };
-        requests.push(spawn_local(send(clients.clone(), random.next(), request)));
+        requests.push(spawn_local(send(clients.clone(), random.next_u64(), request)));
         sleep(random.ms(200..2_000)).await;
     }
     insist(&clients, &mut random, Request::SetPolicy(unscheduled)).await;
@@ -70,7 +70,7 @@ pub async fn drain(clients: &Clients) {
 /// Repeats a request, which must succeed soon after the faults.
 async fn insist(clients: &Clients, random: &mut Random, request: Request) {
     let mut end = None;
-    while let Err(reason) = send(clients.clone(), random.next(), request).await {
+    while let Err(reason) = send(clients.clone(), random.next_u64(), request).await {
         if clients.is_healed.get() && Instant::now() >= *end.get_or_insert(Instant::now() + RECOVERY) {
             return clients.report(format!("{request:?} still fails {RECOVERY:?} after the faults: {reason}"));
         }

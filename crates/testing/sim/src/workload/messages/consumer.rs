@@ -12,11 +12,11 @@ use duolog_checker::decisions;
 use duolog_checker::history::Value;
 use duolog_checker::history::messages::{Kind, MessageEvent, MessagePosition, Outcome, SUBSCRIBED_TAG};
 use duolog_checker::ledger::Obligation;
+use duolog_simulator::Random;
 use tokio::time::{Instant, sleep};
 
 use super::{digest, ms, spot};
 use crate::cluster::{Failure, PAUSE, value_of};
-use crate::random::Random;
 use crate::workload::{Clients, Phase};
 
 const BATCH: u32 = 16;

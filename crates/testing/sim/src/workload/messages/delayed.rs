@@ -7,6 +7,7 @@ use duolog_checker::decisions;
 use duolog_checker::history::Value;
 use duolog_checker::history::messages::{Form, MessageEvent, Outcome};
 use duolog_checker::ledger::Obligation;
+use duolog_simulator::Random;
 use duolog_types::TimestampMs;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -14,7 +15,6 @@ use tokio::time::sleep;
 use super::send::{Attempt, Letter, send};
 use super::{PARTITIONS, pace};
 use crate::cluster::{Failure, PAUSE};
-use crate::random::Random;
 use crate::workload::{Clients, Phase, wall_now};
 
 const PRODUCERS_PER_TOPIC: u32 = 2;

@@ -13,10 +13,10 @@ use std::time::Duration;
 use duolog_checker::history::messages::{Kind, MessageEvent, MessagePosition, MessageTopic};
 use duolog_checker::history::{Event, Sync};
 use duolog_checker::ledger::Obligation;
+use duolog_simulator::Random;
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::Clients;
-use crate::random::Random;
 use crate::theme::Theme;
 
 pub use finish::{drain, read_back};

@@ -7,12 +7,12 @@ use duolog_checker::decisions;
 use duolog_checker::history::Value;
 use duolog_checker::history::messages::{Form, Kind};
 use duolog_checker::ledger::Obligation;
+use duolog_simulator::Random;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::send::{Attempt, Letter, send};
 use super::{PARTITIONS, pace};
-use crate::random::Random;
 use crate::workload::{Clients, Phase};
 
 const PLAIN_PER_TOPIC: u32 = 2;

@@ -8,6 +8,7 @@ use duolog_checker::decisions;
 use duolog_checker::history::Value;
 use duolog_checker::history::messages::{End, Form, MessageEvent, Outcome};
 use duolog_checker::ledger::Obligation;
+use duolog_simulator::Random;
 use duolog_types::TimestampMs;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep};
@@ -15,7 +16,6 @@ use tokio::time::{Instant, sleep};
 use super::send::{Attempt, Letter, send};
 use super::{PARTITIONS, digest, pace};
 use crate::cluster::{Failure, PAUSE, value_of};
-use crate::random::Random;
 use crate::workload::{Clients, Phase, wall_now};
 
 const PRODUCERS_PER_TOPIC: u32 = 3;

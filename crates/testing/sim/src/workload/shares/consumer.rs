@@ -16,6 +16,7 @@ use duolog_broker::{Broker, ShareConnection};
 use duolog_checker::decisions::acknowledgement;
 use duolog_checker::history::shares::{Acknowledgement, Delivery, ShareEvent, ShareRecord};
 use duolog_record::RecordBatch;
+use duolog_simulator::Random;
 use duolog_types::Offset;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
@@ -23,7 +24,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{NAME, record};
 use crate::cluster::{PAUSE, value_of};
 use crate::node::{SimNode, node_id};
-use crate::random::Random;
 use crate::workload::{Clients, Phase};
 
 /// The partitions that a node leads, with their leader epochs.

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use duolog_broker::Broker;
 use duolog_broker::api::{GroupId, LEAVE_EPOCH, MemberId, ShareHeartbeatRequest};
+use duolog_simulator::Random;
 use duolog_types::Offset;
 use tokio::time::{Instant, sleep};
 
 use super::{NAME, partitions, progress};
 use crate::cluster::Failure;
-use crate::random::Random;
 use crate::workload::{Clients, Phase};
 
 /// Runs one member after another. Each lives far shorter than a session timeout.

@@ -13,6 +13,7 @@ use duolog_broker::api::{ConfigEdit, GroupId, ItemResult, TopicRef};
 use duolog_checker::check::shares::is_drained;
 use duolog_checker::history::Event;
 use duolog_checker::history::shares::{ShareEvent, group_configs};
+use duolog_simulator::Random;
 use duolog_types::TopicPartition;
 use futures_util::future::join_all;
 use tokio::task::spawn_local;
@@ -20,7 +21,6 @@ use tokio::task::spawn_local;
 use super::extra::{Tail, eventually, header};
 use super::{Clients, RECOVERY};
 use crate::cluster::{Failure, new_topic, value_of};
-use crate::random::Random;
 
 /// The name of the topic and of the group.
 const NAME: &str = "jobs";

@@ -8,11 +8,11 @@ use duolog_broker::api::{Acks, ProducePartition, TopicRef, TransactionalProducer
 use duolog_checker::history::Value;
 use duolog_checker::history::shares::{ShareEvent, ShareRecord};
 use duolog_record::{BatchBuilder, Compression};
+use duolog_simulator::Random;
 use duolog_types::{Offset, TimestampMs, TransactionOutcome, TransactionVersion, TransactionalId};
 
 use super::{NAME, PARTITIONS, record};
 use crate::cluster::{Failure, SimCluster};
-use crate::random::Random;
 use crate::workload::{Clients, Phase};
 
 const ACKS: Acks = Acks::All { timeout: Duration::from_secs(2) };

@@ -7,13 +7,13 @@ mod worker;
 
 use duolog_checker::history::transactions::TransactionEvent;
 use duolog_checker::history::{Event, PartitionKey, Sync, Topic};
+use duolog_simulator::Random;
 use futures_util::future::join_all;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use super::Clients;
 use crate::cluster::PAUSE;
-use crate::random::Random;
 use crate::theme::Theme;
 pub use restored::check as check_restored;
 

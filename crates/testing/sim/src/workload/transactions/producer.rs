@@ -15,6 +15,7 @@ use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::PartitionKey;
 use duolog_checker::history::transactions::Posting;
 use duolog_record::BatchBuilder;
+use duolog_simulator::Random;
 use duolog_types::{
     Offset, ProducerIdentity, TimestampMs, TransactionError, TransactionOutcome, TransactionVersion, TransactionalId,
 };
@@ -24,7 +25,6 @@ use tokio::time::{Instant, sleep};
 
 use super::INPUT_TOPIC;
 use crate::cluster::{Failure, PAUSE};
-use crate::random::Random;
 use crate::workload::Clients;
 
 /// A request is not retried after this time.

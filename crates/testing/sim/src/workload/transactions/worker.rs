@@ -12,6 +12,7 @@ use duolog_broker::api::{TopicRef, TransactionPhase};
 use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::transactions::{Posting, TransactionEvent};
 use duolog_record::BatchBuilder;
+use duolog_simulator::Random;
 use duolog_types::{ProducerIdentity, TimestampMs, TransactionError, TransactionOutcome, TransactionVersion};
 use futures_util::future::try_join;
 use tokio::task::spawn_local;
@@ -20,7 +21,6 @@ use tokio::time::{Instant, sleep};
 use super::INPUT_TOPIC;
 use super::producer::{Producer, Session, Target};
 use crate::cluster::{Failure, PAUSE};
-use crate::random::Random;
 use crate::workload::{Clients, Phase, RECOVERY};
 
 /// With at most this many inputs, a partition has fewer than five batches in flight.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use duolog_simulator::{Random, interpose};
+
 use super::World;
-use crate::interpose;
-use crate::random::Random;
 
 const DAY_S: u64 = 86_400;
 

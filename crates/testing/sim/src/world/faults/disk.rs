@@ -48,7 +48,7 @@ impl World {
     }
 
     /// In every second run, fills a leader's disk in the healed cluster until every partition has accepted a record.
-    pub fn fill_one_disk(&mut self) -> turmoil::Result {
+    pub fn fill_one_disk(&mut self) -> duolog_simulator::Result {
         let leads_data = |node: &u32| (1..self.group_count()).any(|group| self.node(*node).leads(BrokerGroupId(group)));
         let leaders: Vec<u32> = self.staying().into_iter().filter(leads_data).collect();
         if leaders.is_empty() || self.random.one_in(2) {

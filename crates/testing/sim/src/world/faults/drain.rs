@@ -26,7 +26,7 @@ impl World {
         self.is_draining.set(true);
         let (is_draining, time) = (self.is_draining.clone(), self.random.ms(DRAINED_MS));
         let of = self.clients.cluster.nodes[node as usize].clone();
-        self.sim.client(format!("drain-{}", self.round), async move {
+        self.sim.client(async move {
             // A failed or timed-out command may or may not have taken effect.
             set_drained(&of, true).await;
             sleep(time).await;
@@ -39,7 +39,7 @@ impl World {
     }
 
     /// Waits, without faults, until no node is drained.
-    pub fn finish_drain(&mut self) -> turmoil::Result {
+    pub fn finish_drain(&mut self) -> duolog_simulator::Result {
         let end = self.sim.elapsed() + LIMIT;
         self.steps(|world| world.is_draining.get() && world.sim.elapsed() < end)?;
         if self.is_draining.get() {

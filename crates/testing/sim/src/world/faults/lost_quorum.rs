@@ -29,7 +29,7 @@ type Pending<T> = Rc<RefCell<Option<T>>>;
 
 impl World {
     /// Runs the whole theme.
-    pub fn lose_quorum(&mut self) -> turmoil::Result {
+    pub fn lose_quorum(&mut self) -> duolog_simulator::Result {
         self.plan_changes();
         self.finish_changes()?;
         let before = Rc::new(RefCell::new(Before::default()));
@@ -109,7 +109,7 @@ impl World {
     }
 
     /// Acts as an operator who repeats the command until it succeeds. Survivors crash during the first attempts.
-    fn rebuild(&mut self, survivors: &[u32]) -> turmoil::Result<BTreeSet<BrokerGroupId>> {
+    fn rebuild(&mut self, survivors: &[u32]) -> duolog_simulator::Result<BTreeSet<BrokerGroupId>> {
         let (mut rebuilt, mut crashes) = (BTreeSet::new(), self.random.below(3));
         // Emptied founders would have formed a cluster by then.
         self.for_time(Duration::from_secs(7))?;
@@ -146,10 +146,10 @@ impl World {
     }
 
     /// Starts the old majority, and connects it to the survivors at once or after it has elected its own leaders.
-    fn bring_back(&mut self, nodes: &[u32], survivors: &[u32]) -> turmoil::Result {
+    fn bring_back(&mut self, nodes: &[u32], survivors: &[u32]) -> duolog_simulator::Result {
         for node in nodes {
             if !self.processes.contains_key(node) {
-                self.power_on(*node);
+                self.start_process(*node);
             }
         }
         let time = Duration::from_secs(3 * self.random.below(2));
@@ -163,7 +163,7 @@ impl World {
     }
 
     /// Waits until the emptied nodes are admitted.
-    fn await_members(&mut self) -> turmoil::Result {
+    fn await_members(&mut self) -> duolog_simulator::Result {
         let cluster = self.clients.cluster.clone();
         let waiting = self.spawn_client(async move { cluster.ready(RECOVERY).await });
         let waiting = self.await_client(&waiting)?;
@@ -190,14 +190,14 @@ impl World {
     fn spawn_client<T: 'static>(&mut self, work: impl Future<Output = T> + 'static) -> Pending<T> {
         let output = Pending::default();
         let slot = output.clone();
-        self.sim.client(format!("client-{}", self.random.next()), async move {
+        self.sim.client(async move {
             slot.replace(Some(work.await));
             Ok(())
         });
         output
     }
 
-    fn await_client<T>(&mut self, output: &Pending<T>) -> turmoil::Result<T> {
+    fn await_client<T>(&mut self, output: &Pending<T>) -> duolog_simulator::Result<T> {
         self.steps(|_| output.borrow().is_none())?;
         Ok(output.take().expect("the client has ended"))
     }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::World;
-use crate::node::{Crash, MembershipStatus, NODES, host};
+use crate::node::{Crash, MembershipStatus, NODES};
 use crate::operator::{self, Command, Status};
 use crate::theme::Theme;
 
@@ -138,7 +138,7 @@ impl World {
         self.log_fault(&format!("change started: {change:?}, with {commands:?}"));
         let status = Rc::new(RefCell::new(Some("no response yet".to_owned())));
         let task = operator::run(self.clients.cluster.clone(), commands, self.random.fork(), status.clone());
-        self.sim.client(format!("operator-{}", self.members.started), task);
+        self.sim.client(task);
         self.members.started += 1;
         self.members.running = Some((change, status));
     }
@@ -194,7 +194,6 @@ impl World {
         let node = self.node(new).clone();
         node.join_through(members);
         node.set_membership(MembershipStatus::Present);
-        self.sim.host(host(new), move || node.clone().run_machine());
         self.start_process(new);
         self.reach.set_up(new, true);
         Command::Add(new)
@@ -222,7 +221,7 @@ impl World {
     }
 
     /// Waits, without faults, until all changes are complete and the balancer is at rest.
-    pub fn finish_changes(&mut self) -> turmoil::Result {
+    pub fn finish_changes(&mut self) -> duolog_simulator::Result {
         self.members.planned.push_back(Change::Rest);
         while self.members.is_changing() {
             let (started, end) = (self.members.started, self.sim.elapsed() + CHANGE_LIMIT);

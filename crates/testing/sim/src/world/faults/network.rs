@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::{Ending, World};
-use crate::node::host;
 
 /// A one-way delay at which a link counts as cut, because a round trip may outlast a lease.
 const DELAY_MS: std::ops::Range<u64> = 40..300;
@@ -88,7 +87,7 @@ impl World {
     fn lose_sent(&mut self, cut: Cut, directions: Vec<(u32, u32)>, time: Duration) {
         self.log_fault(&format!("dropping traffic: {cut:?} for {time:?}"));
         for (from, to) in &directions {
-            self.sim.partition_oneway(host(*from), host(*to));
+            self.links.set_dropping(*from, *to, true);
             self.reach.cut(*from, *to);
         }
         self.end_after(time, Ending::Lossy(directions));
@@ -109,7 +108,7 @@ impl World {
 
     pub(super) fn repair(&mut self, directions: Vec<(u32, u32)>) {
         for (from, to) in &directions {
-            self.sim.repair_oneway(host(*from), host(*to));
+            self.links.set_dropping(*from, *to, false);
             self.reach.repair_link(*from, *to);
             self.reach.doubt(*from, *to);
         }
@@ -143,14 +142,13 @@ impl World {
         let (delay, time) = (self.random.ms(DELAY_MS), self.random.ms(500..5_000));
         self.log_fault(&format!("the latency between nodes {a} and {b} is {delay:?} for {time:?}"));
         self.count("fault: slow link");
-        self.sim.set_link_latency(host(a), host(b), delay);
+        self.links.set_latency_between(a, b, Some(delay));
         self.reach.cut(a, b);
         self.end_after(time, Ending::Delayed(a, b));
     }
 
     pub(super) fn undelay(&mut self, a: u32, b: u32) {
-        self.sim.set_link_latency(host(a), host(b), super::LATENCY_MIN);
-        self.sim.set_link_max_message_latency(host(a), host(b), self.latency_max);
+        self.links.set_latency_between(a, b, None);
         self.reach.repair_link(a, b);
     }
 }

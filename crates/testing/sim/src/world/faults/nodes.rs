@@ -7,8 +7,7 @@ use duolog_checker::history::{Event, Fault};
 use duolog_types::{BrokerGroupId, NodeId};
 
 use super::{Ending, World};
-use crate::node::{Crash, FENCED, MembershipStatus, REMOVED, SimNode, host};
-use crate::process::Process;
+use crate::node::{Crash, FENCED, MembershipStatus, REMOVED, SimNode};
 use crate::theme::Theme;
 
 const DOWN_MS: std::ops::Range<u64> = 20..3_000;
@@ -83,7 +82,6 @@ impl World {
         self.node(node).crash(how);
         drop(self.processes.remove(&node));
         self.observer.end_process(node);
-        self.sim.crash(host(node));
         self.reach.set_up(node, false);
     }
 
@@ -92,20 +90,19 @@ impl World {
         if !self.node(node).is_present() {
             return;
         }
-        self.power_on(node);
+        self.start_process(node);
         self.reach.set_up(node, true);
         self.record_end(node);
     }
 
-    pub(super) fn power_on(&mut self, node: u32) {
-        self.node(node).renew_machine();
-        self.sim.bounce(host(node));
-        self.start_process(node);
+    pub fn start_process(&mut self, node: u32) {
+        self.run_node(self.node(node).clone());
     }
 
-    /// Starts a node's process on a running machine.
-    pub fn start_process(&mut self, node: u32) {
-        self.processes.insert(node, Process::start(host(node), self.node(node).clone().run()));
+    pub fn run_node(&mut self, node: Arc<SimNode>) {
+        let process = self.sim.process(node.id);
+        process.spawn_local(node.clone().run());
+        self.processes.insert(node.id, process);
     }
 
     /// Pauses the process (SIGSTOP) for a while. Its machine keeps running.
@@ -117,18 +114,16 @@ impl World {
         self.log_fault(&format!("node {node} is paused for {time:?}"));
         self.count("fault: paused process");
         self.record_begin(node, Fault::Pause);
-        let now = self.sim.elapsed();
-        if let Some(process) = self.processes.get_mut(&node) {
-            process.pause(now);
+        if let Some(process) = self.processes.get(&node) {
+            process.pause();
         }
         self.reach.set_up(node, false);
         self.end_after(time, Ending::Resume(node));
     }
 
     pub(super) fn resume(&mut self, node: u32) {
-        let now = self.sim.elapsed();
-        if let Some(process) = self.processes.get_mut(&node).filter(|process| process.is_paused()) {
-            process.resume(now);
+        if let Some(process) = self.processes.get(&node).filter(|process| process.is_paused()) {
+            process.resume();
             self.reach.set_up(node, true);
             self.record_end(node);
         }

@@ -48,19 +48,33 @@ impl WallClock {
 }
 
 /// Assigns this thread to the simulation of `seed`.
-pub fn begin(seed: u64) {
+pub(crate) fn begin(seed: u64) {
+    // Some libraries look the functions up at run time. The linker exports them because the C library defines them too.
+    for (name, own) in [(c"getrandom", getrandom as *mut c_void), (c"clock_gettime", clock_gettime as *mut c_void)] {
+        // SAFETY: the name is a C string.
+        assert_eq!(unsafe { libc::dlsym(libc::RTLD_DEFAULT, name.as_ptr()) }, own, "{name:?} is not replaced");
+    }
     RANDOM.set(Some(seed));
     NOW.set(0);
 }
 
+/// Gives this thread the real functions back.
+pub(crate) fn end() {
+    RANDOM.set(None);
+}
+
+/// The virtual time since the start. It is zero on other threads.
+pub(crate) fn now() -> Duration {
+    Duration::from_nanos(NOW.get())
+}
+
 /// Moves the clock.
-pub fn set_now(elapsed: Duration) {
+pub(crate) fn set_now(elapsed: Duration) {
     NOW.set(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX));
 }
 
-/// Assigns the current runtime to `node`.
-pub fn enter(node: u32) {
-    let id = Handle::current().id();
+/// Assigns a runtime to `node`.
+pub(crate) fn assign(id: Id, node: u32) {
     RUNTIMES.with_borrow_mut(|runtimes| {
         runtimes.retain(|(_, known)| *known != node);
         runtimes.push((id, node));
@@ -95,7 +109,7 @@ fn is_simulated() -> bool {
 fn fill(bytes: &mut [u8]) {
     let mut random = Random::new(RANDOM.get().unwrap_or_default());
     for chunk in bytes.chunks_mut(8) {
-        let word = random.next().to_le_bytes();
+        let word = random.next_u64().to_le_bytes();
         chunk.copy_from_slice(&word[..chunk.len()]);
     }
     RANDOM.set(Some(random.state()));

@@ -20,15 +20,15 @@ impl Random {
 
     /// Creates an independent generator, so that other parts of the simulation do not affect its sequence.
     pub fn fork(&mut self) -> Self {
-        Self::new(self.next())
+        Self::new(self.next_u64())
     }
 
-    pub fn next(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0.next_u64()
     }
 
     pub fn below(&mut self, limit: u64) -> u64 {
-        self.next() % limit.max(1)
+        self.next_u64() % limit.max(1)
     }
 
     pub fn within(&mut self, range: Range<u64>) -> u64 {
