@@ -16,7 +16,7 @@ use crate::node::cluster::Cluster;
 use crate::storage::snapshot::{self, Transfer};
 use crate::transport::client;
 use crate::transport::codec::proto;
-pub use crate::transport::hooks::{AddressOf, Hooks};
+pub use crate::transport::hooks::Hooks;
 use crate::transport::lane::{Event, Lane};
 
 /// Simulates `kill -9`: no leadership transfer, flush or clean marker. All tasks have stopped on return. The remaining

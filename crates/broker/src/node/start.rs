@@ -76,6 +76,16 @@ impl Broker {
         Ok(broker)
     }
 
+    /// Like [`Broker::start`], but all on the caller's runtime. For tests in virtual time.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    #[cfg(feature = "test-util")]
+    pub async fn start_here(settings: Settings, options: ClusterOptions, hooks: Hooks) -> Result<Self, StartError> {
+        let store = RocksStore(StoreBudget::new(settings.write_buffer_bytes, settings.block_cache_bytes));
+        Self::join_here(settings, options, store, hooks).await.inspect(Self::start_sampler)
+    }
+
     /// Like [`Broker::start`], but on the caller's runtime and with a custom store. For the simulation, which allows no
     /// other threads.
     ///

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_broker::api::bucket::{BackupError, Collection, JobRequest};
 use duolog_bucket::{Bucket, BucketError, ErrorKind, Store};
+use duolog_simulator::{Executor, scenario};
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, eventually, tier, topic_ref, until};
 use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState, ObjectId};
@@ -55,15 +56,14 @@ impl MemoryStore {
     }
 
     /// Runs `meanwhile` when `work` is held at a request.
-    pub fn interrupt<T: Send>(&self, at: &'static str, work: impl FnOnce() -> T + Send, meanwhile: impl FnOnce()) -> T {
+    pub fn interrupt<T>(&self, at: &'static str, work: impl Future<Output = T>, meanwhile: impl FnOnce()) -> T {
         *self.held.lock() = Some((at, false));
-        std::thread::scope(|scope| {
-            let work = scope.spawn(work);
-            until("a request is held", || *self.held.lock() == Some((at, true)));
+        let interruption = async {
+            eventually("a request is held", || *self.held.lock() == Some((at, true))).await;
             meanwhile();
             *self.held.lock() = None;
-            work.join().unwrap()
-        })
+        };
+        Executor::of_test().block_on(async { tokio::join!(work, interruption).0 })
     }
 }
 
@@ -164,7 +164,7 @@ fn assert_fails<T: std::fmt::Debug>(result: Result<T, BackupError>, text: &str) 
     assert!(error.contains(text), "{error}");
 }
 
-#[test]
+#[scenario]
 fn a_tiered_object_stays_while_its_group_or_a_backup_names_it() {
     let store = Arc::default();
     let node = start(&store);
@@ -193,7 +193,7 @@ fn a_tiered_object_stays_while_its_group_or_a_backup_names_it() {
     assert_eq!(store.keys(), [marker_key(&node)].into());
 }
 
-#[test]
+#[scenario]
 fn a_deposed_collector_deletes_nothing_and_late_deletions_hit_only_garbage() {
     let store = Arc::default();
     let node = start(&store);
@@ -205,15 +205,20 @@ fn a_deposed_collector_deletes_nothing_and_late_deletions_hit_only_garbage() {
 
     let garbage = store.keys();
     let raise_epoch = || drop(node.run(node.bucket().adopt_bucket()).unwrap());
-    assert_fails(store.interrupt(request(&node, "put", "epochs"), || collect(&node), raise_epoch), "has taken over");
+    assert_fails(
+        store.interrupt(request(&node, "put", "epochs"), node.bucket().collect_garbage(), raise_epoch),
+        "has taken over",
+    );
     assert!(store.keys().is_superset(&garbage));
 
-    store.interrupt(request(&node, "delete", "data"), || collect(&node), || drop(back_up(&node))).unwrap();
+    store
+        .interrupt(request(&node, "delete", "data"), node.bucket().collect_garbage(), || drop(back_up(&node)))
+        .unwrap();
     assert!(store.keys().is_disjoint(&garbage));
     verify(&node, &published(&node)[0]);
 }
 
-#[test]
+#[scenario]
 fn two_clusters_in_one_bucket_delete_only_their_own_objects() {
     let store = Arc::default();
     let (first, second) = (start(&store), start(&store));
@@ -237,7 +242,7 @@ fn two_clusters_in_one_bucket_delete_only_their_own_objects() {
     assert_eq!(store.keys(), expected);
 }
 
-#[test]
+#[scenario]
 fn nothing_is_uploaded_until_all_nodes_share_the_bucket_and_a_fenced_backup_does_not_count() {
     let stores: [Arc<MemoryStore>; 3] = Default::default();
     let nodes = TestNode::cluster::<3>(&|_, options| options.bucket = stores[options.node_id.0 as usize].bucket());
@@ -254,12 +259,12 @@ fn nothing_is_uploaded_until_all_nodes_share_the_bucket_and_a_fenced_backup_does
 
     // Node 0 leads the system group, so it writes the manifest.
     let raise_epoch = || drop(node.run(node.bucket().adopt_bucket()).unwrap());
-    assert_fails(stores[0].interrupt("put", || node.run(node.bucket().run_job(BACKUP)), raise_epoch), "has taken over");
+    assert_fails(stores[0].interrupt("put", node.bucket().run_job(BACKUP), raise_epoch), "has taken over");
     assert_eq!(published(node), [backup]);
     assert_eq!(nodes[0].bucket().state().unwrap().backups, published(node));
 }
 
-#[test]
+#[scenario]
 fn an_emptied_bucket_is_reported_and_unused_until_it_is_adopted() {
     let store = Arc::default();
     let node = start_with_interval(&store, Duration::from_millis(100));
@@ -274,7 +279,7 @@ fn an_emptied_bucket_is_reported_and_unused_until_it_is_adopted() {
     until("the problems end", || node.bucket().problems().is_empty());
 }
 
-#[test]
+#[scenario]
 fn a_backup_expires_only_after_a_newer_one_is_published() {
     let store = Arc::default();
     let node = start_with_interval(&store, Duration::from_millis(100));
@@ -314,7 +319,7 @@ fn has_other_writer(node: &TestNode) -> bool {
     node.render_metrics().contains("\nduolog_bucket_other_writer 1")
 }
 
-#[test]
+#[scenario]
 fn a_catalog_that_went_back_deletes_nothing_and_an_adoption_keeps_the_newer_backup() {
     // The older catalog is from before the newer backup, or from during its upload.
     for begun_epochs in [0, 1] {
@@ -347,7 +352,7 @@ fn a_catalog_that_went_back_deletes_nothing_and_an_adoption_keeps_the_newer_back
     }
 }
 
-#[test]
+#[scenario]
 fn a_writer_that_begins_the_same_epoch_stops_a_collection_but_late_requests_do_not() {
     let store: Arc<MemoryStore> = Arc::default();
     let node = start(&store);
@@ -367,11 +372,14 @@ fn a_writer_that_begins_the_same_epoch_stops_a_collection_but_late_requests_do_n
         let id = ObjectId { epoch: node.bucket().state().unwrap().epoch, random: 1 };
         store.contents().lock().insert(format!("{}/epochs/{id}", prefix(&node)), Bytes::new());
     };
-    assert_fails(store.interrupt(request(&node, "put", "epochs"), || collect(&node), stamp_too), "a copy of it");
+    assert_fails(
+        store.interrupt(request(&node, "put", "epochs"), node.bucket().collect_garbage(), stamp_too),
+        "a copy of it",
+    );
     assert_eq!(store.keys(), garbage);
 }
 
-#[test]
+#[scenario]
 fn a_node_that_cannot_read_its_tiered_records_leads_only_if_no_other_can() {
     let (stores, shared) = (<[Arc<MemoryStore>; 3]>::default(), Contents::default());
     stores.iter().for_each(|store| *store.contents.lock() = shared.clone());

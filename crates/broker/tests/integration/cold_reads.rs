@@ -9,6 +9,7 @@ use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::{Acks, ProducePartition};
 use duolog_commit_log::{DiskHook, HookedDisk, RealDisk};
 use duolog_record::BatchBuilder;
+use duolog_simulator::scenario;
 use duolog_test_broker::DATA_GROUP;
 use duolog_types::{Offset, TimestampMs};
 
@@ -64,7 +65,7 @@ fn start() -> (Node, Arc<GatedReads>) {
     (node, reads)
 }
 
-#[test]
+#[scenario]
 fn consecutive_pulls_share_reads_and_keep_their_own_limits() {
     const RECORDS: i64 = 500;
     let (node, reads) = start();

@@ -7,6 +7,7 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{Delivery, SendMessage};
 use duolog_broker::api::{Acks, ConfigChange, ConfigEdit, EpochCheck, OffsetQuery, ProducePartition};
 use duolog_record::{BatchBuilder, Compression, RecordBatch};
+use duolog_simulator::scenario;
 use duolog_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::common::{Node, TIMEOUT, batch_at, fetch_request, pull_request, topic, until};
@@ -72,7 +73,7 @@ fn offset(node: &Node, query: OffsetQuery) -> i64 {
         .0
 }
 
-#[test]
+#[scenario]
 fn readers_pass_over_gaps_in_every_codec() {
     for codec in Compression::ALL {
         let node = node_with(&EAGER);
@@ -102,7 +103,7 @@ fn readers_pass_over_gaps_in_every_codec() {
 }
 
 /// A pull takes 16 records. Batches and gaps are both shorter and longer than that.
-#[test]
+#[scenario]
 fn pull_is_full_from_every_offset() {
     let node = node_with(&EAGER);
     for keys in [0..40, 100..140, 40..41, 41..44, 100..140, 10..15] {
@@ -120,7 +121,7 @@ fn pull_is_full_from_every_offset() {
     }
 }
 
-#[test]
+#[scenario]
 fn a_live_change_compacts_an_idle_partition_until_its_tombstone_is_gone() {
     let node = node_with(&[("retention.ms", "-1"), ("max.compaction.lag.ms", "1"), ("delete.retention.ms", "0")]);
     produce(&node, batch_at(TimestampMs(1), b"no key")).unwrap();
@@ -132,7 +133,7 @@ fn a_live_change_compacts_an_idle_partition_until_its_tombstone_is_gone() {
     assert_eq!(produce(&node, keyed(BatchBuilder::new(), 1, &[("c", Some("c5"))])), Ok(5));
 }
 
-#[test]
+#[scenario]
 fn only_the_delete_policy_allows_retention_and_delete_records() {
     let node = node_with(&[EAGER[0], EAGER[1], ("retention.ms", "1")]);
     assert_eq!(produce(&node, batch_at(TimestampMs(1), b"no key")), Err(BrokerError::MissingKeys { records: vec![0] }));
@@ -151,7 +152,7 @@ fn only_the_delete_policy_allows_retention_and_delete_records() {
     until("size retention keeps the last batch", || offset(&node, OffsetQuery::Earliest) == 3);
 }
 
-#[test]
+#[scenario]
 fn a_delayed_message_supersedes_and_is_superseded_at_its_offset() {
     let node = node_with(&[EAGER[0], EAGER[1], EAGER[2], ("message.type", "MIXED")]);
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();

@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use crate::common::{Node, batch_at, fetch_request, until};
 use duolog_broker::BrokerError;
 use duolog_commit_log::SimDisk;
+use duolog_simulator::scenario;
 use duolog_test_broker::DATA_GROUP;
 use duolog_types::TimestampMs;
 
-#[test]
+#[scenario]
 fn unreadable_batch_fails_fetch_and_is_marked_suspect() {
     let disk = SimDisk::new();
     let node = Node::start_with(|_, options| {

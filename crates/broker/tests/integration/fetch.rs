@@ -7,6 +7,7 @@ use bytes::Bytes;
 use duolog_broker::activity::{Subject, Window};
 use duolog_broker::api::{Acks, Fetch, ProducePartition};
 use duolog_record::BatchBuilder;
+use duolog_simulator::scenario;
 use duolog_test_broker::DATA_GROUP;
 use duolog_types::{ProducerEpoch, ProducerId, TimestampMs};
 use futures_util::future::join_all;
@@ -38,7 +39,7 @@ async fn fetch(node: &Node, bytes_min: usize, bytes_max: usize) -> usize {
     fetched.expect("enough bytes are available").remove(0).unwrap().records.len()
 }
 
-#[test]
+#[scenario]
 fn fetch_returns_available_data_up_to_limits() {
     let node = Node::start();
     node.create_topic_of("t", 1, &[]);
@@ -61,7 +62,7 @@ fn fetch_returns_available_data_up_to_limits() {
     });
 }
 
-#[test]
+#[scenario]
 fn packs_give_the_same_responses_as_segments() {
     const PER_PACK: usize = 40;
     let node = Node::start_with(|_, options| options.broker_groups = 2);

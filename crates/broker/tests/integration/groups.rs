@@ -12,6 +12,7 @@ use duolog_broker::api::{
 use duolog_record::BatchBuilder;
 use duolog_record::group::{CommittedOffset, OffsetCommit};
 use duolog_replication::Proposal;
+use duolog_simulator::{Executor, scenario};
 use duolog_state::EntryKind;
 use duolog_state::command::{Command, GroupCommand};
 use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, LeaderEpoch, Offset, TimestampMs, TopicPartition};
@@ -147,7 +148,7 @@ impl Node {
     }
 }
 
-#[test]
+#[scenario]
 fn coordinator_failover_causes_no_rebalance() {
     let node = Node::with_topic(&[]);
     let joined = node.join("g");
@@ -183,7 +184,11 @@ fn coordinator_failover_causes_no_rebalance() {
 fn request_queued_during_stall_precedes_expired_deadline() {
     const REBALANCE_TIMEOUT_MS: u32 = 500;
     let runtime = tokio::runtime::Builder::new_current_thread().event_interval(1).enable_all().build().unwrap();
-    let node = Node::start_on(runtime, |_, _| {});
+    let node = Node::start_by(|settings, options| {
+        let broker = duolog_broker::Broker::start(settings, options, runtime.handle()).unwrap();
+        runtime.block_on(duolog_test_broker::eventually("the node is ready", || broker.is_ready()));
+        (broker, Executor::Threads(runtime))
+    });
     // A member that does not sync within this time is removed.
     let request = JoinRequest { rebalance_timeout_ms: REBALANCE_TIMEOUT_MS, ..join_of("g") };
     let joined = node.runtime.block_on(node.broker.groups().join_group(request, None)).unwrap();
@@ -195,7 +200,7 @@ fn request_queued_during_stall_precedes_expired_deadline() {
     assert_eq!(synced.unwrap().map(|reply| reply.assignment), Ok(Bytes::from_static(b"mine")));
 }
 
-#[test]
+#[scenario]
 fn waiting_join_releases_memory_permit() {
     let node = Node::start();
     let joined = node.join("g");
@@ -211,7 +216,7 @@ fn waiting_join_releases_memory_permit() {
 }
 
 /// Kafka 4.4.0 returns such an offset too. A consumer commits one after its topic was recreated.
-#[test]
+#[scenario]
 fn offset_beyond_log_end_is_returned_unchanged() {
     let node = Node::with_topic(&[]);
     let epoch = node.broker.metadata().topic(&TopicRef::Name("t".to_owned())).unwrap().partitions[1].leader_epoch;
@@ -222,7 +227,7 @@ fn offset_beyond_log_end_is_returned_unchanged() {
     assert_eq!(node.truncated_offsets(), 0);
 }
 
-#[test]
+#[scenario]
 fn offset_beyond_epoch_end_is_truncated_on_first_fetch() {
     let node = Node::start_small();
     node.create_topic("t", &[]);
@@ -248,7 +253,7 @@ fn offset_beyond_epoch_end_is_truncated_on_first_fetch() {
 }
 
 /// Sarama 1.41 and kafka-go send epoch 0 with every offset.
-#[test]
+#[scenario]
 fn epoch_0_never_truncates_offset() {
     let node = Node::with_topic(&[]);
     node.produce_records("t", 0, 5);
@@ -260,7 +265,7 @@ fn epoch_0_never_truncates_offset() {
 }
 
 /// "No committed offset" would reset the consumer to the end or the start.
-#[test]
+#[scenario]
 fn coordinator_with_stale_metadata_never_reports_missing_offset() {
     let node = Node::with_topic(&[]);
     let topic = node.broker.metadata().topic(&TopicRef::Name("t".to_owned())).unwrap().id;
@@ -290,7 +295,7 @@ fn coordinator_with_stale_metadata_never_reports_missing_offset() {
 }
 
 /// With several broker groups, each lag is reported exactly once.
-#[test]
+#[scenario]
 fn lag_is_reported_until_group_is_deleted() {
     let node = Node::with_topic(&[]);
     let edit = ConfigEdit::Replacement(vec![("consumption.mode".to_owned(), "broadcasting".to_owned())]);
@@ -319,7 +324,7 @@ fn lag_is_reported_until_group_is_deleted() {
     assert!(!per_topic.contains("partition=\""), "{per_topic}");
 }
 
-#[test]
+#[scenario]
 fn lag_report_is_bounded_and_reports_omissions() {
     let node = Node::with_topic(&[]);
     // Nine million bytes.
@@ -332,7 +337,7 @@ fn lag_report_is_bounded_and_reports_omissions() {
     assert!(metrics.len() < 8_500_000, "{} bytes", metrics.len());
 }
 
-#[test]
+#[scenario]
 fn id_not_encodable_as_kafka_string_is_rejected() {
     let node = Node::with_topic(&[]);
     let id = "x".repeat(70_000);

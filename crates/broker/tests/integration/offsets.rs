@@ -4,6 +4,7 @@ use crate::common::{Node, TIMEOUT, topic};
 use duolog_broker::api::{EpochCheck, OffsetQuery};
 use duolog_record::patch::set_timestamp;
 use duolog_record::{BatchBuilder, RecordBatch, TimestampKind};
+use duolog_simulator::scenario;
 use duolog_types::{Offset, TimestampMs};
 
 const NOT_FOUND: (i64, i64) = (-1, -1);
@@ -41,7 +42,7 @@ impl Node {
     }
 }
 
-#[test]
+#[scenario]
 fn timestamp_lookup_finds_only_retained_records() {
     let node = Node::start();
     node.create_topic_of("t", 1, &[("retention.ms", "-1")]);

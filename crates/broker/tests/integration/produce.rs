@@ -6,6 +6,7 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::{Acks, EpochCheck, ItemResult, OffsetQuery, ProducePartition, Produced, TopicRef};
 use duolog_record::patch::set_timestamp;
 use duolog_record::{BatchBuilder, Compression, RecordBatch, TimestampKind};
+use duolog_simulator::scenario;
 use duolog_types::{ProducerEpoch, TimestampMs};
 
 use crate::common::{Node, TIMEOUT, until};
@@ -30,7 +31,7 @@ fn list_offset(node: &Node, topic: &str, query: OffsetQuery) -> i64 {
     node.runtime.block_on(found).unwrap().offset.0
 }
 
-#[test]
+#[scenario]
 fn samples_show_traffic_and_latency_in_the_mode_of_the_topic() {
     let node = Node::with_topic(&[("duolog.flush", "async")]);
     let produced = || node.broker.activity_history(None).into_iter().find(|sample| sample.rates.records_in > 0.0);
@@ -50,7 +51,7 @@ fn samples_show_traffic_and_latency_in_the_mode_of_the_topic() {
     assert!(topic.rates.records_in > 0.0 && topic.produce_latency.is_some_and(|latency| latency.count == 1));
 }
 
-#[test]
+#[scenario]
 fn producer_ids_are_unique() {
     let node = Node::with_topic(&[]);
     for expected in 0..3 {
@@ -61,7 +62,7 @@ fn producer_ids_are_unique() {
     }
 }
 
-#[test]
+#[scenario]
 fn timeout_is_ignored_without_replication_wait() {
     let node = Node::with_topic(&[]);
     for _ in 0..20 {
@@ -69,7 +70,7 @@ fn timeout_is_ignored_without_replication_wait() {
     }
 }
 
-#[test]
+#[scenario]
 fn acks_selects_replication_only_with_min_insync_replicas_1() {
     let node = Node::start();
     node.create_topic("default", &[]);
@@ -82,7 +83,7 @@ fn acks_selects_replication_only_with_min_insync_replicas_1() {
     assert_eq!(found, [[false, false], [true, false], [true, true]]);
 }
 
-#[test]
+#[scenario]
 fn topic_configs_validate_records_not_batch_header() {
     let node = Node::with_topic(&[("compression.type", "uncompressed"), ("max.message.bytes", "1000")]);
     // kafka-go 0.4.51 writes the last record's timestamp into the header.
@@ -98,7 +99,7 @@ fn topic_configs_validate_records_not_batch_header() {
     assert!(matches!(grown, Err(BrokerError::MessageTooLarge { limit: 1_000, .. })), "{grown:?}");
 }
 
-#[test]
+#[scenario]
 fn retention_keeps_its_size_and_expires_records_without_a_timestamp() {
     let node = Node::start_with(|settings, _| settings.retention_check_interval = Duration::from_millis(20));
     node.create_topic("kept", &[]);

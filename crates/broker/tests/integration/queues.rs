@@ -12,6 +12,7 @@ use duolog_broker::api::properties::{
 use duolog_broker::api::queues::{Queue, Resend, SendBack};
 use duolog_broker::api::{ConfigEdit, TopicRef};
 use duolog_record::{BatchBuilder, Record};
+use duolog_simulator::scenario;
 use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 use futures_util::future::join_all;
 
@@ -63,7 +64,7 @@ fn header<'a>(record: &'a Record, name: &str) -> Vec<&'a str> {
     found.map(|header| std::str::from_utf8(header.value.as_deref().unwrap()).unwrap()).collect()
 }
 
-#[test]
+#[scenario]
 fn queues_are_numbered_per_broker_group_and_found_by_every_address() {
     let node = Node::with_topic(&[]);
     node.create_topic_of("u", 4, &[]);
@@ -90,7 +91,7 @@ fn queues_are_numbered_per_broker_group_and_found_by_every_address() {
     );
 }
 
-#[test]
+#[scenario]
 fn batch_gets_consecutive_offsets_and_a_pull_ends_at_its_byte_limit() {
     let node = Node::with_topic(&[]);
     let mut builder = BatchBuilder::new();
@@ -109,7 +110,7 @@ fn batch_gets_consecutive_offsets_and_a_pull_ends_at_its_byte_limit() {
     }
 }
 
-#[test]
+#[scenario]
 fn lock_has_one_owner_among_concurrent_requests_and_in_the_next_term() {
     let node = Node::with_topic(&[]);
     let partitions = [first_queue(&node).partition];
@@ -134,7 +135,7 @@ fn lock_has_one_owner_among_concurrent_requests_and_in_the_next_term() {
     assert!(lock(&node, &owner, &partitions).is_empty());
 }
 
-#[test]
+#[scenario]
 fn concurrent_callers_get_a_retry_queue_in_each_data_group() {
     let (node, group) = (Node::start(), group());
     let expected = Ok(vec![(BrokerGroupId(1), 1), (BrokerGroupId(2), 1)]);
@@ -153,7 +154,7 @@ fn concurrent_callers_get_a_retry_queue_in_each_data_group() {
     assert_eq!(node.runtime.block_on(ensure()), expected, "an operator's smaller topic grows");
 }
 
-#[test]
+#[scenario]
 fn message_is_retried_until_the_limit_and_then_becomes_a_dead_letter() {
     let node = Node::with_topic(&[]);
     node.create_topic(RETRIES, &[("message.type", "MIXED"), ("max.message.bytes", "1000")]);
@@ -191,7 +192,7 @@ fn message_is_retried_until_the_limit_and_then_becomes_a_dead_letter() {
     }
 }
 
-#[test]
+#[scenario]
 fn send_back_rejects_a_deleted_message_and_a_future_one() {
     let node = Node::with_topic(&[]);
     node.send_each(&["a", "b"]);
@@ -202,7 +203,7 @@ fn send_back_rejects_a_deleted_message_and_a_future_one() {
     assert_eq!(node.broker.metadata().topic_names(), ["t"]);
 }
 
-#[test]
+#[scenario]
 fn resent_message_is_a_dead_letter_beyond_the_limit_or_from_an_orderly_group() {
     let (node, broker_group) = (Node::start(), BrokerGroupId(2));
     let resend = |retries, retries_max| {

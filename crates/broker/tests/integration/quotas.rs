@@ -1,5 +1,6 @@
 //! Client quotas, from the catalog to the limiter.
 
+use duolog_simulator::scenario;
 use duolog_types::{QuotaEntity, QuotaKind};
 
 use crate::common::{Node, until};
@@ -14,7 +15,7 @@ fn burst_bytes(node: &Node) -> Option<u64> {
     node.broker.metadata().quota_limiter().quota(QuotaKind::Produce, "ann", || "c").map(|quota| quota.burst_bytes())
 }
 
-#[test]
+#[scenario]
 fn quota_applies_at_once_and_survives_a_restart() {
     let node = Node::start();
     alter(&node, Some(7), true);

@@ -14,6 +14,7 @@ use duolog_broker::{Broker, BrokerError, Settings, StateReader, StateStore, Stor
 use duolog_bucket::Bucket;
 use duolog_replication::testing::Hooks;
 use duolog_replication::{ClusterOptions, Mark, StateFiles};
+use duolog_simulator::{Executor, scenario};
 use duolog_state::reader::{self, StoredBatch};
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemoryTables, Row};
@@ -106,11 +107,11 @@ fn node_with_batches() -> Node {
 }
 
 fn configured_node_with_batches(configure: impl FnOnce(&mut Settings, &mut ClusterOptions)) -> Node {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    let node = Node::start_by(runtime, |mut settings, mut options, runtime| {
+    let node = Node::start_by(|mut settings, mut options| {
         options.broker_groups = 2;
         configure(&mut settings, &mut options);
-        runtime.block_on(Broker::join_here(settings, options, Tables::default(), Hooks::default())).unwrap()
+        let runtime = Executor::start(0);
+        (runtime.block_on(Broker::join_here(settings, options, Tables::default(), Hooks::default())).unwrap(), runtime)
     });
     node.create_topic("t", &[("retention.ms", "-1")]);
     for _ in 0..3 {
@@ -218,7 +219,7 @@ fn pull_overtaken_by_local_start_skips_no_record() {
 }
 
 /// A follower with a full disk still confirms its leader's lease but accepts no records.
-#[test]
+#[scenario]
 fn early_ack_is_not_confirmed_without_writable_quorum() {
     let nodes: [_; 2] = TestNode::cluster(&|_, _| {});
     let groups = nodes.each_ref().map(|node| node.broker.replication().group(DATA_GROUP).unwrap());

@@ -9,6 +9,7 @@ use duolog_broker::api::{
 use duolog_record::BatchBuilder;
 use duolog_record::group::CommittedOffset;
 use duolog_replication::admin::TopologyChange;
+use duolog_simulator::scenario;
 use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, move_group, topic_ref, until, wait_for_rest};
 use duolog_types::{
     LeaderEpoch, Offset, TimestampMs, TopicPartition, TransactionOutcome, TransactionVersion, TransactionalId,
@@ -75,7 +76,7 @@ impl Apart {
     }
 }
 
-#[test]
+#[scenario]
 fn coordinator_checks_epochs_and_truncates_offsets_without_the_partition() {
     let cluster = Apart::start();
     let (_, leader) = cluster.roles();
@@ -92,7 +93,7 @@ fn coordinator_checks_epochs_and_truncates_offsets_without_the_partition() {
     assert_eq!(cluster.commit(1, epoch), (1, false));
 }
 
-#[test]
+#[scenario]
 fn coordinator_resets_and_deletes_a_share_group_without_the_partition() {
     let cluster = Apart::start();
     let (coordinator, leader) = cluster.roles();
@@ -128,7 +129,7 @@ fn coordinator_resets_and_deletes_a_share_group_without_the_partition() {
     assert_eq!(starts(), [Some(1), None, None]);
 }
 
-#[test]
+#[scenario]
 fn pop_starts_publishes_and_seeks_without_the_coordinating_group() {
     let cluster = Apart::start();
     let (coordinator, leader) = cluster.roles();
@@ -155,7 +156,7 @@ fn pop_starts_publishes_and_seeks_without_the_coordinating_group() {
     until("the group has moved", || values(&receive(leader, "t").unwrap()) == ["before", "after"]);
 }
 
-#[test]
+#[scenario]
 fn reset_reaches_a_leader_that_has_cached_its_absence() {
     let cluster = Apart::start();
     let (coordinator, leader) = cluster.roles();
@@ -165,7 +166,7 @@ fn reset_reaches_a_leader_that_has_cached_its_absence() {
     assert_eq!([3, 3, 1, 3].map(redirect), [Some(1), Some(1), None, None]);
 }
 
-#[test]
+#[scenario]
 fn partition_leader_joins_and_aborts_a_transaction_without_its_coordinating_group() {
     let cluster = Apart::start();
     let (coordinator, leader) = cluster.roles();
@@ -187,7 +188,7 @@ fn partition_leader_joins_and_aborts_a_transaction_without_its_coordinating_grou
     assert_eq!(phase(leader), Err(BrokerError::NotCoordinator));
 }
 
-#[test]
+#[scenario]
 fn node_without_data_groups_administers_topics() {
     let nodes = TestNode::cluster::<4>(&|_, _| {});
     let node = &nodes[3];
@@ -209,7 +210,7 @@ fn node_without_data_groups_administers_topics() {
     assert!(nodes[0].metadata().topic_names().is_empty());
 }
 
-#[test]
+#[scenario]
 fn added_group_gets_new_topics_but_no_recreated_partition() {
     let nodes = [TestNode::start().with_topic("t", 4)];
     let node = &nodes[0];

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use duolog_broker::BrokerError;
+use duolog_simulator::scenario;
 use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, move_group, until};
 use duolog_types::TopicPartition;
 use futures_util::FutureExt;
@@ -21,7 +22,7 @@ fn open_files(dir: &Path) -> usize {
     targets.filter(|target| target.starts_with(dir)).count()
 }
 
-#[test]
+#[scenario]
 fn replica_moves_away_is_freed_and_returns() {
     let first_dir = OnceCell::new();
     let nodes: [TestNode; 4] = TestNode::cluster(&|_, options| drop(first_dir.set(options.data_dir.clone())));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use duolog_broker::Broker;
 use duolog_broker::api::{OffsetCommits, PartitionOffset, PullPosition, RunningConsumers};
 use duolog_record::group::CommittedOffset;
+use duolog_simulator::scenario;
 use duolog_test_broker::TestNode;
 use duolog_types::{Offset, TopicPartition};
 
@@ -48,7 +49,7 @@ fn commit(node: &Node, offset: i64) -> Option<Offset> {
     node.committed("g")
 }
 
-#[test]
+#[scenario]
 fn reset_outlasts_commits_and_a_restart_until_a_pull_follows_it() {
     let node = Node::with_topic(&[]);
     node.send_each(&["a", "b", "c"]);
@@ -63,7 +64,7 @@ fn reset_outlasts_commits_and_a_restart_until_a_pull_follows_it() {
     assert_eq!([0, 1].map(redirect), [None, None], "a consumer that starts later is not delayed");
 }
 
-#[test]
+#[scenario]
 fn every_node_can_continue_a_reset() {
     let nodes = TestNode::cluster::<3>(&|_, _| {});
     nodes[0].create_topic("t", 1, &[]);
@@ -78,7 +79,7 @@ fn every_node_can_continue_a_reset() {
     }
 }
 
-#[test]
+#[scenario]
 fn pop_follows_a_reset_before_its_next_offset_sync() {
     let node = Node::start_with(|settings, _| settings.consumer_offset_interval = Duration::from_secs(3_600));
     node.create_topic("t", &[]);

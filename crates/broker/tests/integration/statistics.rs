@@ -4,12 +4,13 @@ use duolog_broker::activity::{Subject, Window};
 use duolog_broker::api::GroupId;
 use duolog_broker::api::messages::Pull;
 use duolog_broker::api::queues::SendBack;
+use duolog_simulator::scenario;
 use duolog_types::{Offset, TimestampMs};
 
 use crate::common::{Node, pull_request, until};
 use crate::pop::node::{HOUR_MS, group};
 
-#[test]
+#[scenario]
 fn traffic_counts_for_its_broker_group_topic_and_consumer_group() {
     let node = Node::with_topic(&[]);
     let mut queues = node.broker.metadata().queues("t").unwrap();

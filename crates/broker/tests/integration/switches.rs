@@ -3,6 +3,7 @@
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::Delivery;
 use duolog_broker::api::{Acks, ConfigEdit, ItemResult, ProducePartition};
+use duolog_simulator::scenario;
 use duolog_test_broker::batch;
 use duolog_types::{BrokerGroupId, QueueSettings};
 use futures_util::future::join_all;
@@ -42,7 +43,7 @@ fn has_first_record(node: &Node, partition: i32) -> ItemResult<bool> {
     Ok(!fetched.records.is_empty())
 }
 
-#[test]
+#[scenario]
 fn switches_apply_to_each_kind_of_client() {
     let node = Node::with_topic(&[]);
     produce(&node, 0).unwrap();
@@ -73,7 +74,7 @@ fn switches_apply_to_each_kind_of_client() {
     }
 }
 
-#[test]
+#[scenario]
 fn deletion_in_one_broker_group_keeps_the_other_records_and_all_numbers() {
     let node = Node::with_topic(&[("duolog.deletion.protection", "true")]);
     let (before, controller) = (hosts(&node), node.broker.controller());
@@ -98,7 +99,7 @@ fn deletion_in_one_broker_group_keeps_the_other_records_and_all_numbers() {
     assert_eq!((hosts(&node), produce(&node, 0)), (vec![before[0], before[1], before[0]], Ok(1)));
 }
 
-#[test]
+#[scenario]
 fn concurrent_requests_for_all_broker_groups_add_up() {
     let node = Node::with_topic(&[]);
     let (controller, settings) =
@@ -112,7 +113,7 @@ fn concurrent_requests_for_all_broker_groups_add_up() {
     assert!(node.broker.metadata().topic_names().is_empty());
 }
 
-#[test]
+#[scenario]
 fn deleted_retry_queue_returns_when_it_is_needed() {
     let node = Node::start();
     let ensure = || node.runtime.block_on(node.broker.pop().ensure_retry_topic(&group())).unwrap();

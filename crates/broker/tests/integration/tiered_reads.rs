@@ -14,6 +14,7 @@ use duolog_broker::api::{EpochCheck, ItemResult, OffsetQuery};
 use duolog_broker::{BrokerError, StorageError};
 use duolog_bucket::{Bucket, BucketError, Store};
 use duolog_record::{BatchBuilder, RecordBatch, RecordHeader};
+use duolog_simulator::{directory_bucket, scenario};
 use duolog_test_broker::{DATA_GROUP, tier};
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 use futures_util::future::{BoxFuture, join_all, join3};
@@ -57,7 +58,7 @@ impl Store for GatedStore {
 
 fn start(cache_bytes: usize, message_type: &str) -> (Node, Arc<GatedStore>) {
     let dir = tempfile::tempdir().unwrap();
-    let store = Arc::new(GatedStore { inner: Bucket::directory(dir.path()).unwrap(), gate: RwLock::default(), dir });
+    let store = Arc::new(GatedStore { inner: directory_bucket(dir.path()), gate: RwLock::default(), dir });
     let node = Node::start_with(|settings, options| {
         (settings.retention_check_interval, settings.bucket_cache_bytes) = (Duration::from_millis(20), cache_bytes);
         (options.broker_groups, options.bucket) = (2, Some(Bucket::new("test://".to_owned(), store.clone())));
@@ -134,7 +135,7 @@ fn fill(node: &Node) -> (Vec<Bytes>, Vec<TimestampMs>) {
     (batches, arrivals)
 }
 
-#[test]
+#[scenario]
 fn fetch_and_pull_cross_runs_and_the_local_start() {
     let (node, _store) = start(1, "NORMAL");
     let ((batches, _), partitions) = (fill(&node), node.broker.partitions());
@@ -160,7 +161,7 @@ fn fetch_and_pull_cross_runs_and_the_local_start() {
     }
 }
 
-#[test]
+#[scenario]
 fn lookups_find_tiered_records_and_no_deleted_ones() {
     let (node, _store) = start(1 << 20, "NORMAL");
     let ((_, arrivals), partitions, partition) = (fill(&node), node.broker.partitions(), first_partition(&node));
@@ -189,7 +190,7 @@ fn lookups_find_tiered_records_and_no_deleted_ones() {
     }
 }
 
-#[test]
+#[scenario]
 fn pop_starts_redelivers_in_order_and_dead_letters_from_the_bucket() {
     let (node, _store) = start(1, "FIFO");
     let (_, arrivals) = fill(&node);
@@ -214,7 +215,7 @@ fn pop_starts_redelivers_in_order_and_dead_letters_from_the_bucket() {
     }
 }
 
-#[test]
+#[scenario]
 fn lite_topics_are_received_and_pulled_from_the_bucket() {
     let (node, _store) = start(1, "LITE");
     node.configure(&[("lite.bind.topic", "t")]).unwrap();
@@ -244,7 +245,7 @@ fn lite_topics_are_received_and_pulled_from_the_bucket() {
     assert_eq!(node.runtime.block_on(node.broker.pop().pull_light(pull)).unwrap().messages[0].record.offset, Offset(1));
 }
 
-#[test]
+#[scenario]
 fn hanging_bucket_delays_only_the_partitions_that_need_it() {
     let (node, store) = start(1 << 20, "NORMAL");
     node.send_each(&["acknowledged", "tiered"]);
@@ -273,7 +274,7 @@ fn hanging_bucket_delays_only_the_partitions_that_need_it() {
     });
 }
 
-#[test]
+#[scenario]
 fn corrupt_or_missing_object_is_named_and_skips_no_record() {
     let (node, store) = start(1 << 20, "NORMAL");
     let value = "v".repeat(2_000);
@@ -315,7 +316,7 @@ fn corrupt_or_missing_object_is_named_and_skips_no_record() {
     assert_eq!(values(&receive(&node, 2)), [&value, "local"]);
 }
 
-#[test]
+#[scenario]
 fn unread_responses_count_against_the_cache_and_block_no_consumer() {
     const CACHE_BYTES: usize = 4 << 20;
     let (node, _store) = start(CACHE_BYTES, "NORMAL");
@@ -340,7 +341,7 @@ fn unread_responses_count_against_the_cache_and_block_no_consumer() {
     assert!(node.runtime.block_on(fetch(&node, 0)).unwrap().len() > 1, "the responses have released their share");
 }
 
-#[test]
+#[scenario]
 fn share_group_skips_nothing_while_the_bucket_hangs() {
     let (node, store) = start(1 << 20, "NORMAL");
     node.configure(&[("share.auto.offset.reset", "earliest")]).unwrap();

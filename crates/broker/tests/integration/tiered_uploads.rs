@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use duolog_broker::api::{ConfigChange, ConfigEdit};
 use duolog_broker::{BrokerError, PartitionRange};
+use duolog_simulator::scenario;
 use duolog_test_broker::{DATA_GROUP, TestNode, batch, move_group, tier, until};
 
 use crate::common::fetch_request;
@@ -57,13 +58,13 @@ fn object_sizes(node: &TestNode) -> Vec<u64> {
     node.run(objects.list()).unwrap().into_iter().map(|(_, size_bytes)| size_bytes).filter(|size| *size > 500).collect()
 }
 
-#[test]
+#[scenario]
 fn tiering_needs_a_bucket() {
     let node = TestNode::start_with(&|_, options| options.bucket = None).with_topic("t", 1);
     assert_rejected(&node, &[ENABLE], "set bucket.url");
 }
 
-#[test]
+#[scenario]
 fn slow_partitions_with_the_same_retention_share_an_object() {
     let node = start();
     for (topic, retention_ms) in [("t", "9000000000000"), ("same", "9000000000000"), ("other", "-1")] {
@@ -77,7 +78,7 @@ fn slow_partitions_with_the_same_retention_share_an_object() {
     assert_eq!(object_sizes(&node).len(), 1);
 }
 
-#[test]
+#[scenario]
 fn full_runs_are_uploaded_before_the_local_retention() {
     let node = start();
     node.create_topic("t", 1, &[ENABLE, FOREVER, ("max.message.bytes", "2000000")]);
@@ -88,7 +89,7 @@ fn full_runs_are_uploaded_before_the_local_retention() {
     assert_eq!(object_sizes(&node).len(), 1);
 }
 
-#[test]
+#[scenario]
 fn records_stay_local_while_the_bucket_fails() {
     let node = start();
     node.create_topic("t", 1, &[ENABLE, FOREVER, NOTHING_LOCAL]);
@@ -105,7 +106,7 @@ fn records_stay_local_while_the_bucket_fails() {
     until("the lag has ended", has_no_lag);
 }
 
-#[test]
+#[scenario]
 fn retention_and_disabling_delete_records_that_are_only_in_the_bucket() {
     let node = start();
     node.create_topic("t", 1, &[ENABLE, FOREVER, NOTHING_LOCAL]);
@@ -124,7 +125,7 @@ fn retention_and_disabling_delete_records_that_are_only_in_the_bucket() {
     assert_eq!((range.start, range.end), (3, 4));
 }
 
-#[test]
+#[scenario]
 fn a_new_leader_continues_at_the_remote_end() {
     let nodes = TestNode::cluster::<3>(&|settings, _| settings.retention_check_interval = Duration::from_millis(20));
     nodes[0].create_topic("t", 1, &[ENABLE, FOREVER, NOTHING_LOCAL]);
@@ -164,7 +165,7 @@ fn is_readable(node: &TestNode, offset: i64) -> bool {
     first.is_some_and(|batch| String::from_utf8_lossy(&batch).contains(&value(offset)))
 }
 
-#[test]
+#[scenario]
 fn local_retention_uploads_the_local_part_of_a_missing_object_again() {
     let node = start();
     let path = upload_partly_local_run(&node);
@@ -177,7 +178,7 @@ fn local_retention_uploads_the_local_part_of_a_missing_object_again() {
     until("the rest of the object is read once it is back", || is_readable(&node, 0));
 }
 
-#[test]
+#[scenario]
 fn a_collection_starts_the_repair_and_a_corrupt_object_is_repaired_too() {
     let node = start();
     fs::remove_file(upload_partly_local_run(&node)).unwrap();
@@ -192,7 +193,7 @@ fn a_collection_starts_the_repair_and_a_corrupt_object_is_repaired_too() {
     until("the local records have survived", || (1..3).all(|offset| is_readable(&node, offset)));
 }
 
-#[test]
+#[scenario]
 fn uploaded_records_stay_local_until_an_emptied_bucket_has_them_again() {
     let node = start();
     fs::remove_dir_all(upload_partly_local_run(&node).parent().unwrap()).unwrap();

@@ -2,6 +2,7 @@
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{Acks, ConfigChange, ConfigEdit, ProducePartition, TopicRef};
+use duolog_simulator::scenario;
 use duolog_types::TimestampMs;
 
 use crate::common::{Node, TIMEOUT, batch_at};
@@ -26,7 +27,7 @@ fn accepts(node: &Node, topic: &str) -> bool {
     }
 }
 
-#[test]
+#[scenario]
 fn default_applies_at_once_to_topics_that_do_not_override_it() {
     let node = Node::with_topic(&[]);
     node.create_topic("other", &[]);
@@ -42,7 +43,7 @@ fn default_applies_at_once_to_topics_that_do_not_override_it() {
     assert!(accepts(&node, "t") && accepts(&node, "new"));
 }
 
-#[test]
+#[scenario]
 fn rejections_name_the_reason() {
     let node = Node::with_topic(&[("duolog.replication", "async")]);
     for (key, value, expected) in [

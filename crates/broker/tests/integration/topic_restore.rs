@@ -9,6 +9,7 @@ use duolog_broker::api::{Acks, ProducePartition};
 use duolog_broker::{Broker, BrokerError};
 use duolog_record::{BatchBuilder, Compression, Record, RecordBatch, RecordHeader};
 use duolog_replication::backup;
+use duolog_simulator::scenario;
 use duolog_state::command::{Command, TransactionAction, TransactionCommand, TransactionUpdate};
 use duolog_state::rows::Participant;
 use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, tier, topic_ref, until};
@@ -83,7 +84,7 @@ fn key_of_pack(node: &TestNode, summary: &BackupSummary) -> String {
     bucket.objects(&summary.prefix).key(manifest.group(DATA_GROUP).unwrap().packs[0].object.id)
 }
 
-#[test]
+#[scenario]
 fn a_compacted_topic_keeps_its_records_and_configs_and_closes_its_gaps() {
     let node = TestNode::start_with(&|settings, _| settings.compaction_check_interval = Duration::from_millis(20));
     let configs = [
@@ -111,7 +112,7 @@ fn a_compacted_topic_keeps_its_records_and_configs_and_closes_its_gaps() {
     assert_eq!((restored.partitions.len(), Vec::from_iter(restored.config.explicit())), (3, configs.to_vec()));
 }
 
-#[test]
+#[scenario]
 fn tiered_and_local_records_are_joined_from_the_log_start() {
     let node = TestNode::start_with(&|settings, _| settings.retention_check_interval = Duration::from_millis(20));
     node.create_topic("t", 1, &[("retention.ms", "-1")]);
@@ -126,7 +127,7 @@ fn tiered_and_local_records_are_joined_from_the_log_start() {
     assert_eq!(values(&node.run(read(&node, "new", 0)).unwrap()), ["tiered", "in both", "local"]);
 }
 
-#[test]
+#[scenario]
 fn an_accepted_loss_restores_every_record_that_has_a_copy_and_lists_the_others() {
     let node = TestNode::start_with(&|settings, _| settings.retention_check_interval = Duration::from_millis(20));
     node.create_topic("t", 1, &[("retention.ms", "-1")]);
@@ -187,7 +188,7 @@ fn commit_without_marker(node: &Node, producer: ProducerIdentity) {
     node.runtime.block_on(group.propose_command(command, FlushPolicy::Now)).unwrap();
 }
 
-#[test]
+#[scenario]
 fn only_committed_and_delivered_records_are_restored() {
     let node = Node::start_with(|_, options| options.bucket = Arc::new(MemoryStore::default()).bucket());
     node.create_topic("t", &[("message.type", "MIXED")]);
@@ -219,7 +220,7 @@ fn only_committed_and_delivered_records_are_restored() {
     assert_eq!(std::fs::read_dir(node.dir.path().join("topic-restore")).unwrap().count(), 0);
 }
 
-#[test]
+#[scenario]
 fn a_failed_restore_leaves_no_topic() {
     let node = TestNode::start_with(&|settings, _| settings.delete_topics = false);
     node.create_topic("t", 1, &[("duolog.deletion.protection", "true")]);
@@ -236,7 +237,7 @@ fn a_failed_restore_leaves_no_topic() {
     assert_eq!(node.metadata().topic(&topic_ref("new")), Err(BrokerError::UnknownTopic("new".to_owned())));
 }
 
-#[test]
+#[scenario]
 fn a_batch_whose_leader_dies_before_the_response_is_restored_once_in_another_cluster() {
     let store = Arc::new(MemoryStore::default());
     let source = TestNode::start_with(&|_, options| options.bucket = store.bucket());
@@ -252,7 +253,7 @@ fn a_batch_whose_leader_dies_before_the_response_is_restored_once_in_another_clu
         |node: &TestNode| node.replication().group(DATA_GROUP).unwrap().log().last().map(|(_, index)| index.0);
     let start = || followers[0].run(followers[0].bucket().start_job(request(&backup, "t", "new"))).unwrap();
     let mut before = None;
-    let job = store.interrupt(pack_request, start, || {
+    let job = store.interrupt(pack_request, async { start() }, || {
         until("the incomplete topic rejects clients", || {
             let request = vec![ProducePartition { topic: topic_ref("new"), partition: 0, records: batch("intruder") }];
             matches!(

@@ -1,12 +1,12 @@
 //! Partition placement, and when partitions are reported to exist.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::{Node, TIMEOUT, until};
+use crate::common::{Node, TIMEOUT};
 use duolog_broker::BrokerError;
 use duolog_broker::api::{ConfigChange, ConfigEdit, NewPartitions, NewTopic, TopicRef};
-use duolog_commit_log::SimDisk;
+use duolog_simulator::{DiskTiming, scenario};
+use duolog_test_broker::eventually;
 use duolog_types::BrokerGroupId;
 
 impl Node {
@@ -16,7 +16,7 @@ impl Node {
 }
 
 /// In another broker group the leader epoch could be lower, which librdkafka treats as stale.
-#[test]
+#[scenario]
 fn recreated_topic_keeps_its_placement() {
     let node = Node::start();
     let topic = TopicRef::Name("t".to_owned());
@@ -31,7 +31,7 @@ fn recreated_topic_keeps_its_placement() {
 }
 
 /// Both edits are planned on the same version of the topic, so the second one is planned again.
-#[test]
+#[scenario]
 fn conflicting_edits_of_one_request_all_apply() {
     let node = Node::with_topic(&[]);
     let configs = [("retention.bytes", "5"), ("retention.ms", "7")];
@@ -51,33 +51,35 @@ fn conflicting_edits_of_one_request_all_apply() {
 fn request_twice(
     prepare: impl FnOnce(&Node),
     partitions: usize,
-    request: impl Fn(&Node) -> Result<(), BrokerError> + Sync,
+    request: impl AsyncFn(&Node) -> Result<(), BrokerError>,
 ) -> BrokerError {
-    let disk = SimDisk::new();
-    let node = Node::start_with(|_, options| options.disk = Arc::new(disk.process()));
+    let disk = DiskTiming::default();
+    let node = Node::start_with(|_, options| options.log.driver = disk.driver());
     prepare(&node);
     let topic = TopicRef::Name("t".to_owned());
     let replicas = [0, 1, 2].map(|id| node.broker.replication().group(BrokerGroupId(id)).unwrap());
     let before = replicas.each_ref().map(|replica| replica.log().last());
     // The hosting groups are one flush behind the catalog.
-    disk.set_flush_delay(Duration::from_millis(200));
-    let rejection = std::thread::scope(|scope| {
-        scope.spawn(|| request(&node).unwrap());
-        until("the catalog has it", || {
+    disk.slow_down(Duration::from_millis(200));
+    let second = async {
+        eventually("the catalog has it", || {
             node.broker.metadata().topic(&topic).is_ok_and(|view| view.partitions.len() == partitions)
-        });
-        let rejection = request(&node).unwrap_err();
+        })
+        .await;
+        let rejection = request(&node).await.unwrap_err();
         let hosts = node.hosts(&topic);
         for (replica, before) in replicas.iter().zip(before).filter(|(replica, _)| hosts.contains(&replica.id())) {
             assert!(replica.log().flushed() > before, "{rejection:?} before broker group {} had it", replica.id());
         }
         rejection
-    });
+    };
+    let (first, rejection) = node.runtime.block_on(async { tokio::join!(request(&node), second) });
+    first.unwrap();
     node.stop();
     rejection
 }
 
-#[test]
+#[scenario]
 fn topic_exists_error_waits_for_broker_groups() {
     let topic = NewTopic {
         name: "t".to_owned(),
@@ -86,21 +88,18 @@ fn topic_exists_error_waits_for_broker_groups() {
         assignments: Vec::new(),
         configs: Vec::new(),
     };
-    let create = |node: &Node| {
-        node.runtime
-            .block_on(node.broker.controller().create_topics(vec![topic.clone()], TIMEOUT, false))
-            .remove(0)
-            .map(drop)
+    let create = async |node: &Node| {
+        node.broker.controller().create_topics(vec![topic.clone()], TIMEOUT, false).await.remove(0).map(drop)
     };
     let rejection = request_twice(|_| {}, 3, create);
     assert!(matches!(rejection, BrokerError::TopicExists(_)), "{rejection:?}");
 }
 
-#[test]
+#[scenario]
 fn partitions_exist_error_waits_for_broker_groups() {
     let more = NewPartitions { topic: "t".to_owned(), count: 3, assignments: Vec::new() };
-    let grow = |node: &Node| {
-        node.runtime.block_on(node.broker.controller().create_partitions(vec![more.clone()], TIMEOUT, false)).remove(0)
+    let grow = async |node: &Node| {
+        node.broker.controller().create_partitions(vec![more.clone()], TIMEOUT, false).await.remove(0)
     };
     let rejection = request_twice(|node| node.create_topic_of("t", 1, &[]), 3, grow);
     assert!(matches!(rejection, BrokerError::InvalidPartitions(_)), "{rejection:?}");

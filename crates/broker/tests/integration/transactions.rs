@@ -9,6 +9,7 @@ use duolog_broker::api::{
     TransactionalProducer,
 };
 use duolog_record::{BatchBuilder, RecordBatch, RecordHeader};
+use duolog_simulator::scenario;
 use duolog_types::TransactionOutcome::{Abort, Commit};
 use duolog_types::TransactionVersion::{V1, V2};
 use duolog_types::{
@@ -173,7 +174,7 @@ fn rejected<T>(error: TransactionError) -> Result<T, BrokerError> {
     Err(error.into())
 }
 
-#[test]
+#[scenario]
 fn records_and_offsets_appear_together_or_not_at_all() {
     for version in [V1, V2] {
         let node = Node::with_topic(&[]);
@@ -191,7 +192,7 @@ fn records_and_offsets_appear_together_or_not_at_all() {
     }
 }
 
-#[test]
+#[scenario]
 fn open_transaction_survives_a_restart() {
     let node = Node::with_topic(&[]);
     let mut producer = Producer::new(&node, "p", V2, 600_000);
@@ -203,7 +204,7 @@ fn open_transaction_survives_a_restart() {
     assert_visible(&node, &["before", "after"]);
 }
 
-#[test]
+#[scenario]
 fn rocketmq_consumers_read_committed() {
     let node = Node::with_topic(&[]);
     let (mut first, mut second) = (Producer::new(&node, "a", V2, 60_000), Producer::new(&node, "b", V2, 60_000));
@@ -222,7 +223,7 @@ fn rocketmq_consumers_read_committed() {
     assert_eq!(pull().records.iter().map(|record| record.offset.0).collect::<Vec<_>>(), [1, 2]);
 }
 
-#[test]
+#[scenario]
 fn share_group_that_reads_committed_acquires_no_aborted_record() {
     let node = Node::with_topic(&[]);
     node.configure(&[("share.auto.offset.reset", "earliest"), ("share.isolation.level", "read_committed")]).unwrap();
@@ -235,7 +236,7 @@ fn share_group_that_reads_committed_acquires_no_aborted_record() {
 }
 
 /// Only an acknowledgement without a quorum has a lease.
-#[test]
+#[scenario]
 fn transactional_batch_waits_for_a_quorum_in_an_async_topic() {
     let node = Node::with_topic(&[("duolog.replication", "async")]);
     let plain = ProducePartition { topic: topic(), partition: 0, records: batch_at(TimestampMs(1), b"plain") };
@@ -247,7 +248,7 @@ fn transactional_batch_waits_for_a_quorum_in_an_async_topic() {
     assert_eq!(node.runtime.block_on(produce).remove(0).unwrap().lease, None);
 }
 
-#[test]
+#[scenario]
 fn pipelined_batches_wait_for_the_join_in_order() {
     let node = Node::with_topic(&[]);
     let producer = Producer::new(&node, "p", V2, 60_000);
@@ -261,7 +262,7 @@ fn pipelined_batches_wait_for_the_join_in_order() {
     );
 }
 
-#[test]
+#[scenario]
 fn timeout_successor_and_operator_abort_everything_and_fence() {
     let node = Node::with_topic(&[]);
     for cause in ["timeout", "successor", "operator"] {
@@ -294,7 +295,7 @@ fn timeout_successor_and_operator_abort_everything_and_fence() {
     assert_visible(&node, &["last"]);
 }
 
-#[test]
+#[scenario]
 fn commit_that_was_sent_later_wins() {
     let node = Node::with_topic(&[]);
     let mut producer = Producer::new(&node, "p", V2, 60_000);
@@ -305,7 +306,7 @@ fn commit_that_was_sent_later_wins() {
     assert_eq!(offset(&node), (Some(7), false));
 }
 
-#[test]
+#[scenario]
 fn deleted_topic_and_group_do_not_block_the_end() {
     let node = Node::with_topic(&[]);
     let mut producer = Producer::new(&node, "p", V2, 60_000);
@@ -316,7 +317,7 @@ fn deleted_topic_and_group_do_not_block_the_end() {
     assert_eq!(node.runtime.block_on(node.broker.groups().fetch_offsets(group(), None)), Ok(Vec::new()));
 }
 
-#[test]
+#[scenario]
 fn bad_input_is_rejected_and_stores_nothing() {
     let node = Node::with_topic(&[("message.type", "MIXED")]);
     let init = |timeout_ms| {
@@ -362,7 +363,7 @@ fn soon() -> u128 {
     std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() + 60_000
 }
 
-#[test]
+#[scenario]
 fn idle_ids_expire_but_a_producer_with_an_open_transaction_does_not() {
     let node = Node::start_with(|settings, _| {
         (settings.producer_id_expiration, settings.producer_id_expiration_check_interval) =

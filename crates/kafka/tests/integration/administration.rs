@@ -2,12 +2,13 @@
 //!
 //! The expected values are Kafka's.
 
-use std::sync::Arc;
+use std::rc::Rc;
 
 use crate::support::groups::{SUBSCRIPTION, simple_commit, stable_group};
 use crate::support::names::{group, name, text};
 use crate::support::transactions::Producer;
 use crate::support::{Client, EPOCH, TestNode, TestServer, batch, configured_node, eventually, three_nodes, topic_ref};
+use duolog_simulator::scenario;
 use duolog_types::{Acl, AclOperation, AclResourceType, BrokerGroupId, NodeId};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -37,7 +38,7 @@ async fn with_groups() -> (TestServer, Client) {
     (server, client)
 }
 
-#[tokio::test]
+#[scenario]
 async fn groups_are_listed_by_state_and_type() {
     let (server, mut client) = with_groups().await;
     for version in 0..=5 {
@@ -63,7 +64,7 @@ async fn groups_are_listed_by_state_and_type() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn groups_are_described_and_unknown_ones_are_dead() {
     let (server, mut client) = with_groups().await;
     for version in 0..=6 {
@@ -89,7 +90,7 @@ async fn groups_are_described_and_unknown_ones_are_dead() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn groups_and_offsets_are_deleted_one_by_one() {
     let (server, mut client) = with_groups().await;
     for version in 0..=2 {
@@ -118,7 +119,7 @@ async fn groups_and_offsets_are_deleted_one_by_one() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn acls_are_created_found_and_deleted_only_with_authorization() {
     let node = TestNode::start_with(&|settings, _| settings.authorization_enabled = true);
     node.grant("ANONYMOUS", AclResourceType::Cluster, Acl::CLUSTER_NAME, AclOperation::Alter);
@@ -188,7 +189,7 @@ async fn acls_are_created_found_and_deleted_only_with_authorization() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn records_are_deleted_up_to_an_offset_or_to_the_high_watermark() {
     let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 1)).await;
     let out_of_range = (-1, code(ResponseError::OffsetOutOfRange));
@@ -215,9 +216,9 @@ async fn records_are_deleted_up_to_an_offset_or_to_the_high_watermark() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn partitions_are_created_unless_only_validated() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 2));
+    let broker = Rc::new(TestNode::start().with_topic("t", 2));
     let (server, mut client) = TestServer::with_client(broker).await;
     let topic = |topic: &str, count: i32| {
         CreatePartitionsTopic::default().with_name(name(topic)).with_count(count).with_assignments(None)
@@ -247,7 +248,7 @@ async fn partitions_are_created_unless_only_validated() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn alter_configs_replaces_all_and_broker_configs_are_read_only() {
     let (server, mut client) = TestServer::with_client(configured_node()).await;
     let config =
@@ -306,7 +307,7 @@ async fn alter_configs_replaces_all_and_broker_configs_are_read_only() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn log_dirs_and_producers_are_described() {
     let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 2).with_topic("u", 1)).await;
     let records = batch("records");
@@ -352,7 +353,7 @@ async fn log_dirs_and_producers_are_described() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn leaders_are_elected_only_where_needed() {
     let [node, second, stopping] = TestNode::cluster(&|_, options| options.broker_groups = 4);
     node.create_topic_on("t", &[0, 1, 2], &[]);
@@ -390,7 +391,7 @@ async fn leaders_are_elected_only_where_needed() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn the_system_group_is_kafkas_metadata_quorum() {
     let [_controller, _leader, node] = three_nodes();
     let (server, mut client) = TestServer::with_client(node).await;
@@ -413,7 +414,7 @@ async fn the_system_group_is_kafkas_metadata_quorum() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn lists_config_resources_and_no_reassignments() {
     let [_controller, _leader, node] = three_nodes();
     node.create_topic("t", 1, &[]);
@@ -436,7 +437,7 @@ async fn lists_config_resources_and_no_reassignments() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn no_op_reassignment_is_accepted() {
     let [_controller, _leader, node] = three_nodes();
     node.create_topic("t", 2, &[]);
@@ -472,7 +473,7 @@ async fn no_op_reassignment_is_accepted() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn names_of_kafkas_internal_topics_are_reserved() {
     let node = TestNode::start_with(&|settings, _| settings.auto_create_topics = true);
     let (server, mut client) = TestServer::with_client(node).await;
@@ -496,7 +497,7 @@ async fn names_of_kafkas_internal_topics_are_reserved() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn topic_with_a_lower_factor_lists_its_true_replicas() {
     let [node, _leader, _other] = three_nodes();
     let (server, mut client) = TestServer::with_client(node).await;

@@ -3,9 +3,10 @@
 //! Expected values are Kafka's.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::rc::Rc;
 
 use duolog_record::{BatchBuilder, Compression};
+use duolog_simulator::scenario;
 use duolog_types::{NodeId, TimestampMs};
 
 use crate::support::names::{name, text, uuid};
@@ -57,7 +58,7 @@ fn fetch(version: i16, broker: &TestNode, topic: &str, offset: i64) -> FetchRequ
     FetchRequest::default().with_max_bytes(1 << 20).with_session_epoch(-1).with_topics(vec![data])
 }
 
-#[tokio::test]
+#[scenario]
 async fn api_versions_advertises_the_table_in_every_version() {
     let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     for version in 0..=4 {
@@ -75,7 +76,7 @@ async fn api_versions_advertises_the_table_in_every_version() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn metadata_by_name_by_id_all_none_and_on_first_use() {
     let [broker, _leader, offline] = three_nodes();
     broker.create_topic("a", 2, &[]);
@@ -148,9 +149,9 @@ async fn metadata_by_name_by_id_all_none_and_on_first_use() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn produce_and_fetch_in_every_version() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 1));
+    let broker = Rc::new(TestNode::start().with_topic("t", 1));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     for (offset, version) in (3..=13).enumerate() {
         let response = client.call(version, produce(version, &broker, "t", 0, Some(b"records"))).await;
@@ -179,9 +180,9 @@ async fn produce_and_fetch_in_every_version() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn fetch_session_returns_only_changes() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 2));
+    let broker = Rc::new(TestNode::start().with_topic("t", 2));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     for (offset, version) in (0_i64..).zip([7, 12, 13, 18]) {
         let mut full = fetch(version, &broker, "t", offset).with_session_epoch(0);
@@ -209,7 +210,7 @@ async fn fetch_session_returns_only_changes() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn not_leader_error_includes_leader_hint_in_newer_versions() {
     let [broker, _leader, _other] = three_nodes();
     broker.create_topic("elsewhere", 1, &[]);
@@ -244,9 +245,9 @@ async fn not_leader_error_includes_leader_hint_in_newer_versions() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn produce_rejects_what_kafka_rejects() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 1));
+    let broker = Rc::new(TestNode::start().with_topic("t", 1));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let good = || produce(9, &broker, "t", 0, Some(b"r"));
     let of_batch = |mut builder: BatchBuilder| {
@@ -273,9 +274,9 @@ async fn produce_rejects_what_kafka_rejects() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn fetch_creates_session_on_request_and_reports_divergence() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 1));
+    let broker = Rc::new(TestNode::start().with_topic("t", 1));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let not_found = ResponseError::FetchSessionIdNotFound.code();
     for (session_id, session_epoch, expected) in
@@ -296,9 +297,9 @@ async fn fetch_creates_session_on_request_and_reports_divergence() {
 }
 
 /// The Java consumer fails when Fetch returns LEADER_NOT_AVAILABLE.
-#[tokio::test]
+#[scenario]
 async fn fetch_without_leader_returns_retriable_error() {
-    let broker = Arc::new(TestNode::isolated(&|_, _| {}));
+    let broker = Rc::new(TestNode::isolated(&|_, _| {}));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     for version in 4..=18 {
         let response = client.call(version, fetch(version, &broker, "leaderless", 0)).await;
@@ -308,9 +309,9 @@ async fn fetch_without_leader_returns_retriable_error() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn list_offsets_and_leader_epochs() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 1));
+    let broker = Rc::new(TestNode::start().with_topic("t", 1));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     client.call(9, produce(9, &broker, "t", 0, Some(b"r"))).await;
     let unsupported = ResponseError::UnsupportedVersion.code();
@@ -345,7 +346,7 @@ async fn list_offsets_and_leader_epochs() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn idempotent_producer_always_gets_a_new_id() {
     let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     let mut ids = BTreeSet::from([-1, 999_999]);
@@ -365,9 +366,9 @@ async fn idempotent_producer_always_gets_a_new_id() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn topics_are_created_and_deleted() {
-    let broker = Arc::new(TestNode::start());
+    let broker = Rc::new(TestNode::start());
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let topic =
         |n: &str| CreatableTopic::default().with_name(name(n)).with_num_partitions(2).with_replication_factor(-1);
@@ -434,7 +435,7 @@ async fn topics_are_created_and_deleted() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn configs_are_described_and_altered() {
     let (server, mut client) = TestServer::with_client(configured_node()).await;
     let resource =
@@ -488,7 +489,7 @@ async fn configs_are_described_and_altered() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn the_cluster_is_described() {
     let [_controller, _leader, node] = three_nodes();
     let (server, mut client) = TestServer::with_client(node).await;
@@ -504,7 +505,7 @@ async fn the_cluster_is_described() {
 }
 
 /// Node 1 is unreachable. Admin clients would query its groups and fail; librdkafka must still see it.
-#[tokio::test]
+#[scenario]
 async fn only_librdkafka_sees_dead_nodes_that_do_not_lead() {
     let nodes = TestNode::cluster(&|_, options| {
         // No election replaces the leader during the checks. A failed first election is still repeated within `TIMEOUT`.
@@ -537,7 +538,7 @@ async fn only_librdkafka_sees_dead_nodes_that_do_not_lead() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn topic_partitions_are_paginated() {
     let (server, mut client) =
         TestServer::with_client(TestNode::start().with_topic("a", 3).with_topic("b", 2).with_topic("c", 1)).await;

@@ -2,6 +2,7 @@
 
 use crate::support::names::{group, name, text};
 use crate::support::{TestNode, TestServer};
+use duolog_simulator::scenario;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -26,7 +27,7 @@ fn resource(kind: i8, name: &str) -> DescribeConfigsResource {
         .with_configuration_keys(None)
 }
 
-#[tokio::test]
+#[scenario]
 async fn describe_requests_are_deduplicated() {
     let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 2)).await;
 
@@ -57,7 +58,7 @@ async fn describe_requests_are_deduplicated() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn offsets_of_a_partition_are_fetched_once() {
     let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 2)).await;
     for version in 1..=7 {
@@ -88,7 +89,7 @@ async fn offsets_of_a_partition_are_fetched_once() {
 }
 
 /// Writes and fetches are deduplicated too.
-#[tokio::test]
+#[scenario]
 async fn partition_operations_are_deduplicated() {
     let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 3)).await;
 
@@ -120,7 +121,7 @@ async fn partition_operations_are_deduplicated() {
 }
 
 /// A waiting fetch holds all of its partitions in memory.
-#[tokio::test]
+#[scenario]
 async fn records_of_a_partition_are_fetched_once() {
     let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 2)).await;
     let topic = |partitions: &[i32]| {
@@ -135,7 +136,7 @@ async fn records_of_a_partition_are_fetched_once() {
 }
 
 /// Any name resolves to a full group config, so names alone could request gigabytes.
-#[tokio::test]
+#[scenario]
 async fn describe_response_size_is_limited() {
     let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     let resources: Vec<_> = (0..40_000).map(|number| resource(GROUP, &number.to_string())).collect();

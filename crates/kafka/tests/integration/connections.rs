@@ -1,6 +1,6 @@
 //! Order, limits and rejections of a connection, over a real socket.
 
-use std::sync::Arc;
+use std::rc::Rc;
 use std::time::Duration;
 
 use crate::support::groups::{join, member_count};
@@ -8,6 +8,7 @@ use crate::support::names::text;
 use crate::support::{TestNode, TestServer, batch, eventually, frame, values};
 use bytes::{BufMut, Bytes, BytesMut};
 use duolog_kafka::KafkaConfig;
+use duolog_simulator::scenario;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -41,9 +42,9 @@ async fn stored(server: &TestServer) -> Vec<Bytes> {
     values(&server.client().await.call(12, long_poll(0, 0)).await.responses[0].partitions[0].records)
 }
 
-#[tokio::test]
+#[scenario]
 async fn produces_are_enqueued_in_order_without_waiting_for_acknowledgements() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 1));
+    let broker = Rc::new(TestNode::start().with_topic("t", 1));
     broker.disk.hold_flushes();
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let expected: Vec<Bytes> = (0..5).map(|i| Bytes::from(format!("records {i}"))).collect();
@@ -60,9 +61,9 @@ async fn produces_are_enqueued_in_order_without_waiting_for_acknowledgements() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn a_partition_is_produced_to_once_in_a_request() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 1));
+    let broker = Rc::new(TestNode::start().with_topic("t", 1));
     let server = TestServer::start(broker.clone()).await;
     let data = |records: &'static str| PartitionProduceData::default().with_index(0).with_records(Some(batch(records)));
     let topic = TopicProduceData::default().with_name(TopicName(T)).with_partition_data(vec![data("a"), data("b")]);
@@ -75,9 +76,9 @@ async fn a_partition_is_produced_to_once_in_a_request() {
 }
 
 /// A paused leader resumes with queued responses. Those that depend on its lease are checked again.
-#[tokio::test]
+#[scenario]
 async fn queued_ack_is_reconfirmed_before_write() {
-    let [broker, _follower] = TestNode::cluster(&|_, _| {}).map(Arc::new);
+    let [broker, _follower] = TestNode::cluster(&|_, _| {}).map(Rc::new);
     broker.create_topic("t", 2, &[("duolog.replication", "async")]);
     let server = TestServer::start(broker.clone()).await;
     let (mut client, mut other) = (server.client().await, server.client().await);
@@ -100,9 +101,9 @@ async fn queued_ack_is_reconfirmed_before_write() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn long_poll_delays_responses_but_not_processing() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 1));
+    let broker = Rc::new(TestNode::start().with_topic("t", 1));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let poll = client.send(12, &long_poll(0, 600_000)).await;
     let metadata = client.send(9, &MetadataRequest::default().with_topics(None)).await;
@@ -115,9 +116,9 @@ async fn long_poll_delays_responses_but_not_processing() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn pending_responses_limit_request_reads() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 1));
+    let broker = Rc::new(TestNode::start().with_topic("t", 1));
     broker.disk.hold_flushes();
     let config = KafkaConfig { pending_responses_max: 4, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
@@ -142,9 +143,9 @@ async fn pending_responses_limit_request_reads() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn acks_0_has_no_response_and_closes_on_error() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 1));
+    let broker = Rc::new(TestNode::start().with_topic("t", 1));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     client.send(9, &produce(0, 0, "silent")).await;
     let requested = client.send(9, &produce(1, 0, "served")).await;
@@ -154,7 +155,7 @@ async fn acks_0_has_no_response_and_closes_on_error() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn an_unknown_version_of_api_versions_gets_version_0() {
     let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     for version in [5_i16, 6, 32_767, -1] {
@@ -174,7 +175,7 @@ async fn an_unknown_version_of_api_versions_gets_version_0() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn produce_below_version_3_gets_an_error() {
     let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     for (version, tail) in [(0_i16, 0), (1, 4), (2, 12)] {
@@ -194,7 +195,7 @@ async fn produce_below_version_3_gets_an_error() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn malformed_request_closes_connection() {
     let config = KafkaConfig { frame_bytes_max: 1_000, frame_timeout_ms: 50, ..KafkaConfig::default() };
     let server = TestServer::start_with(TestNode::start(), config).await;
@@ -222,9 +223,9 @@ async fn malformed_request_closes_connection() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn one_request_larger_than_memory_pool_is_accepted() {
-    let broker = Arc::new(TestNode::start());
+    let broker = Rc::new(TestNode::start());
     broker.create_topic("t", 1, &[("max.message.bytes", "4000000")]);
     let config = KafkaConfig { request_budget_bytes: 1_000, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
@@ -245,11 +246,11 @@ fn large_poll() -> FetchRequest {
 /// The budget fits one request, but not two.
 const SMALL_BUDGET: usize = 4_000;
 
-#[tokio::test]
+#[scenario]
 async fn waiting_requests_hold_no_memory_permit() {
     const COUNT: usize = 20;
     let node = TestNode::start_with(&|settings, _| settings.group_initial_rebalance_delay = Duration::from_secs(600));
-    let broker = Arc::new(node.with_topic("t", 1));
+    let broker = Rc::new(node.with_topic("t", 1));
     let config = KafkaConfig { request_budget_bytes: SMALL_BUDGET, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
     let protocol = JoinGroupRequestProtocol::default().with_name(text("range")).with_metadata(vec![7_u8; 2_000].into());
@@ -269,9 +270,9 @@ async fn waiting_requests_hold_no_memory_permit() {
 }
 
 /// Each produce needs the permit of the one before, whose response cannot be written yet.
-#[tokio::test]
+#[scenario]
 async fn produces_complete_behind_a_long_poll() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 2));
+    let broker = Rc::new(TestNode::start().with_topic("t", 2));
     let config = KafkaConfig { request_budget_bytes: SMALL_BUDGET, shutdown_grace_ms: 1, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
     let mut client = server.client().await;
@@ -284,9 +285,9 @@ async fn produces_complete_behind_a_long_poll() {
 }
 
 /// A queued fetch keeps its whole frame in memory.
-#[tokio::test]
+#[scenario]
 async fn queued_fetch_holds_memory_permit() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 1));
+    let broker = Rc::new(TestNode::start().with_topic("t", 1));
     let config = KafkaConfig { request_budget_bytes: SMALL_BUDGET, shutdown_grace_ms: 1, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker, config).await;
     let mut client = server.client().await;
@@ -299,9 +300,9 @@ async fn queued_fetch_holds_memory_permit() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn idle_connections_are_closed_and_waiting_ones_are_not() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 1));
+    let broker = Rc::new(TestNode::start().with_topic("t", 1));
     let config = KafkaConfig { idle_timeout_ms: 30, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
     // On a busy machine, a connection may become idle before its first request is read.
@@ -325,7 +326,7 @@ async fn idle_connections_are_closed_and_waiting_ones_are_not() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn disconnect_releases_resources() {
     let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 1)).await;
     client.send(12, &long_poll(0, 600_000)).await;
@@ -335,7 +336,7 @@ async fn disconnect_releases_resources() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn responses_preceding_error_are_written() {
     let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     let mut bytes = frame(0, 1, &ApiVersionsRequest::default()).to_vec();
@@ -346,9 +347,9 @@ async fn responses_preceding_error_are_written() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn shutdown_writes_pending_responses_until_timeout() {
-    let broker = Arc::new(TestNode::start().with_topic("t", 1));
+    let broker = Rc::new(TestNode::start().with_topic("t", 1));
     let config = KafkaConfig { shutdown_grace_ms: 3_000, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
     let (mut served, mut parked) = (server.client().await, server.client().await);

@@ -1,6 +1,7 @@
 //! The APIs of KIP-848 in every version.
 
 use duolog_broker::api::{ConfigEdit, GroupId};
+use duolog_simulator::scenario;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{ConsumerGroupDescribeRequest, OffsetFetchRequest};
@@ -19,7 +20,7 @@ fn assigning_node() -> TestNode {
     node
 }
 
-#[tokio::test]
+#[scenario]
 async fn only_version_0_gets_a_member_id() {
     let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     assert!(!client.call(0, consumer_join("g", "")).await.member_id.unwrap().is_empty());
@@ -28,7 +29,7 @@ async fn only_version_0_gets_a_member_id() {
 }
 
 /// A member advances to the next epoch only when it reports that it has revoked a partition.
-#[tokio::test]
+#[scenario]
 async fn heartbeat_carries_assigned_and_owned_partitions() {
     let (server, mut client) = TestServer::with_client(assigning_node()).await;
     let topic = uuid(&server.node, "t");
@@ -48,7 +49,7 @@ async fn heartbeat_carries_assigned_and_owned_partitions() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn describe_names_the_topics_of_both_assignments() {
     let (server, mut client) = TestServer::with_client(assigning_node()).await;
     stable_group(&mut client, "g").await;
@@ -69,7 +70,7 @@ async fn describe_names_the_topics_of_both_assignments() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn offset_fetch_checks_the_epoch_of_a_named_member() {
     let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     let current = client.call(1, consumer_join("modern", "m")).await.member_epoch;

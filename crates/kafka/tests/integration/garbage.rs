@@ -1,10 +1,11 @@
 //! Fuzz test: after random bytes the server neither panics nor hangs, and serves the next client.
 
-use std::sync::Arc;
+use std::rc::Rc;
 
 use crate::support::{TestNode, TestServer};
 use bytes::{BufMut, BytesMut};
 use duolog_kafka::{KafkaConfig, supported_apis};
+use duolog_simulator::{Executor, scenario};
 use kafka_protocol::messages::ApiVersionsRequest;
 use proptest::prelude::*;
 use tokio::io::AsyncWriteExt;
@@ -26,10 +27,10 @@ fn garbage() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![prop::collection::vec(any::<u8>(), 0..300), frame]
 }
 
-#[test]
+#[scenario]
 fn next_client_is_served_after_garbage() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let node = Arc::new(TestNode::start().with_topic("t", 1));
+    let runtime = Executor::of_test();
+    let node = Rc::new(TestNode::start().with_topic("t", 1));
     let cases = ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() };
     proptest!(cases, |(writes in prop::collection::vec(garbage(), 1..4))| {
         runtime.block_on(async {

@@ -5,6 +5,7 @@
 use crate::support::groups::{SUBSCRIPTION, join, member_count, simple_commit, stable_group, sync};
 use crate::support::names::{group, name, text};
 use crate::support::{Client, EPOCH, TestNode, TestServer, batch, eventually};
+use duolog_simulator::scenario;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -16,7 +17,7 @@ use kafka_protocol::protocol::StrBytes;
 
 const ILLEGAL_GENERATION: i16 = 22;
 
-#[tokio::test]
+#[scenario]
 async fn members_join_in_every_version() {
     let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     for version in 0..=9 {
@@ -47,7 +48,7 @@ async fn members_join_in_every_version() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn members_sync_and_heartbeat_in_every_version() {
     let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     for version in 0..=5 {
@@ -71,7 +72,7 @@ async fn members_sync_and_heartbeat_in_every_version() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn members_leave_in_every_version() {
     let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     let (unknown, fenced) = (ResponseError::UnknownMemberId.code(), ResponseError::FencedInstanceId.code());
@@ -137,7 +138,7 @@ fn commit(version: i16, member: &str, generation: i32) -> OffsetCommitRequest {
         ])
 }
 
-#[tokio::test]
+#[scenario]
 async fn offsets_are_committed_in_every_version() {
     let (server, mut client, member) = with_member().await;
     let unknown = ResponseError::UnknownTopicOrPartition.code();
@@ -211,7 +212,7 @@ pub async fn fetch(
     (response.error_code, responses.collect())
 }
 
-#[tokio::test]
+#[scenario]
 async fn offset_fetch_sees_preceding_commit() {
     let (server, mut client, member) = with_member().await;
     server.node.disk.hold_flushes();
@@ -226,7 +227,7 @@ async fn offset_fetch_sees_preceding_commit() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn rejoin_waits_for_preceding_commits() {
     let (server, mut client, member) = with_member().await;
     server.node.disk.hold_flushes();
@@ -242,7 +243,7 @@ async fn rejoin_waits_for_preceding_commits() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn commit_and_leave_complete_after_early_disconnect() {
     let (server, mut client, member) = with_member().await;
     server.node.disk.hold_flushes();
@@ -261,7 +262,7 @@ async fn commit_and_leave_complete_after_early_disconnect() {
 }
 
 /// The member may have committed more over another connection.
-#[tokio::test]
+#[scenario]
 async fn queued_commits_are_dropped_on_disconnect() {
     let (server, mut client, member) = with_member().await;
     server.node.disk.hold_flushes();
@@ -280,7 +281,7 @@ async fn queued_commits_are_dropped_on_disconnect() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn committed_offsets_are_fetched_in_every_version() {
     let (server, mut client, member) = with_member().await;
     client.call(9, commit(9, &member, 1)).await;

@@ -1,5 +1,6 @@
 //! What clients learn of a replica that responds but does not keep up.
 
+use duolog_simulator::scenario;
 use duolog_types::NodeId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -20,7 +21,7 @@ async fn offset_lags(client: &mut Client) -> Vec<i64> {
     response.results[0].topics.iter().map(|topic| topic.partitions[0].offset_lag).collect()
 }
 
-#[tokio::test]
+#[scenario]
 async fn stalled_replica_is_out_of_sync_on_every_node_until_it_has_caught_up() {
     let nodes = three_nodes();
     let [_, leader, stalled] = &nodes;

@@ -1,6 +1,6 @@
 //! SASL, re-authentication and revocation on a connection, and the SCRAM admin APIs.
 
-use std::sync::Arc;
+use std::rc::Rc;
 use std::time::Duration;
 
 use duolog_broker::UserEdit;
@@ -8,6 +8,7 @@ use duolog_frontend::config::ListenerConfig;
 use duolog_kafka::KafkaConfig;
 use duolog_security::sasl::{ClientExchange, Mechanism};
 use duolog_security::scram;
+use duolog_simulator::scenario;
 use duolog_types::{Password, ScramMechanism, User, UserStatus};
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -21,8 +22,8 @@ use crate::support::{Client, TestNode, TestServer, frame};
 
 const PASSWORD: &str = "a-good-password";
 
-async fn start(config: KafkaConfig) -> (TestServer, Arc<TestNode>) {
-    let broker = Arc::new(TestNode::start());
+async fn start(config: KafkaConfig) -> (TestServer, Rc<TestNode>) {
+    let broker = Rc::new(TestNode::start());
     let user = User { scram: scram::verifiers(&Password::new(PASSWORD).unwrap()), ..User::default() };
     for name in ["ann", "bob"] {
         broker.set_user(name, Some(user.clone()));
@@ -62,7 +63,7 @@ async fn wait_until_closed(client: &mut Client) {
     timeout(Duration::from_secs(30), closed).await.expect("the connection is closed");
 }
 
-#[tokio::test]
+#[scenario]
 async fn login_succeeds_or_fails_without_revealing_the_user() {
     let (server, _) = start(KafkaConfig::default()).await;
     for mechanism in Mechanism::FOR_PASSWORDS {
@@ -85,7 +86,7 @@ async fn login_succeeds_or_fails_without_revealing_the_user() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn handshake_version_0_is_followed_by_raw_messages() {
     let (server, _) = start(KafkaConfig::default()).await;
     for mechanism in Mechanism::FOR_PASSWORDS {
@@ -101,7 +102,7 @@ async fn handshake_version_0_is_followed_by_raw_messages() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn requests_out_of_order_close_the_connection() {
     let (server, _) = start(KafkaConfig { login_timeout_ms: 600_000, ..KafkaConfig::default() }).await;
     assert!(!is_served(&mut server.client().await).await);
@@ -126,14 +127,14 @@ async fn requests_out_of_order_close_the_connection() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn silent_unauthenticated_client_is_disconnected() {
     let (server, _) = start(KafkaConfig { login_timeout_ms: 20, ..KafkaConfig::default() }).await;
     assert!(server.client().await.is_closed().await);
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn reauthentication_must_keep_user_and_mechanism() {
     let (server, _) = start(KafkaConfig { reauthentication_ms: 600_000, ..KafkaConfig::default() }).await;
     for (mechanism, user, code) in
@@ -148,7 +149,7 @@ async fn reauthentication_must_keep_user_and_mechanism() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn expired_session_may_only_reauthenticate() {
     let (server, _) = start(KafkaConfig { reauthentication_ms: 1, ..KafkaConfig::default() }).await;
     let mut client = server.client().await;
@@ -160,7 +161,7 @@ async fn expired_session_may_only_reauthenticate() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn disabled_or_deleted_user_loses_its_connection() {
     let (server, broker) = start(KafkaConfig::default()).await;
     for (name, status) in [("ann", None), ("bob", Some(UserStatus::Disabled))] {
@@ -178,7 +179,7 @@ async fn disabled_or_deleted_user_loses_its_connection() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn recreated_user_loses_its_connection() {
     let (server, broker) = start(KafkaConfig::default()).await;
     let mut client = server.client().await;
@@ -196,7 +197,7 @@ fn upsertion(name: &'static str, mechanism: i8, iterations: i32) -> ScramCredent
     upsertion.with_iterations(iterations).with_salt("salt".into()).with_salted_password(salted.into())
 }
 
-#[tokio::test]
+#[scenario]
 async fn scram_credentials_are_altered_and_described() {
     let (server, _) = start(KafkaConfig::default()).await;
     let mut client = server.client().await;

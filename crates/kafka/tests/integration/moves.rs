@@ -1,8 +1,9 @@
 //! Racks, follower fetching and reassignments, on four nodes of which three have the partitions.
 
-use std::sync::Arc;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use duolog_simulator::scenario;
 use duolog_test_broker::TIMEOUT;
 use duolog_test_broker::admin::{Drain, TopologyChange, TransferToPreferred};
 use duolog_types::{BrokerGroupId, NodeId};
@@ -18,14 +19,14 @@ use crate::support::{Client, TestNode, TestServer, batch, eventually, values};
 const GROUP: BrokerGroupId = BrokerGroupId(1);
 
 /// Node N is in the rack "rN". Nodes 0, 1 and 2 have the two partitions of topic "t", and node 0 leads. Partition 0 has one record.
-async fn start() -> [Arc<TestNode>; 4] {
+async fn start() -> [Rc<TestNode>; 4] {
     let nodes: [TestNode; 4] = TestNode::cluster(&|_, options| options.rack = Some(format!("r{}", options.node_id)));
     nodes[0].create_topic("t", 2, &[]);
     nodes[0].produce("t", 0, batch("a"));
     let has_topic = |node: &TestNode| node.metadata().topic_names() == ["t"];
     let has_route = |node: &TestNode| node.replication().route(GROUP).in_sync == [0, 1, 2].map(NodeId);
     eventually("all nodes know the partitions", || nodes.iter().all(|node| has_topic(node) && has_route(node))).await;
-    nodes.map(Arc::new)
+    nodes.map(Rc::new)
 }
 
 fn ids(brokers: &[BrokerId]) -> Vec<i32> {
@@ -49,7 +50,7 @@ async fn fetch_until(client: &mut Client, request: FetchRequest, accept: fn(&Par
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn consumer_is_directed_to_a_follower_in_its_rack_and_back() {
     let [leader, follower, _other, stranger] = start().await;
     let epoch = leader.replication().route(GROUP).term.leader_epoch().0;
@@ -128,7 +129,7 @@ async fn moving(client: &mut Client) -> Vec<[Vec<i32>; 3]> {
     partitions.map(|one| [ids(&one.replicas), ids(&one.adding_replicas), ids(&one.removing_replicas)]).collect()
 }
 
-#[tokio::test]
+#[scenario]
 async fn reassignment_of_all_its_partitions_moves_a_broker_group_while_all_nodes_stay_ready() {
     let nodes = start().await;
     let throttle = |rate| {
@@ -166,7 +167,7 @@ async fn reassignment_of_all_its_partitions_moves_a_broker_group_while_all_nodes
     assert!(moving(&mut client).await.is_empty());
 }
 
-#[tokio::test]
+#[scenario]
 async fn node_without_a_replica_follows_the_leader_until_it_dies() {
     let [first, second, third, stranger] = start().await;
     let (cluster, route) = (stranger.replication(), || stranger.replication().route(GROUP));

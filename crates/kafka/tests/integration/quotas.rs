@@ -1,7 +1,8 @@
 //! Client quotas: their admin APIs, and the throttling of Produce and Fetch.
 
-use std::sync::Arc;
+use std::rc::Rc;
 
+use duolog_simulator::scenario;
 use duolog_types::{QuotaEntity, QuotaKind};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -26,8 +27,8 @@ async fn alter(client: &mut Client, parts: &[(&str, Option<&str>)], key: &str, v
 }
 
 /// A broker on which the test client may transfer 1,000 bytes per second.
-async fn limited(kind: QuotaKind) -> Arc<TestNode> {
-    let broker = Arc::new(TestNode::start().with_topic("t", 2));
+async fn limited(kind: QuotaKind) -> Rc<TestNode> {
+    let broker = Rc::new(TestNode::start().with_topic("t", 2));
     let entity = QuotaEntity::from_parts([(QuotaEntity::CLIENT_ID, Some("test"))]).unwrap();
     broker.controller().alter_client_quotas(entity, vec![(kind, Some(1_000))], false).await.unwrap();
     broker
@@ -47,7 +48,7 @@ fn fetch(session_id: i32, epoch: i32, offsets: &[(i32, i64)]) -> FetchRequest {
     FetchRequest::default().with_session_id(session_id).with_session_epoch(epoch).with_topics(vec![topic])
 }
 
-#[tokio::test]
+#[scenario]
 async fn quotas_are_validated_and_found_by_filters() {
     let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     let (ann, any_client, key) = (("user", Some("ann")), ("client-id", None), "producer_byte_rate");
@@ -85,7 +86,7 @@ async fn quotas_are_validated_and_found_by_filters() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn produce_over_its_quota_is_stored_and_pauses_the_connection() {
     for (version, acks) in [(9, -1), (3, 1), (9, 0)] {
         let broker = limited(QuotaKind::Produce).await;
@@ -106,7 +107,7 @@ async fn produce_over_its_quota_is_stored_and_pauses_the_connection() {
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn throttled_fetch_is_empty_and_its_session_continues() {
     let broker = limited(QuotaKind::Consume).await;
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
@@ -129,7 +130,7 @@ async fn throttled_fetch_is_empty_and_its_session_continues() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn removing_a_quota_that_only_kafka_has_succeeds() {
     let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     let remove = |key: &str| OpData::default().with_key(text(key)).with_remove(true);
@@ -152,7 +153,7 @@ async fn removing_a_quota_that_only_kafka_has_succeeds() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn share_fetch_over_the_quota_acknowledges_but_does_not_acquire() {
     let node = limited(QuotaKind::Consume).await;
     share::configure(&node, &[]);

@@ -2,6 +2,7 @@
 
 use std::sync::mpsc;
 
+use duolog_simulator::{Executor, scenario};
 use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::FutureExt;
 use kafka_protocol::messages::delete_records_request::DeleteRecordsTopic;
@@ -15,14 +16,14 @@ use crate::groups::fetch;
 use crate::support::groups::{consumer_join, join, simple_commit, sync};
 use crate::support::names::{group, name, text, uuid};
 use crate::support::transactions::Producer;
-use crate::support::{TestNode, TestServer, batch, eventually, three_nodes, topic_ref, values};
+use crate::support::{TestNode, TestServer, batch, three_nodes, topic_ref, values};
 
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
 const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 const NOT_COORDINATOR: i16 = 16;
 
-#[tokio::test]
+#[scenario]
 async fn follower_names_the_coordinator_and_rejects_its_requests() {
     let [node, _leader, _other] = three_nodes();
     node.create_topic("t", 1, &[]);
@@ -98,7 +99,7 @@ pub fn long_poll(node: &TestNode, version: i16, replica_id: i32, epoch: i32, off
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn follower_serves_its_applied_records_and_producers() {
     let [node, leader, _other] = three_nodes();
     leader.create_topic("t", 1, &[]);
@@ -153,29 +154,34 @@ async fn follower_serves_its_applied_records_and_producers() {
     leader_server.stop().await;
 }
 
-#[tokio::test]
-async fn coordinator_that_resigns_during_a_listing_hides_no_group() {
-    let [_controller, node, successor] = three_nodes();
+/// It needs threads, because Raft goes on while the workers of the node are blocked.
+#[test]
+fn coordinator_that_resigns_during_a_listing_hides_no_group() {
+    let ([_controller, node, successor], test) = (three_nodes(), Executor::of_test());
     node.create_topic("t", 1, &[]);
-    let (server, mut client) = TestServer::with_client(node.clone()).await;
-    client.call(9, simple_commit("g", &["t"])).await;
-    // The node's only worker is blocked, so the listing stays in the coordinator's queue.
-    let ((block, blocked), (resume, resumed)) = (mpsc::channel(), mpsc::channel::<()>());
-    node.run(async move { drop(tokio::spawn(async move { (block.send(()), resumed.recv()) })) });
-    blocked.recv().unwrap();
+    let (server, mut client) = test.block_on(TestServer::with_client(node.clone()));
+    test.block_on(client.call(9, simple_commit("g", &["t"])));
+    // All workers are blocked, so the listing stays in the coordinator's queue.
+    let block_worker = |_| {
+        let ((block, blocked), (resume, resumed)) = (mpsc::channel(), mpsc::channel::<()>());
+        node.runtime().spawn(async move { (block.send(()), resumed.recv()) });
+        blocked.recv().unwrap();
+        resume
+    };
+    let resume: Vec<_> = (0..node.runtime().handle().metrics().num_workers()).map(block_worker).collect();
     let mut listing = node.groups().list_groups();
-    assert!((&mut listing).now_or_never().is_none());
+    test.block_on(async { assert!((&mut listing).now_or_never().is_none()) });
 
     let group = node.replication().groups().find(|group| group.id() == BrokerGroupId(1)).unwrap();
-    group.transfer_leadership(NodeId(2)).await.unwrap();
+    test.block_on(group.transfer_leadership(NodeId(2))).unwrap();
     let has_moved = || successor.run(successor.groups().list_groups()).is_ok_and(|groups| groups.len() == 1);
-    eventually("the successor lists the group", has_moved).await;
+    duolog_test_broker::until("the successor lists the group", has_moved);
     drop(resume);
-    assert_ne!(listing.await.map(|groups| groups.len()), Ok(0));
-    server.stop().await;
+    assert_ne!(test.block_on(listing).map(|groups| groups.len()), Ok(0));
+    test.block_on(server.stop());
 }
 
-#[tokio::test]
+#[scenario]
 async fn isolated_node_returns_errors_that_clients_retry() {
     let (server, mut client) = TestServer::with_client(TestNode::isolated(&|_, _| {})).await;
     for version in 0..=3 {

@@ -1,9 +1,10 @@
 //! The APIs of share groups in every version, and their dead letters.
 
-use std::sync::Arc;
+use std::rc::Rc;
 
 use bytes::{Buf, Bytes};
 use duolog_record::{BatchBuilder, RecordHeader};
+use duolog_simulator::scenario;
 use duolog_types::TimestampMs;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{
@@ -37,7 +38,7 @@ fn three_records() -> Bytes {
 }
 
 /// A node whose topic "t" has one batch of three records.
-async fn start(configs: &[(&str, &str)]) -> (Arc<TestNode>, TestServer, Client) {
+async fn start(configs: &[(&str, &str)]) -> (Rc<TestNode>, TestServer, Client) {
     let node = TestNode::start();
     node.create_topic("t", 1, &[("retention.ms", "-1")]);
     node.produce("t", 0, three_records());
@@ -61,7 +62,7 @@ async fn start_and_lag(client: &mut Client) -> (i64, i64) {
     (start, lag)
 }
 
-#[tokio::test]
+#[scenario]
 async fn session_acknowledges_and_acquires_until_its_connection_closes() {
     for version in 1..=2 {
         let (node, server, mut client) = start(&[]).await;
@@ -79,7 +80,7 @@ async fn session_acknowledges_and_acquires_until_its_connection_closes() {
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn version_2_limits_records_and_renews_locks() {
     let (node, server, mut client) = start(&[]).await;
     assert_eq!(fetch_with(&mut client, fetch(&node, 0, &[]), 2, false).await.error_code, INVALID_REQUEST);
@@ -104,7 +105,7 @@ async fn version_2_limits_records_and_renews_locks() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn invalid_requests_change_no_delivery() {
     let (node, server, mut client) = start(&[]).await;
     for (request, code) in [
@@ -134,7 +135,7 @@ async fn invalid_requests_change_no_delivery() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn offsets_change_only_while_the_group_is_empty() {
     let (node, server, mut client) = start(&[]).await;
     let assigned = client.call(1, share::join()).await.assignment.unwrap().topic_partitions;
@@ -177,7 +178,7 @@ async fn letter(server: &TestServer, offset: i64) -> String {
     fields.collect::<Vec<_>>().join(" ")
 }
 
-#[tokio::test]
+#[scenario]
 async fn dead_letters_wait_for_their_topic_and_cover_aborted_records() {
     let limit = ("share.delivery.count.limit", "2");
     let (node, server, mut client) = start(&[LETTER_TOPIC, COPIES, limit]).await;
@@ -201,12 +202,12 @@ async fn dead_letters_wait_for_their_topic_and_cover_aborted_records() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn other_node_names_the_leader_and_stores_its_dead_letters() {
     let nodes: [TestNode; 3] = TestNode::cluster(&|_, options| options.broker_groups = 3);
     move_group(&nodes, 1, &[1, 2, 0]);
     move_group(&nodes, 2, &[2, 0, 1]);
-    let [_controller, node, other] = nodes.map(Arc::new);
+    let [_controller, node, other] = nodes.map(Rc::new);
     node.create_topic_on("t", &[1], &[("retention.ms", "-1")]);
     other.create_topic_on("letters", &[2], &[ACCEPTS_LETTERS]);
     configure(&node, &[LETTER_TOPIC, COPIES]);

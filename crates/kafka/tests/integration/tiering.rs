@@ -1,8 +1,9 @@
 //! ListOffsets and Fetch of a tiered topic, at its leader and at a follower.
 
-use std::sync::Arc;
+use std::rc::Rc;
 use std::time::Duration;
 
+use duolog_simulator::scenario;
 use duolog_test_broker::tier;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest};
@@ -26,10 +27,10 @@ async fn offsets(client: &mut Client) -> Vec<i64> {
     offsets
 }
 
-#[tokio::test]
+#[scenario]
 async fn an_open_transaction_holds_back_uploads() {
     let node =
-        Arc::new(TestNode::start_with(&|settings, _| settings.retention_check_interval = Duration::from_millis(20)));
+        Rc::new(TestNode::start_with(&|settings, _| settings.retention_check_interval = Duration::from_millis(20)));
     node.create_topic("t", 1, &[("retention.ms", "-1")]);
     let (server, mut client) = TestServer::with_client(node.clone()).await;
     node.produce("t", 0, batch("before"));
@@ -45,10 +46,10 @@ async fn an_open_transaction_holds_back_uploads() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn replicas_serve_tiered_offsets_records_and_aborted_transactions() {
     let [leader, follower] =
-        TestNode::cluster(&|settings, _| settings.retention_check_interval = Duration::from_millis(20)).map(Arc::new);
+        TestNode::cluster(&|settings, _| settings.retention_check_interval = Duration::from_millis(20)).map(Rc::new);
     leader.create_topic("t", 1, &[("remote.storage.enable", "true"), ("retention.ms", "-1")]);
     let (server, mut client) = TestServer::with_client(leader.clone()).await;
     leader.produce("t", 0, batch("a"));

@@ -1,5 +1,6 @@
 //! Requests that change many topics, and the guards against deletion.
 
+use duolog_simulator::scenario;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -27,7 +28,7 @@ async fn set_protection(client: &mut Client, topics: &[&str], value: &str) -> Ve
     client.call(1, request).await.responses.iter().map(|topic| topic.error_code).collect()
 }
 
-#[tokio::test]
+#[scenario]
 async fn many_topics_change_in_few_entries_and_fail_one_by_one() {
     // More than one entry holds.
     const COUNT: usize = 500;
@@ -67,7 +68,7 @@ async fn many_topics_change_in_few_entries_and_fail_one_by_one() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn protected_topic_stays_until_its_protection_is_removed() {
     let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("a", 1).with_topic("b", 1)).await;
     assert_eq!(set_protection(&mut client, &["a"], "true").await, [0]);
@@ -78,7 +79,7 @@ async fn protected_topic_stays_until_its_protection_is_removed() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn disabled_deletion_has_the_error_of_its_version() {
     let node = TestNode::start_with(&|settings, _| settings.delete_topics = false);
     let (server, mut client) = TestServer::with_client(node.with_topic("a", 1)).await;

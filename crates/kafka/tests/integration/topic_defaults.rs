@@ -1,5 +1,6 @@
 //! Cluster defaults of topic configs, as the config APIs change and show them.
 
+use duolog_simulator::scenario;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -26,7 +27,7 @@ async fn describe(client: &mut Client, kind: i8, name: &str, keys: &[&str]) -> V
     lines
 }
 
-#[tokio::test]
+#[scenario]
 async fn defaults_are_set_on_the_default_broker_and_described_with_synonyms() {
     let (server, mut client) = TestServer::with_client(configured_node()).await;
     let set = |key: &str| AlterableConfig::default().with_name(text(key)).with_value(Some(text("9")));
@@ -56,7 +57,7 @@ async fn defaults_are_set_on_the_default_broker_and_described_with_synonyms() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn deleting_a_config_that_only_kafka_has_succeeds() {
     let (server, mut client) = TestServer::with_client(configured_node()).await;
     let delete = |key: &str| AlterableConfig::default().with_name(text(key)).with_config_operation(1);

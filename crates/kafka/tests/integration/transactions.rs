@@ -1,5 +1,6 @@
 //! The transaction APIs in every version, and what `read_committed` consumers see. Numbers are Kafka's error codes.
 
+use duolog_simulator::scenario;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::offset_fetch_request::{
@@ -43,7 +44,7 @@ enum ProducerState {
 }
 
 /// `protocol/error_codes.rs` tests the transient errors.
-#[tokio::test]
+#[scenario]
 async fn error_codes_depend_on_api_and_version() {
     use ApiKey::{AddOffsetsToTxn, AddPartitionsToTxn, EndTxn, InitProducerId, Produce, TxnOffsetCommit};
     use ProducerState::{Empty, Fenced, Ongoing};
@@ -91,7 +92,7 @@ async fn error_codes_depend_on_api_and_version() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn producer_learns_its_identity_and_each_partitions_result() {
     let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 1)).await;
     let hello = ApiVersionsRequest::default().with_client_software_name(text("t"));
@@ -113,7 +114,7 @@ async fn producer_learns_its_identity_and_each_partitions_result() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn read_committed_stops_at_the_last_stable_offset() {
     let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 1)).await;
     // Offset 0 is aborted, 1 is its marker, and 2 is in an open transaction and has the greatest timestamp.
@@ -146,7 +147,7 @@ async fn read_committed_stops_at_the_last_stable_offset() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn unstable_offset_is_an_error_only_on_request() {
     let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 1).with_topic("u", 1)).await;
     let producer = Producer::new(&mut client, "open").await;
@@ -181,7 +182,7 @@ async fn with_transactions() -> (TestServer, Client, Producer) {
     (server, client, open)
 }
 
-#[tokio::test]
+#[scenario]
 async fn transactions_are_described() {
     let before = now_ms();
     let (server, mut client, _) = with_transactions().await;
@@ -197,7 +198,7 @@ async fn transactions_are_described() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn transactions_are_listed_by_filter() {
     let (server, mut client, open) = with_transactions().await;
     let started = now_ms();
@@ -234,7 +235,7 @@ pub async fn write_marker(client: &mut Client, producer: &Producer, topic: &str,
     response.markers[0].topics[0].partitions[0].error_code
 }
 
-#[tokio::test]
+#[scenario]
 async fn operator_can_abort_but_not_commit() {
     let (server, mut client, open) = with_transactions().await;
     client.call(12, open.produce(&[1])).await;

@@ -142,9 +142,6 @@ impl Dialer {
 
     /// The current address of a member.
     pub(crate) fn address(&self, node: NodeId, member: &Member) -> Address {
-        if let Some(address_of) = &self.hooks.address_of {
-            return address_of(node);
-        }
         let announced = self.announced.lock();
         let current = announced.get(&node).filter(|new| new.incarnation == member.incarnation).unwrap_or(member);
         (current.host.clone(), current.grpc_port)

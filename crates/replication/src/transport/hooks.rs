@@ -4,19 +4,13 @@
 use std::sync::Arc;
 
 use duolog_net::Network;
-use duolog_types::NodeId;
 use openraft::Config;
 
 use crate::model::injected_bugs::InjectedBugs;
 
-/// Maps a member to its address.
-pub type AddressOf = Arc<dyn Fn(NodeId) -> (String, u16) + Send + Sync>;
-
 /// A test's overrides for a node.
 #[derive(Clone, Default)]
 pub struct Hooks {
-    /// Routes RPCs through the test's proxies instead of the addresses in the membership.
-    pub address_of: Option<AddressOf>,
     /// The network between nodes.
     pub network: Network,
     /// Changes openraft's configuration before it is checked.

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_replication::admin::{AdminError, Drain, TopologyChange};
 use duolog_replication::{Mark, quorum_received_next};
+use duolog_simulator::{DiskOperation, scenario};
 use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
 
-use crate::common::disk::Door;
 use crate::common::nodes::{admin_request, body};
 use crate::common::{GROUP, Nodes, Settings};
 
@@ -40,7 +40,7 @@ fn start_move(nodes: &Nodes, to: [u64; 3]) {
     nodes.until("the balancer has heard from all nodes", || nodes.change_topology(change.clone()).ok());
 }
 
-#[test]
+#[scenario]
 fn silent_node_is_replaced_and_deletes_its_replica_when_it_returns() {
     let mut nodes = with_spare_node();
     let replace_after_ms = Some(1_000);
@@ -60,7 +60,7 @@ fn silent_node_is_replaced_and_deletes_its_replica_when_it_returns() {
     nodes.write_everywhere("by 1 and 4");
 }
 
-#[test]
+#[scenario]
 fn removal_without_electable_quorum_is_rejected() {
     let mut nodes = Nodes::led_by(1, Settings::patient());
     nodes.kill(3);
@@ -71,7 +71,7 @@ fn removal_without_electable_quorum_is_rejected() {
     nodes.write("still there");
 }
 
-#[test]
+#[scenario]
 fn only_voter_is_replaced_by_another_node() {
     let mut nodes = Nodes::not_started(Settings { broker_groups: 2, ..Settings::patient() });
     nodes.listed = vec![1];
@@ -89,7 +89,7 @@ fn only_voter_is_replaced_by_another_node() {
     assert_eq!(placed(&nodes), [2].into());
 }
 
-#[test]
+#[scenario]
 fn next_leader_continues_or_cancels_a_move() {
     for (is_cancelled, expected) in [(false, [1, 2, 4]), (true, [1, 2, 3])] {
         let mut nodes = with_spare_node();
@@ -118,7 +118,7 @@ fn next_leader_continues_or_cancels_a_move() {
     }
 }
 
-#[test]
+#[scenario]
 fn drained_node_leads_nothing_until_undrained() {
     let mut nodes = Nodes::start_with(Settings { broker_groups: 3, ..Settings::default() });
     nodes.until_led_by(&[1, 2, 3]);
@@ -142,7 +142,7 @@ fn drained_node_leads_nothing_until_undrained() {
     nodes.until_led_by(&[1, 2, 3]);
 }
 
-#[test]
+#[scenario]
 fn raft_must_14_a_mark_of_another_term_never_counts() {
     let voters = [BTreeSet::from([1, 2, 3])];
     let marks =
@@ -152,7 +152,7 @@ fn raft_must_14_a_mark_of_another_term_never_counts() {
     assert_eq!(quorum_received_next(&voters, &marks(8), 7), 0);
 }
 
-#[test]
+#[scenario]
 fn raft_must_14_received_resets_each_term() {
     let nodes = Nodes::led_by(1, Settings::patient());
     // A long tail that only the leader has.
@@ -165,7 +165,7 @@ fn raft_must_14_received_resets_each_term() {
         let watermarks = *nodes.group(new).watermarks().borrow();
         watermarks.committed_next == watermarks.appended_next && watermarks.committed_next > 0
     });
-    nodes.gate(third).hold(Door::Write);
+    nodes.timing(third).hold(DiskOperation::Write);
     nodes.links.rejoin(1);
     nodes.until_true("the old leader follows", || {
         nodes.group(1).leadership().borrow().leader.is_some_and(|id| id.0 == new)
@@ -176,7 +176,7 @@ fn raft_must_14_received_resets_each_term() {
     let watermarks = *nodes.group(new).watermarks().borrow();
     assert!(index < last, "the test is about a longer tail of an older term");
     assert_eq!(watermarks.received_next, index.0 + 1, "never more than the leader itself has: {watermarks:?}");
-    nodes.gate(third).release(Door::Write);
+    nodes.timing(third).release(DiskOperation::Write);
     nodes.until_everywhere("after");
     for id in nodes.running() {
         assert_eq!(nodes.recorder(id).texts(GROUP), ["before", "after"], "node {id}");

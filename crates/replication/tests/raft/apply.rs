@@ -2,18 +2,18 @@
 
 use std::time::{Duration, Instant};
 
+use duolog_simulator::{DiskOperation, scenario};
 use duolog_types::{FlushPolicy, LogIndex};
 
-use crate::common::disk::Door;
 use crate::common::nodes::{TIMEOUT, body};
 use crate::common::{GROUP, Nodes, Settings};
 
-#[test]
+#[scenario]
 fn raft_must_09_apply_waits_for_the_local_flush() {
     let nodes = Nodes::start_with(Settings::patient());
     let leader = nodes.leader();
     nodes.write_everywhere("before");
-    nodes.gate(leader).hold(Door::Flush);
+    nodes.timing(leader).hold(DiskOperation::Flush);
     let group = nodes.group(leader);
     let applied = group.applied();
     let mut responses = Vec::new();
@@ -33,7 +33,7 @@ fn raft_must_09_apply_waits_for_the_local_flush() {
     assert!(flushed < Some(last.0), "the leader's flush is held");
     assert_eq!(nodes.recorder(leader).texts(GROUP), ["before"], "nothing is applied that is not flushed here");
     assert!(applied.borrow().map(|mark| mark.index) <= flushed);
-    nodes.gate(leader).release(Door::Flush);
+    nodes.timing(leader).release(DiskOperation::Flush);
     for response in responses {
         nodes.outcome(response).unwrap();
     }
@@ -41,7 +41,7 @@ fn raft_must_09_apply_waits_for_the_local_flush() {
 }
 
 /// An earlier flush of the same indexes does not count.
-#[test]
+#[scenario]
 fn raft_must_09_apply_waits_for_flush_of_replaced_tail() {
     let nodes = Nodes::start_with(Settings::patient());
     let old = nodes.leader();
@@ -53,7 +53,7 @@ fn raft_must_09_apply_waits_for_flush_of_replaced_tail() {
     let new = nodes.successor_of(old);
     let write = nodes.node(new).propose(GROUP, body("instead", 0), FlushPolicy::Now, Instant::now() + TIMEOUT);
     nodes.runtime.block_on(write).unwrap();
-    nodes.disk(old).set_flush_delay(Duration::from_millis(300));
+    nodes.timing(old).slow_down(Duration::from_millis(300));
     nodes.links.rejoin(old);
     nodes.until_true("applied", || {
         let applied = group.applied().borrow().map(|mark| mark.index);
@@ -65,7 +65,7 @@ fn raft_must_09_apply_waits_for_flush_of_replaced_tail() {
     assert_eq!(nodes.recorder(old).texts(GROUP), ["before", "instead"]);
 }
 
-#[test]
+#[scenario]
 fn raft_must_08_a_state_behind_its_log_catches_up_before_it_serves() {
     let mut nodes = Nodes::start();
     let texts: Vec<String> = (0..30).map(|number| format!("record {number}")).collect();
@@ -100,18 +100,18 @@ fn entries_are_applied_during_state_flush() {
     let leader = nodes.leader();
     nodes.write_everywhere("before");
     let (group, gate) = (nodes.group(leader), nodes.recorder(leader).gate());
-    gate.hold(Door::Flush);
+    gate.hold(DiskOperation::Flush);
     let releasing = nodes.runtime.spawn(async move { group.purge_below(LogIndex(2)).await });
     gate.wait_until_somebody_waits();
     for number in 0..10 {
         nodes.write(&format!("meanwhile {number}"));
     }
     nodes.until_everywhere("meanwhile 9");
-    gate.release(Door::Flush);
+    gate.release(DiskOperation::Flush);
     nodes.runtime.block_on(releasing).unwrap().unwrap();
 }
 
-#[test]
+#[scenario]
 fn a_restart_after_a_crash_does_not_apply_the_whole_log() {
     let mut nodes = Nodes::led_by(1, Settings::small_segments());
     crate::snapshot::load(&nodes, 1, "record", 100);
@@ -123,7 +123,7 @@ fn a_restart_after_a_crash_does_not_apply_the_whole_log() {
 }
 
 /// The entries fill several segments.
-#[test]
+#[scenario]
 fn only_followers_evict_large_entries_from_the_page_cache() {
     let nodes = Nodes::led_by(1, Settings::patient());
     for _ in 0..12 {
@@ -132,8 +132,8 @@ fn only_followers_evict_large_entries_from_the_page_cache() {
     nodes.write_everywhere("after");
     for follower in nodes.others(1) {
         // The last entry may be in a window that is not full.
-        nodes.until_true("evicted", || nodes.gate(follower).evicted_bytes() >= 11 * 200_000);
-        assert!(nodes.gate(follower).evicted_bytes() < 13 * 200_000, "each entry is evicted once");
+        nodes.until_true("evicted", || nodes.space(follower).evicted_bytes() >= 11 * 200_000);
+        assert!(nodes.space(follower).evicted_bytes() < 13 * 200_000, "each entry is evicted once");
     }
-    assert_eq!(nodes.gate(1).evicted_bytes(), 0);
+    assert_eq!(nodes.space(1).evicted_bytes(), 0);
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use duolog_replication::backup::{self, BackupRequest, GroupManifest};
+use duolog_simulator::scenario;
 use duolog_types::bucket::{BackupSummary, ObjectRef};
 
 use crate::common::{GROUP, Nodes, Settings};
@@ -39,7 +40,7 @@ fn batch_bytes(group: &GroupManifest) -> u64 {
     group.packs.iter().map(|pack| pack.batch_bytes).sum()
 }
 
-#[test]
+#[scenario]
 fn packs_are_reused_by_any_replica_unless_they_are_missing_or_half_dead() {
     let (mut nodes, mut series) = (Nodes::led_by(1, Settings::small_segments()), Series::default());
     for round in 0..4 {
@@ -68,7 +69,7 @@ fn packs_are_reused_by_any_replica_unless_they_are_missing_or_half_dead() {
     assert_eq!(batch_bytes(&series.back_up(&nodes)), live_bytes);
 }
 
-#[test]
+#[scenario]
 fn frequent_backups_merge_their_small_packs() {
     let (nodes, mut series) = (Nodes::led_by(1, Settings::patient()), Series::default());
     for round in 0..12 {
@@ -77,7 +78,7 @@ fn frequent_backups_merge_their_small_packs() {
     }
 }
 
-#[test]
+#[scenario]
 fn even_a_partial_backup_needs_a_quorum_of_the_system_group() {
     let mut nodes = four_nodes();
     [1, 2, 3].into_iter().for_each(|id| nodes.kill(id));

@@ -1,17 +1,16 @@
 //! Leader placement after a planned shutdown and in steady state.
 
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use duolog_replication::admin::{AdminError, Drain};
 use duolog_replication::testing::balancer_has_decided;
+use duolog_simulator::{DiskOperation, pass, scenario};
 use duolog_types::{BrokerGroupId, FlushPolicy, NodeId};
 
-use crate::common::disk::Door;
 use crate::common::nodes::{admin_request, body};
 use crate::common::{GROUP, Nodes, Settings};
 
-#[test]
+#[scenario]
 fn planned_shutdown_transfers_leadership_without_guard() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.write_everywhere("before");
@@ -37,7 +36,7 @@ fn planned_shutdown_transfers_leadership_without_guard() {
     assert_eq!(nodes.recorder(leader).texts(GROUP), ["before", "after"]);
 }
 
-#[test]
+#[scenario]
 fn leaders_are_balanced_and_return_after_restart() {
     let mut nodes = Nodes::start_with(Settings { broker_groups: 3, ..Settings::default() });
     nodes.until_led_by(&[1, 2, 3]);
@@ -57,7 +56,7 @@ fn leaders_are_balanced_and_return_after_restart() {
 
 /// The node would lack the topics of the group that it leads, or the partitions that its consumer groups read
 /// elsewhere.
-#[test]
+#[scenario]
 fn a_node_leads_nothing_before_it_has_caught_up_in_all_groups() {
     let mut nodes = Nodes::start_with(Settings { broker_groups: 3, ..Settings::default() });
     nodes.until_led_by(&[1, 2, 3]);
@@ -87,11 +86,11 @@ fn led_by_another() -> (Nodes, Duration) {
 }
 
 /// Heartbeats are acknowledged before a flush and votes only after it, so no node could be elected.
-#[test]
+#[scenario]
 fn a_leader_stays_while_all_disks_are_too_slow_for_votes() {
     let (nodes, flush_delay) = led_by_another();
     let elections = nodes.elections();
-    nodes.running().into_iter().for_each(|id| nodes.disk(id).set_flush_delay(flush_delay));
+    nodes.running().into_iter().for_each(|id| nodes.timing(id).slow_down(flush_delay));
     nodes.until_true("the balancer has decided", balancer_has_decided(nodes.node(2)));
     nodes.write("after");
     // The same holds for a drained leader.
@@ -102,25 +101,25 @@ fn a_leader_stays_while_all_disks_are_too_slow_for_votes() {
 }
 
 /// The votes of the others are enough.
-#[test]
+#[scenario]
 fn leader_steps_down_when_only_its_disk_is_slow() {
     let (nodes, flush_delay) = led_by_another();
-    nodes.disk(2).set_flush_delay(flush_delay);
+    nodes.timing(2).slow_down(flush_delay);
     nodes.until_true("another node leads", || nodes.leader() != 2);
 }
 
 /// The leader could not apply committed entries, although all other nodes are healthy.
-#[test]
+#[scenario]
 fn preferred_leader_steps_down_while_disk_hangs() {
     let (nodes, _) = led_by_another();
     nodes.make_leader(1);
-    nodes.gate(1).hold(Door::Flush);
+    nodes.timing(1).hold(DiskOperation::Flush);
     nodes.until_true("another node leads", || {
         drop(nodes.propose(1, body("record", 0), FlushPolicy::Now));
-        sleep(Duration::from_millis(50));
+        pass(Duration::from_millis(50));
         // Node 1 itself learns of it when it has saved its vote.
         [2, 3].iter().any(|id| nodes.group(*id).leadership().borrow().is_self)
     });
-    nodes.gate(1).release(Door::Flush);
+    nodes.timing(1).release(DiskOperation::Flush);
     nodes.until_led_by(&[1]);
 }

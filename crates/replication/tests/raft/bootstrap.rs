@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use duolog_simulator::scenario;
 use duolog_types::{BrokerGroupId, FlushPolicy};
 
 use crate::common::nodes::{TIMEOUT, body};
@@ -9,7 +10,7 @@ use crate::common::{Nodes, Settings};
 use crate::identity::{fatal_reason, until_voter};
 use crate::replicas::four_nodes;
 
-#[test]
+#[scenario]
 fn cluster_forms_although_its_founder_is_killed() {
     let mut nodes = Nodes::not_started(Settings { broker_groups: 3, ..Settings::default() });
     (1..=3).for_each(|id| nodes.start_node(id));
@@ -27,7 +28,7 @@ fn cluster_forms_although_its_founder_is_killed() {
     }
 }
 
-#[test]
+#[scenario]
 fn wiped_founder_that_lists_no_other_node_exits_and_returns_with_join() {
     let mut nodes = Nodes::not_started(Settings { auto_join: true, ..Settings::default() });
     nodes.listed = vec![1];
@@ -50,7 +51,7 @@ fn wiped_founder_that_lists_no_other_node_exits_and_returns_with_join() {
     nodes.until_everywhere("before");
 }
 
-#[test]
+#[scenario]
 fn wiped_founders_of_a_second_cluster_exit_when_a_member_of_the_first_reaches_them() {
     let mut nodes = four_nodes();
     (1..=4).for_each(|id| nodes.kill(id));
@@ -67,7 +68,7 @@ fn wiped_founders_of_a_second_cluster_exit_when_a_member_of_the_first_reaches_th
 }
 
 /// It needs them to repair a replica, and its config names no other node.
-#[test]
+#[scenario]
 fn joining_node_records_all_members_before_it_is_admitted() {
     let mut nodes = Nodes::not_started(Settings::default());
     (1..=3).for_each(|id| nodes.start_node(id));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use duolog_replication::{Call, CallError, CallOptions, CallResult, CallService};
+use duolog_simulator::scenario;
 use duolog_types::NodeId;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -93,7 +94,7 @@ async fn call(nodes: &Nodes, text: &str) -> Result<String, CallError> {
     nodes.node(1).calls().call(CALLED, Text { text: text.to_owned(), is_idempotent: false }).await
 }
 
-#[test]
+#[scenario]
 fn call_without_a_matching_handler_has_no_effect() {
     let (nodes, received) = start();
     let calls = nodes.node(1).calls();
@@ -107,7 +108,7 @@ fn call_without_a_matching_handler_has_no_effect() {
     assert!(received.is_empty());
 }
 
-#[test]
+#[scenario]
 fn received_call_without_a_response_has_an_unknown_outcome() {
     let (nodes, mut calls) = start();
     run(&nodes, async {
@@ -123,7 +124,7 @@ fn received_call_without_a_response_has_an_unknown_outcome() {
     });
 }
 
-#[test]
+#[scenario]
 fn only_an_idempotent_call_is_retried_at_the_next_leader() {
     let (nodes, mut at_new_leader) = start();
     let mut at_old_leader = register(&nodes, 1);
@@ -140,7 +141,7 @@ fn only_an_idempotent_call_is_retried_at_the_next_leader() {
     });
 }
 
-#[test]
+#[scenario]
 fn cancelled_calls_are_closed_and_leave_the_others_intact() {
     let (nodes, mut calls) = start();
     run(&nodes, async {

@@ -2,9 +2,9 @@
 
 use duolog_commit_log::{Disk, SegmentInfo, SegmentRole};
 use duolog_replication::{CleanerOptions, ScrubOptions};
+use duolog_simulator::{DiskOperation, scenario};
 
 use crate::common::corruption::corrupt_entry;
-use crate::common::disk::Door;
 use crate::common::{GROUP, Nodes, Settings};
 use crate::snapshot::{assert_no_holes, load, purge};
 
@@ -34,7 +34,7 @@ fn packs(nodes: &Nodes, id: u64) -> Vec<SegmentInfo> {
     nodes.group(id).log().segments().into_iter().filter(|file| file.role == SegmentRole::Pack).collect()
 }
 
-#[test]
+#[scenario]
 fn dead_batches_are_freed_behind_live_segments_which_are_not_copied() {
     let mut nodes = Nodes::led_by(1, periodic());
     let kept_bytes = mixed_load(&nodes);
@@ -53,7 +53,7 @@ fn dead_batches_are_freed_behind_live_segments_which_are_not_copied() {
     }
 }
 
-#[test]
+#[scenario]
 fn an_idle_log_of_small_batches_is_packed_early() {
     let mut settings = periodic();
     settings.cleaner.pack_idle_ms = 20;
@@ -74,16 +74,16 @@ fn files_stay_until_the_state_is_durable() {
     assert_eq!(nodes.clean(2).problem, None);
     let (before, gate) = (packs(&nodes, 2), nodes.recorder(2).gate());
     nodes.recorder(2).release("short");
-    gate.hold(Door::Flush);
+    gate.hold(DiskOperation::Flush);
     nodes.group(2).request_cleaning();
     gate.wait_until_somebody_waits();
     assert_eq!(packs(&nodes, 2), before);
-    gate.release(Door::Flush);
+    gate.release(DiskOperation::Flush);
     assert_eq!(nodes.clean(2).reclaimable_bytes, 0);
     assert_ne!(packs(&nodes, 2), before);
 }
 
-#[test]
+#[scenario]
 fn a_lagging_replica_holds_back_all_nodes_that_are_not_read_only() {
     const FREE_BYTES_MIN: u64 = 1 << 20;
     let mut nodes = Nodes::led_by(1, Settings { disk_free_bytes_min: FREE_BYTES_MIN, ..Settings::small_segments() });
@@ -96,11 +96,11 @@ fn a_lagging_replica_holds_back_all_nodes_that_are_not_read_only() {
     }
     // The follower comes first, or the read-only leader would hand over to it.
     for id in [2, 1] {
-        nodes.gate(id).set_free_bytes(Some(FREE_BYTES_MIN - 1));
+        nodes.space(id).set_free_bytes(Some(FREE_BYTES_MIN - 1));
         nodes.until_true("cleaned while read-only", || nodes.clean(id).problem.is_none());
         assert!(file_bytes(&nodes, id) < kept_bytes + (8 << 10), "node {id}");
     }
-    [1, 2].into_iter().for_each(|id| nodes.gate(id).set_free_bytes(None));
+    [1, 2].into_iter().for_each(|id| nodes.space(id).set_free_bytes(None));
     nodes.recorder(3).release("short");
     nodes.start_node(3);
     nodes.write_everywhere("after");
@@ -108,7 +108,7 @@ fn a_lagging_replica_holds_back_all_nodes_that_are_not_read_only() {
     assert!(file_bytes(&nodes, 3) < kept_bytes + (8 << 10), "the snapshot had only live batches");
 }
 
-#[test]
+#[scenario]
 fn corrupt_and_deleted_files_are_repaired_from_a_peer_that_has_only_packs() {
     let scrub = ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 };
     let nodes = Nodes::led_by(1, Settings { scrub, ..Settings::small_segments() });
@@ -128,7 +128,7 @@ fn corrupt_and_deleted_files_are_repaired_from_a_peer_that_has_only_packs() {
     assert_no_holes(&nodes, 1);
 }
 
-#[test]
+#[scenario]
 fn a_batch_that_no_replica_has_keeps_its_file_until_it_dies() {
     let nodes = Nodes::led_by(1, Settings::small_segments());
     mixed_load(&nodes);
@@ -143,7 +143,7 @@ fn a_batch_that_no_replica_has_keeps_its_file_until_it_dies() {
     assert_no_holes(&nodes, 1);
 }
 
-#[test]
+#[scenario]
 fn an_archive_that_is_deleted_while_the_node_runs_is_restored() {
     let scrub = ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 };
     let nodes = Nodes::led_by(1, Settings { scrub, ..Settings::small_segments() });
@@ -161,7 +161,7 @@ fn an_archive_that_is_deleted_while_the_node_runs_is_restored() {
 }
 
 /// Apply needs whole entries, and the peers have only batches.
-#[test]
+#[scenario]
 fn a_corrupt_unapplied_entry_that_the_peers_have_cleaned_leads_to_a_state_copy() {
     let mut nodes = Nodes::led_by(1, Settings::small_segments());
     mixed_load(&nodes);
@@ -178,7 +178,7 @@ fn a_corrupt_unapplied_entry_that_the_peers_have_cleaned_leads_to_a_state_copy()
     assert_no_holes(&nodes, 3);
 }
 
-#[test]
+#[scenario]
 fn a_missing_pack_that_no_replica_can_replace_is_reported() {
     let mut nodes = Nodes::led_by(1, Settings::small_segments());
     mixed_load(&nodes);

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use duolog_replication::{RaftTimes, TypeConfig, UnfitReason};
+use duolog_simulator::scenario;
 use duolog_types::{LeaderEpoch, Term};
 use openraft::type_config::alias::LeaderIdOf;
 
 use crate::common::Nodes;
 
-#[test]
+#[scenario]
 fn raft_must_04_the_term_alone_is_the_leader_epoch() {
     // With openraft's other kind of leader id two nodes may lead one after the other in the same term.
     let leader_id = |node| LeaderIdOf::<TypeConfig> { term: 5, voted_for: node };
@@ -32,13 +33,13 @@ fn raft_must_04_the_term_alone_is_the_leader_epoch() {
     assert!(leaders.len() >= 3, "{leaders:?}");
 }
 
-#[test]
+#[scenario]
 fn raft_must_04_term_overflowing_leader_epoch_is_detected() {
     assert_eq!(Term(i32::MAX as u64).leader_epoch(), LeaderEpoch(i32::MAX));
     std::panic::catch_unwind(|| Term(i32::MAX as u64 + 1).leader_epoch()).unwrap_err();
 }
 
-#[test]
+#[scenario]
 fn node_with_longer_timeouts_is_unfit_and_gets_no_longer_lease() {
     let mut nodes = Nodes::start();
     nodes.write_everywhere("first");

@@ -1,8 +1,8 @@
 //! Raft rule 3: pre-vote, and the treatment of unreachable peers.
 
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use duolog_simulator::{pass, scenario};
 use duolog_types::Term;
 
 use crate::common::{Nodes, Settings};
@@ -10,7 +10,7 @@ use crate::common::{Nodes, Settings};
 /// Election rounds to observe. Each makes one connection attempt.
 const ROUNDS: u64 = 2;
 
-#[test]
+#[scenario]
 fn raft_must_03_isolated_node_does_not_raise_term() {
     let nodes = Nodes::start_with(Settings::patient());
     let leader = nodes.leader();
@@ -21,8 +21,8 @@ fn raft_must_03_isolated_node_does_not_raise_term() {
     nodes.links.isolate(cut_off);
     // The node keeps requesting pre-votes. Its term would rise if an unreachable peer counted as a grant.
     for peer in [leader, other] {
-        let attempts = nodes.links.rejected_count(cut_off, peer);
-        nodes.until_true("attempts to be elected", || *attempts.borrow() >= ROUNDS);
+        let attempts = || nodes.links.rejected_count(cut_off, peer);
+        nodes.until_true("attempts to be elected", || attempts() >= ROUNDS);
     }
     assert_eq!(nodes.term(cut_off), term);
     nodes.links.rejoin(cut_off);
@@ -32,22 +32,22 @@ fn raft_must_03_isolated_node_does_not_raise_term() {
 }
 
 /// Responses take longer than the heartbeat interval.
-#[test]
+#[scenario]
 fn idle_leader_survives_high_latency() {
     let settings = Settings::patient();
     let (interval_ms, lease_ms) = (settings.times.heartbeat_interval_ms, settings.times.election_timeout_max_ms);
     let mut nodes = Nodes::not_started(settings);
-    nodes.links.part(Duration::from_millis(interval_ms));
+    nodes.links.delay(Duration::from_millis(interval_ms));
     (1..=3).for_each(|id| nodes.start_node(id));
     nodes.write_everywhere("before");
     let (leader, elections) = (nodes.leader(), nodes.elections());
-    sleep(Duration::from_millis(2 * lease_ms));
+    pass(Duration::from_millis(2 * lease_ms));
     nodes.until_true("the lease", || nodes.group(leader).lease_is_valid(Term(nodes.term(leader))));
     nodes.write_everywhere("after");
     assert!(elections.lock().is_empty(), "{elections:?}");
 }
 
-#[test]
+#[scenario]
 fn raft_must_03_node_without_heartbeats_does_not_disrupt_leader() {
     let nodes = Nodes::start_with(Settings::patient());
     let leader = nodes.leader();
@@ -58,8 +58,8 @@ fn raft_must_03_node_without_heartbeats_does_not_disrupt_leader() {
     // The leader cannot reach the node, but the node reaches both peers. They reject its pre-votes because they have a
     // leader.
     nodes.links.cut(leader, deaf);
-    let attempts = nodes.links.rejected_count(leader, deaf);
-    nodes.until_true("it hears nothing", || *attempts.borrow() >= 10);
+    let attempts = || nodes.links.rejected_count(leader, deaf);
+    nodes.until_true("it hears nothing", || attempts() >= 10);
     // Wait until it has requested votes: a lease plus an election timeout.
     let deadline = Instant::now() + Duration::from_millis(6_000);
     while Instant::now() < deadline {

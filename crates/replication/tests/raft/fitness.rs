@@ -2,6 +2,7 @@
 
 use duolog_replication::UnfitReason::{self, Disk};
 use duolog_replication::testing::balancer_has_decided;
+use duolog_simulator::scenario;
 
 use crate::common::{Nodes, Settings};
 use crate::full_disk::{MARK_BYTES, leave_free, with_mark};
@@ -10,17 +11,17 @@ fn reasons(nodes: &Nodes, id: u64) -> Vec<UnfitReason> {
     nodes.node(id).fitness().reasons().into_keys().collect()
 }
 
-#[test]
+#[scenario]
 fn leadership_moves_to_a_fit_node_and_returns() {
     let nodes = Nodes::led_by(1, with_mark(Settings::patient()));
     leave_free(&nodes, &[2, 1], MARK_BYTES - 1);
     assert_eq!([1, 2, 3].map(|id| reasons(&nodes, id)), [vec![Disk], vec![Disk], vec![]]);
     nodes.until_led_by(&[3]);
-    nodes.gate(1).set_free_bytes(None);
+    nodes.space(1).set_free_bytes(None);
     nodes.until_led_by(&[1]);
 }
 
-#[test]
+#[scenario]
 fn unfit_nodes_keep_their_leader() {
     let nodes = Nodes::led_by(2, with_mark(Settings::patient()));
     leave_free(&nodes, &[1, 3, 2], MARK_BYTES - 1);
@@ -30,7 +31,7 @@ fn unfit_nodes_keep_their_leader() {
     assert!(elections.lock().is_empty(), "{elections:?}");
 }
 
-#[test]
+#[scenario]
 fn unfit_nodes_elect_a_leader() {
     let mut nodes = Nodes::led_by(1, with_mark(Settings::default()));
     leave_free(&nodes, &[2, 3], 0);
@@ -38,7 +39,7 @@ fn unfit_nodes_elect_a_leader() {
     nodes.write_everywhere("after");
 }
 
-#[test]
+#[scenario]
 fn a_fit_node_wins_the_election() {
     let mut nodes = Nodes::led_by(1, with_mark(Settings::patient()));
     leave_free(&nodes, &[2], MARK_BYTES - 1);

@@ -1,6 +1,7 @@
 //! What is replicated to full disks, and what a node does on one.
 
 use duolog_replication::backup::BackupRequest;
+use duolog_simulator::scenario;
 use duolog_types::FlushPolicy;
 
 use crate::common::nodes::body;
@@ -18,7 +19,7 @@ pub fn with_mark(settings: Settings) -> Settings {
 /// Makes these nodes, one after the other, see this much free space.
 pub fn leave_free(nodes: &Nodes, ids: &[u64], free_bytes: u64) {
     for id in ids {
-        nodes.gate(*id).set_free_bytes(Some(free_bytes));
+        nodes.space(*id).set_free_bytes(Some(free_bytes));
         nodes.until_true("measured", || nodes.node(*id).disk_space().usage.free_bytes == free_bytes);
     }
 }
@@ -27,7 +28,7 @@ fn write_records(nodes: &Nodes, text: &str) {
     nodes.outcome(nodes.propose(1, body(text, RECORDS_BYTES), FlushPolicy::Now)).unwrap();
 }
 
-#[test]
+#[scenario]
 fn records_in_the_log_do_not_block_a_deletion_on_full_disks() {
     let nodes = Nodes::led_by(1, with_mark(Settings::patient()));
     leave_free(&nodes, &[2, 3, 1], MARK_BYTES / 4);
@@ -35,7 +36,7 @@ fn records_in_the_log_do_not_block_a_deletion_on_full_disks() {
     nodes.write_everywhere("deletion");
 }
 
-#[test]
+#[scenario]
 fn full_follower_gets_a_deletion_without_the_deleted_records() {
     let settings = Settings { times: Settings::patient().times, ..Settings::small_segments() };
     let nodes = Nodes::led_by(1, with_mark(settings));
@@ -50,7 +51,7 @@ fn full_follower_gets_a_deletion_without_the_deleted_records() {
     assert_no_holes(&nodes, 3);
 }
 
-#[test]
+#[scenario]
 fn nodes_start_and_commit_without_a_free_byte() {
     let mut nodes = Nodes::led_by(1, with_mark(Settings::default()));
     for id in [3, 2, 1] {
@@ -62,7 +63,7 @@ fn nodes_start_and_commit_without_a_free_byte() {
     nodes.write_everywhere("deletion");
 }
 
-#[test]
+#[scenario]
 fn survivor_is_backed_up_without_room_for_its_records() {
     let mut nodes = Nodes::led_by(1, with_mark(Settings::patient()));
     write_records(&nodes, "records");

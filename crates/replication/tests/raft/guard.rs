@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use duolog_replication::admin::Recover;
 use duolog_replication::testing::{Ballot, request_vote};
+use duolog_simulator::{DiskOperation, pass, scenario};
 use duolog_types::{FlushPolicy, NodeId};
 
-use crate::common::disk::Door;
+use crate::common::nodes::PORT;
 use crate::common::nodes::{admin_request, body};
 use crate::common::{GROUP, Nodes, Settings};
 
@@ -21,7 +22,7 @@ fn acknowledge_on_two_of_three(nodes: &Nodes) -> (u64, u64, u64) {
     let (holder, without) = (nodes.others(leader)[0], nodes.others(leader)[1]);
     nodes.write_everywhere("before");
     nodes.links.cut(leader, without);
-    nodes.gate(holder).hold(Door::Flush);
+    nodes.timing(holder).hold(DiskOperation::Flush);
     let (index, _response) = nodes.append(leader, body("acknowledged", BODY_BYTES), LATER);
     nodes.until_received(leader, duolog_types::LogIndex(index.0 + 1));
     (leader, holder, without)
@@ -36,7 +37,7 @@ fn request_vote_after_lease(nodes: &Nodes, from: u64, to: u64, ballot: Ballot) -
     })
 }
 
-#[test]
+#[scenario]
 fn raft_must_13_every_election_path_is_guarded_until_safe() {
     let mut nodes = Nodes::start();
     let (leader, holder, without) = acknowledge_on_two_of_three(&nodes);
@@ -54,8 +55,8 @@ fn raft_must_13_every_election_path_is_guarded_until_safe() {
         let rejected = request_vote_after_lease(&nodes, without, holder, ballot).unwrap_err();
         assert!(rejected.contains("guarded"), "{ballot:?}: {rejected}");
     }
-    let rejected = nodes.links.rejected_count(without, holder);
-    assert_eq!(*rejected.borrow(), 0, "the two reach each other");
+    let rejected = || nodes.links.rejected_count(without, holder);
+    assert_eq!(rejected(), 0, "the two reach each other");
     assert!(elections.lock().iter().all(|(_, seen)| seen.term.0 <= term && !seen.is_self), "{elections:?}");
     nodes.start_node(leader);
     nodes.until_everywhere("acknowledged");
@@ -64,7 +65,7 @@ fn raft_must_13_every_election_path_is_guarded_until_safe() {
     nodes.make_leader(holder);
 }
 
-#[test]
+#[scenario]
 fn force_released_nodes_elect_leader() {
     // At different points of a polling round.
     for wait_ms in [0, 150, 300, 450] {
@@ -84,12 +85,13 @@ fn release_two_of_three(wait: Duration) {
     nodes.lose_power(back[1], SEED);
     nodes.kill(leader);
     // The node hangs instead of refusing connections, so that the others always have a query to it in flight.
-    let _silent = std::net::TcpListener::bind(nodes.address(leader)).unwrap();
+    let _silent =
+        nodes.runtime.block_on(nodes.links.0.network(leader as u32).listen(([0, 0, 0, 0], PORT).into())).unwrap();
     for id in &back {
         nodes.start_node(*id);
         assert_eq!(nodes.node(*id).guard().guarded(), [GROUP]);
     }
-    std::thread::sleep(wait);
+    pass(wait);
     for id in &back {
         let reply = admin_request(&nodes, *id, &Recover { accept_loss: true });
         assert!(reply.is_ok(), "{reply:?}");
@@ -99,7 +101,7 @@ fn release_two_of_three(wait: Duration) {
     nodes.write_everywhere("after");
 }
 
-#[test]
+#[scenario]
 fn a_guarded_node_is_released_under_load() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
@@ -110,7 +112,7 @@ fn a_guarded_node_is_released_under_load() {
     nodes.until_true("written by all", || nodes.group(follower).log().written().is_some_and(|(_, i)| i >= index));
     nodes.lose_power(follower, SEED);
     // The follower always has unflushed entries in flight.
-    nodes.disk(follower).set_flush_delay(Duration::from_millis(150));
+    nodes.timing(follower).slow_down(Duration::from_millis(150));
     nodes.links.isolate(follower);
     nodes.start_node(follower);
     assert_eq!(nodes.node(follower).guard().guarded(), [GROUP]);
@@ -122,7 +124,7 @@ fn a_guarded_node_is_released_under_load() {
     });
 }
 
-#[test]
+#[scenario]
 fn kill_9_on_the_same_boot_needs_no_guard() {
     let mut nodes = Nodes::start();
     let (leader, holder, without) = acknowledge_on_two_of_three(&nodes);
@@ -134,7 +136,7 @@ fn kill_9_on_the_same_boot_needs_no_guard() {
     nodes.until_everywhere("acknowledged");
 }
 
-#[test]
+#[scenario]
 fn raft_must_13_restarted_node_rejects_votes_for_one_election_timeout() {
     let mut nodes = Nodes::start_with(Settings::patient());
     let lease = std::time::Duration::from_millis(Settings::patient().times.election_timeout_max_ms);
@@ -167,7 +169,7 @@ fn raft_must_13_restarted_node_rejects_votes_for_one_election_timeout() {
 }
 
 /// The Raft core and the log watcher both see the error, in either order, and the process exits on the first report.
-#[test]
+#[scenario]
 fn io_error_is_recorded_before_node_exits() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.write_everywhere("before");

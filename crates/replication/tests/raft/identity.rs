@@ -2,9 +2,9 @@
 
 use duolog_replication::admin::{AddNode, AdminError, FindMember, TopologyChange};
 use duolog_replication::testing::pretend;
+use duolog_simulator::{DiskOperation, scenario};
 use duolog_types::NodeId;
 
-use crate::common::disk::Door;
 use crate::common::nodes::admin_request;
 use crate::common::{GROUP, Nodes, Settings};
 
@@ -30,7 +30,7 @@ fn until_announced(nodes: &Nodes, id: u64) {
     nodes.until_true("the node announces itself", || admin_request(nodes, 1, &FindMember(NodeId(id))) == own);
 }
 
-#[test]
+#[scenario]
 fn rpc_with_wrong_identity_is_rejected() {
     let nodes = Nodes::led_by(1, Settings::patient());
     let term = nodes.term(1);
@@ -53,7 +53,7 @@ fn rpc_with_wrong_identity_is_rejected() {
     nodes.write_everywhere("after");
 }
 
-#[test]
+#[scenario]
 fn raft_must_14_wiped_node_votes_only_as_a_new_replica_that_has_caught_up() {
     let mut nodes = Nodes::led_by(1, Settings::patient());
     let (old_replica, old) = (nodes.group(3).replica_id(), nodes.node(3).own_member().incarnation);
@@ -63,7 +63,7 @@ fn raft_must_14_wiped_node_votes_only_as_a_new_replica_that_has_caught_up() {
     nodes.kill(3);
     nodes.empty(3);
     nodes.start_node(3);
-    nodes.gate(3).hold(Door::Flush);
+    nodes.timing(3).hold(DiskOperation::Flush);
     nodes.start_node(2);
     let new_replica = nodes.group(3).replica_id();
     let votes = |replica| Some(nodes.group(1).members().iter().find(|view| view.replica == replica)?.voter);
@@ -71,7 +71,7 @@ fn raft_must_14_wiped_node_votes_only_as_a_new_replica_that_has_caught_up() {
     nodes.write("without it");
     assert_eq!([old_replica, new_replica].map(votes), [Some(true), Some(false)]);
 
-    nodes.gate(3).release(Door::Flush);
+    nodes.timing(3).release(DiskOperation::Flush);
     until_voter(&nodes, 3);
     // With the new directory's generation, the sender would be rejected as an older copy.
     let replaced = [("duolog-from-incarnation", old.as_str()), ("duolog-from-start", "")];
@@ -84,7 +84,7 @@ fn raft_must_14_wiped_node_votes_only_as_a_new_replica_that_has_caught_up() {
     nodes.until_everywhere("by 1 and 3");
 }
 
-#[test]
+#[scenario]
 fn wiped_node_waits_for_a_leader_so_that_its_directory_can_return() {
     let mut nodes = Nodes::led_by(1, Settings::default());
     (2..=3).for_each(|id| nodes.kill(id));
@@ -104,7 +104,7 @@ fn wiped_node_waits_for_a_leader_so_that_its_directory_can_return() {
     nodes.write_everywhere("after");
 }
 
-#[test]
+#[scenario]
 fn without_auto_join_an_operator_admits_a_running_node() {
     let mut nodes = Nodes::led_by(1, Settings::patient());
     let add = |nodes: &Nodes| admin_request(nodes, 2, &AddNode(NodeId(4)));
@@ -124,7 +124,7 @@ fn without_auto_join_an_operator_admits_a_running_node() {
     assert_eq!(add(&nodes).unwrap(), ["node 4 is already a member"]);
 }
 
-#[test]
+#[scenario]
 fn removed_node_stops_and_returns_only_with_an_empty_directory() {
     let mut nodes = Nodes::led_by(1, Settings { auto_join: true, ..Settings::default() });
     nodes.add_node(4);

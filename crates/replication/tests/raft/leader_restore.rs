@@ -7,9 +7,9 @@
 //!                                                        no:  a follower leads, K stays
 //! ```
 
+use duolog_simulator::{DiskOperation, scenario};
 use duolog_types::FlushPolicy;
 
-use crate::common::disk::Door;
 use crate::common::nodes::body;
 use crate::common::{GROUP, Nodes, Settings};
 
@@ -19,7 +19,7 @@ fn kill_a_leader_without_its_log(nodes: &mut Nodes) -> (u64, u64, u64) {
     let leader = nodes.leader();
     let term = nodes.term(leader);
     nodes.write_everywhere("before");
-    nodes.gate(leader).hold(Door::Write);
+    nodes.timing(leader).hold(DiskOperation::Write);
     let (index, _response) = nodes.append(leader, body("kept", 0), FlushPolicy::Now);
     let watermarks = nodes.group(leader).watermarks();
     nodes.until_true("committed by the followers", || watermarks.borrow().committed_next > index.0);
@@ -31,7 +31,7 @@ fn kill_a_leader_without_its_log(nodes: &mut Nodes) -> (u64, u64, u64) {
     (leader, term, index.0)
 }
 
-#[test]
+#[scenario]
 fn raft_must_01_with_leader_restore_replicas_diverge() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.hooks.configure = Some(|config| config.enable_leader_restore = Some(true));
@@ -56,7 +56,7 @@ fn raft_must_01_with_leader_restore_replicas_diverge() {
     );
 }
 
-#[test]
+#[scenario]
 fn raft_must_01_a_restarted_leader_does_not_lead_its_old_term() {
     let mut nodes = Nodes::start_with(Settings::patient());
     let (leader, term, index) = kill_a_leader_without_its_log(&mut nodes);
@@ -71,7 +71,7 @@ fn raft_must_01_a_restarted_leader_does_not_lead_its_old_term() {
     }
 }
 
-#[test]
+#[scenario]
 fn raft_must_01_leader_restore_is_rejected_at_start() {
     let mut nodes = Nodes::start();
     let follower = nodes.others(nodes.leader())[0];

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use duolog_replication::{Proposal, ProposeError};
+use duolog_simulator::scenario;
 use duolog_state::EntryKind;
 use duolog_types::{FlushPolicy, Term};
 
@@ -22,7 +23,7 @@ fn depose(nodes: &Nodes) -> (u64, u64, Vec<crate::common::nodes::ProposalReceive
     (old, new, waiting)
 }
 
-#[test]
+#[scenario]
 fn raft_must_10_on_loss_of_leadership_waiting_proposals_are_unknown() {
     let nodes = Nodes::start_with(Settings::patient());
     nodes.write_everywhere("before");
@@ -51,28 +52,25 @@ fn raft_must_10_on_loss_of_leadership_waiting_proposals_are_unknown() {
 }
 
 /// This holds regardless of the command's outcome in the earlier term.
-#[test]
+#[scenario]
 fn command_of_isolated_leader_is_retried_on_next_leader() {
     let nodes = Nodes::start_with(Settings::patient());
     nodes.write_everywhere("before");
     let old = nodes.leader();
     let before = nodes.group(old).log().last();
     nodes.links.isolate(old);
-    std::thread::scope(|scope| {
-        let command = scope.spawn(|| {
-            let (command, deadline) = (body("command", 0), Instant::now() + TIMEOUT);
-            nodes.runtime.block_on(nodes.node(old).propose(GROUP, command, FlushPolicy::Now, deadline))
-        });
+    let command = nodes.node(old).propose(GROUP, body("command", 0), FlushPolicy::Now, Instant::now() + TIMEOUT);
+    let fail_over = async {
         nodes.until_true("only it has the command", || nodes.group(old).log().last() > before);
         nodes.successor_of(old);
         nodes.links.rejoin(old);
-        command.join().unwrap().expect("it is proposed again");
-    });
+    };
+    nodes.process(old).block_on(async { tokio::join!(biased; command, fail_over).0 }).expect("it is proposed again");
     nodes.until_everywhere("command");
     assert_eq!(nodes.recorder(old).texts(GROUP), ["before", "command"]);
 }
 
-#[test]
+#[scenario]
 fn raft_must_10_a_proposal_at_a_new_leader_is_retried_until_it_is_confirmed() {
     let mut nodes = Nodes::start();
     for round in 0..3 {
@@ -86,7 +84,7 @@ fn raft_must_10_a_proposal_at_a_new_leader_is_retried_until_it_is_confirmed() {
     assert_eq!(nodes.recorder(1).texts(GROUP), ["round 0", "round 1", "round 2"]);
 }
 
-#[test]
+#[scenario]
 fn raft_must_12_proposal_of_stale_term_is_rejected() {
     let nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use duolog_commit_log::{Disk, SegmentRole};
 use duolog_replication::backup::BackupRequest;
 use duolog_replication::testing;
+use duolog_simulator::{DiskOperation, scenario};
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
 use tokio::time::timeout;
 
-use crate::common::disk::Door;
 use crate::common::nodes::{TIMEOUT, body};
 use crate::common::{GROUP, Nodes, Settings};
 use crate::snapshot::purge;
@@ -50,7 +50,7 @@ fn until_restored(nodes: &Nodes, id: u64, model: u64, text: &str) {
     nodes.until_true("no leftovers", || !nodes.disk(id).paths().iter().any(is_detached));
 }
 
-#[test]
+#[scenario]
 fn a_missing_segment_is_restored() {
     let mut nodes = nodes_with_segments();
     // After a kill the state is behind the gap, and is copied too.
@@ -68,7 +68,7 @@ fn a_missing_segment_is_restored() {
     until_restored(&nodes, 2, 3, "without 1");
 }
 
-#[test]
+#[scenario]
 fn a_missing_purged_segment_archive_or_pack_is_restored() {
     let mut nodes = nodes_with_segments();
     // The peer's files differ.
@@ -88,7 +88,7 @@ fn a_missing_purged_segment_archive_or_pack_is_restored() {
     }
 }
 
-#[test]
+#[scenario]
 fn a_gap_in_entries_that_were_never_committed_is_discarded() {
     let mut nodes = nodes_with_segments();
     nodes.links.isolate(1);
@@ -107,7 +107,7 @@ fn a_gap_in_entries_that_were_never_committed_is_discarded() {
     until_restored(&nodes, 1, 2, "after");
 }
 
-#[test]
+#[scenario]
 fn a_node_without_its_newest_segment_does_not_start() {
     let mut nodes = nodes_with_segments();
     let (sealed, active) = (files(&nodes, 3, SegmentRole::Sealed), files(&nodes, 3, SegmentRole::Active));
@@ -121,7 +121,7 @@ fn a_node_without_its_newest_segment_does_not_start() {
     assert!(rejected.contains("groups/0/log is missing") && rejected.contains("empty data"), "{rejected}");
 }
 
-#[test]
+#[scenario]
 fn hole_does_not_spread_through_snapshot_or_backup() {
     let mut nodes = nodes_with_segments();
     purge(&nodes, 1, applied(&nodes, 1));
@@ -132,7 +132,7 @@ fn hole_does_not_spread_through_snapshot_or_backup() {
     // Node 3 has applied nothing after its kill. It cannot flush a vote, so nothing is committed and the hole stays.
     nodes.recorder(3).undo_flushes(GROUP);
     nodes.start_node(3);
-    nodes.gate(3).hold(Door::Flush);
+    nodes.timing(3).hold(DiskOperation::Flush);
     nodes.start_node(1);
     let rejected = nodes.until("an attempt that reaches node 3", || {
         let send = async { timeout(TIMEOUT, testing::send_snapshot(nodes.node(1), GROUP, NodeId(3))).await };

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use duolog_commit_log::{CommitLog, LogError, LogObserver, LogOptions, Recovered, SimDisk};
+use duolog_simulator::{DiskOperation, scenario};
 use duolog_types::{FlushPolicy, LogIndex, Term};
 
-use crate::common::disk::Door;
 use crate::common::nodes::body;
 use crate::common::{GROUP, Nodes, Settings};
 
@@ -32,7 +32,7 @@ fn vote_term(recovered: &Recovered) -> u64 {
     recovered.vote.as_ref().map_or(0, |vote| u64::from_le_bytes(vote[..8].try_into().unwrap()))
 }
 
-#[test]
+#[scenario]
 fn raft_must_02_nothing_commits_before_a_quorum_has_flushed_it() {
     let nodes = Nodes::start_with(Settings::patient());
     let leader = nodes.leader();
@@ -45,7 +45,7 @@ fn raft_must_02_nothing_commits_before_a_quorum_has_flushed_it() {
         is_settled.then_some(watermarks.committed_next)
     });
     let followers = nodes.others(leader);
-    followers.iter().for_each(|id| nodes.gate(*id).hold(Door::Flush));
+    followers.iter().for_each(|id| nodes.timing(*id).hold(DiskOperation::Flush));
     let mut responses = Vec::new();
     for number in 0..50 {
         let (index, response) = nodes.append(leader, body(&format!("record {number}"), 0), FlushPolicy::Now);
@@ -58,13 +58,13 @@ fn raft_must_02_nothing_commits_before_a_quorum_has_flushed_it() {
         watermarks.flushed_next == watermarks.received_next
     });
     assert_eq!(nodes.group(leader).watermarks().borrow().committed_next, committed);
-    nodes.gate(followers[0]).release(Door::Flush);
+    nodes.timing(followers[0]).release(DiskOperation::Flush);
     for response in responses {
         nodes.outcome(response).unwrap();
     }
 }
 
-#[test]
+#[scenario]
 fn raft_must_02_a_vote_is_on_disk_before_it_counts() {
     let mut nodes = Nodes::start();
     for round in 0..3 {
@@ -89,25 +89,25 @@ fn raft_must_02_a_vote_is_on_disk_before_it_counts() {
     }
 }
 
-#[test]
+#[scenario]
 fn raft_must_02_unflushed_votes_elect_no_leader() {
     let mut nodes = Nodes::start();
     let leader = nodes.leader();
     nodes.write_everywhere("before");
     let left = nodes.others(leader);
-    left.iter().for_each(|id| nodes.gate(*id).hold(Door::Flush));
+    left.iter().for_each(|id| nodes.timing(*id).hold(DiskOperation::Flush));
     let term = nodes.term(leader);
     nodes.kill(leader);
     let elections = nodes.elections();
     let candidate = nodes.until("a candidate", || left.iter().find(|id| vote_in_memory(&nodes, **id) > term));
-    nodes.gate(*candidate).wait_until_somebody_waits();
+    nodes.until_true("the flush of its vote", || nodes.timing(*candidate).has_held_flush());
     // An election that waits for no flush takes a few milliseconds.
     let deadline = Instant::now() + Duration::from_millis(1_000);
     nodes.until_true("a while", || {
         assert!(elections.lock().iter().all(|(_, seen)| !seen.is_self), "{elections:?}");
         Instant::now() > deadline
     });
-    left.iter().for_each(|id| nodes.gate(*id).release(Door::Flush));
+    left.iter().for_each(|id| nodes.timing(*id).release(DiskOperation::Flush));
     nodes.leader();
 }
 
@@ -117,7 +117,7 @@ fn vote_in_memory(nodes: &Nodes, id: u64) -> u64 {
     vote.map_or(0, |vote| u64::from_le_bytes(vote[..8].try_into().unwrap()))
 }
 
-#[test]
+#[scenario]
 fn raft_must_02_votes_appends_and_truncations_keep_their_order() {
     let nodes = Nodes::start();
     let mut forks = 0;

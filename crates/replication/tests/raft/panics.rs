@@ -1,22 +1,23 @@
 //! A replica that has panicked must not appear healthy.
 
+use duolog_simulator::scenario;
 use duolog_types::{BrokerGroupId, FlushPolicy};
 
 use crate::common::nodes::body;
 use crate::common::state::{PANIC, PANIC_APPLIED};
 use crate::common::{Nodes, Settings};
 
-#[test]
+#[scenario]
 fn raft_core_panic_stops_node() {
     ends_its_node(PANIC);
 }
 
-#[test]
+#[scenario]
 fn state_machine_panic_stops_node() {
     ends_its_node(PANIC_APPLIED);
 }
 
-#[test]
+#[scenario]
 fn task_panic_stops_node() {
     let nodes = Nodes::start();
     let node = nodes.node(nodes.leader());

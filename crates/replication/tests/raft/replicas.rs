@@ -6,6 +6,7 @@ use duolog_commit_log::Disk;
 use duolog_replication::StartError;
 use duolog_replication::admin::TopologyChange;
 use duolog_replication::testing::{Ballot, request_vote, send_heartbeats};
+use duolog_simulator::scenario;
 use duolog_types::{BrokerGroupId, FlushPolicy, NodeId};
 
 use crate::common::nodes::{TIMEOUT, body};
@@ -38,7 +39,7 @@ fn has_files(nodes: &Nodes, id: u64) -> bool {
     dir.exists() || nodes.disk(id).paths().iter().any(|path| path.starts_with(&dir))
 }
 
-#[test]
+#[scenario]
 fn first_leaders_are_the_preferred_ones() {
     let is_won_in_first_term = |_| {
         let nodes = Nodes::start_with(Settings { broker_groups: 4, ..Settings::patient() });
@@ -50,7 +51,7 @@ fn first_leaders_are_the_preferred_ones() {
     assert!((0..3).any(is_won_in_first_term));
 }
 
-#[test]
+#[scenario]
 fn returned_replica_does_not_respond_for_its_predecessor() {
     let nodes = four_nodes();
     let replica = |group| nodes.node(3).group(group).unwrap().replica_id();
@@ -70,7 +71,7 @@ fn returned_replica_does_not_respond_for_its_predecessor() {
     assert_eq!(*nodes.node(3).fatal().borrow(), None);
 }
 
-#[test]
+#[scenario]
 fn replica_that_moved_during_a_power_loss_does_not_keep_its_node_guarded() {
     let mut nodes = four_nodes();
     let exposes = nodes.node(1).propose(GROUP, body("exposes", 0), FlushPolicy::WithinMs(50), Instant::now() + TIMEOUT);
@@ -93,7 +94,7 @@ fn replica_that_moved_during_a_power_loss_does_not_keep_its_node_guarded() {
     assert!(nodes.node(3).group(DATA).is_none() && !has_files(&nodes, 3));
 }
 
-#[test]
+#[scenario]
 fn node_without_a_listed_replica_or_without_the_list_does_not_start() {
     let mut nodes = Nodes::start_with(Settings { broker_groups: 2, ..Settings::default() });
     nodes.stop(3);

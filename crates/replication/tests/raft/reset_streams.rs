@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use duolog_simulator::{host, network, pass, scenario};
+use hyper_util::rt::TokioIo;
 use tonic::Code;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -15,47 +14,11 @@ use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
 use crate::common::Nodes;
+use crate::common::nodes::PORT;
 
 /// More than the HTTP/2 server's default limit of 20.
 const CALLS: usize = 200;
 const GIVEN_UP_AFTER: Duration = Duration::from_millis(20);
-
-/// A proxy to a node that buffers the clients' data while it is paused.
-struct Door {
-    port: u16,
-    is_held: watch::Sender<bool>,
-    connections: Arc<AtomicUsize>,
-}
-
-impl Door {
-    async fn open(target: String) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let door = Self {
-            port: listener.local_addr().unwrap().port(),
-            is_held: watch::channel(false).0,
-            connections: Arc::default(),
-        };
-        let (is_held, connections) = (door.is_held.subscribe(), door.connections.clone());
-        tokio::spawn(async move {
-            while let Ok((near, _)) = listener.accept().await {
-                connections.fetch_add(1, Ordering::Relaxed);
-                tokio::spawn(pass(near, target.clone(), is_held.clone()));
-            }
-        });
-        door
-    }
-}
-
-async fn pass(near: TcpStream, target: String, mut is_held: watch::Receiver<bool>) {
-    let far = TcpStream::connect(target).await.unwrap();
-    let ((mut near_in, mut near_out), (mut far_in, mut far_out)) = (near.into_split(), far.into_split());
-    tokio::spawn(async move { copy(&mut far_in, &mut near_out).await });
-    let mut bytes = vec![0; 1 << 20];
-    while let Ok(count @ 1..) = near_in.read(&mut bytes).await {
-        is_held.wait_for(|is_held| !is_held).await.unwrap();
-        far_out.write_all(&bytes[..count]).await.unwrap();
-    }
-}
 
 /// Calls an unknown method. Any response proves that the connection works.
 async fn call(channel: &Channel) -> Code {
@@ -66,20 +29,22 @@ async fn call(channel: &Channel) -> Code {
     response.expect_err("nobody knows this call").code()
 }
 
-#[test]
-fn paused_node_tolerates_many_reset_streams() {
-    let nodes = Nodes::start();
-    nodes.runtime.block_on(async {
-        let door = Door::open(nodes.address(1)).await;
-        let channel =
-            Endpoint::from_shared(format!("http://127.0.0.1:{}", door.port)).unwrap().connect().await.unwrap();
-        assert_eq!(call(&channel).await, Code::Unimplemented);
-        door.is_held.send_replace(true);
-        let given_up = (0..CALLS).map(|_| tokio::time::timeout(GIVEN_UP_AFTER, call(&channel)));
-        let responses = futures_util::future::join_all(given_up).await;
-        assert!(responses.iter().all(Result::is_err), "the node is held up");
-        door.is_held.send_replace(false);
-        assert_eq!(call(&channel).await, Code::Unimplemented);
-        assert_eq!(door.connections.load(Ordering::Relaxed), 1, "the connection was ended");
+#[scenario]
+async fn paused_node_tolerates_many_reset_streams() {
+    let (nodes, connections) = (Nodes::start(), Arc::new(AtomicUsize::new(0)));
+    let opened = connections.clone();
+    let connect = tower::service_fn(move |_| {
+        opened.fetch_add(1, Ordering::Relaxed);
+        async { network().connect(&host(1), PORT).await.map(TokioIo::new) }
     });
+    let channel = Endpoint::from_static("http://node").connect_with_connector(connect).await.unwrap();
+    assert_eq!(call(&channel).await, Code::Unimplemented);
+    nodes.process(1).process().pause();
+    let given_up = (0..CALLS).map(|_| tokio::time::timeout(GIVEN_UP_AFTER, call(&channel)));
+    let responses = futures_util::future::join_all(given_up).await;
+    assert!(responses.iter().all(Result::is_err), "the node is held up");
+    pass(GIVEN_UP_AFTER);
+    nodes.process(1).process().resume();
+    assert_eq!(call(&channel).await, Code::Unimplemented);
+    assert_eq!(connections.load(Ordering::Relaxed), 1, "the connection was ended");
 }

@@ -1,6 +1,7 @@
 //! A node that returns with an older copy of its data directory stops. Its next start sets the copy aside and refills.
 
 use duolog_replication::Identity;
+use duolog_simulator::scenario;
 use serde_json::Value;
 
 use crate::common::nodes::Volume;
@@ -28,7 +29,7 @@ fn until_superseded(nodes: &Nodes, copy: &Volume) {
     });
 }
 
-#[test]
+#[scenario]
 fn copy_of_stopped_node_is_rejected_and_current_directory_returns() {
     let mut nodes = Nodes::led_by(1, Settings::default());
     nodes.stop(3);
@@ -46,7 +47,7 @@ fn copy_of_stopped_node_is_rejected_and_current_directory_returns() {
     assert_eq!(*nodes.node(3).fatal().borrow(), None);
 }
 
-#[test]
+#[scenario]
 fn copy_of_running_node_is_rejected_by_a_restarted_peer_and_kept_until_the_refill() {
     let mut nodes = Nodes::led_by(1, Settings::default());
     let aside = nodes.data_dir(3).join("set-aside").join(nodes.node(3).own_member().incarnation);
@@ -69,7 +70,7 @@ fn copy_of_running_node_is_rejected_by_a_restarted_peer_and_kept_until_the_refil
     nodes.until_true("the copy is deleted", || !aside.exists());
 }
 
-#[test]
+#[scenario]
 fn directory_that_returns_after_a_refill_is_rejected() {
     let mut nodes = Nodes::led_by(1, Settings::default());
     nodes.stop(3);
@@ -81,7 +82,7 @@ fn directory_that_returns_after_a_refill_is_rejected() {
     is_rejected(&mut nodes, superseded);
 }
 
-#[test]
+#[scenario]
 fn leader_reveals_a_copy_of_the_current_generation() {
     let mut nodes = Nodes::led_by(1, Settings::patient());
     let disk = nodes.copy_volume(3).disk;

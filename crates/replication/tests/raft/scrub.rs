@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use duolog_commit_log::SegmentRole;
 use duolog_replication::ScrubOptions;
+use duolog_simulator::scenario;
 use duolog_types::LogIndex;
 
 use crate::common::corruption::{corrupt, corrupt_entry, sealed_segment};
@@ -26,7 +27,7 @@ fn loaded(scrub: ScrubOptions) -> Nodes {
     nodes
 }
 
-#[test]
+#[scenario]
 fn scrubber_repairs_corrupt_entries() {
     let nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 });
     for id in [1, 2] {
@@ -57,7 +58,7 @@ fn two_down_and_one_corrupt() -> (Nodes, PathBuf, Vec<u8>) {
 }
 
 /// A read error is fatal to openraft, so Raft's reader waits for the repair.
-#[test]
+#[scenario]
 fn node_repairs_entries_for_apply_and_replication() {
     let (mut nodes, path, whole) = two_down_and_one_corrupt();
     // Its state is behind its log, so it reapplies the entries.
@@ -73,14 +74,16 @@ fn node_repairs_entries_for_apply_and_replication() {
     }
 }
 
-#[test]
+#[scenario]
 fn repair_waits_until_peer_with_entry_is_reachable() {
     let (mut nodes, path, whole) = two_down_and_one_corrupt();
     nodes.links.cut(1, 2);
     let links = nodes.links.clone();
     let repaired = nodes.runtime.spawn(async move {
         // The first search fails.
-        links.rejected_count(1, 2).wait_for(|count| *count > 0).await.unwrap();
+        while links.rejected_count(1, 2) == 0 {
+            tokio::time::sleep(duolog_simulator::TICK).await;
+        }
         links.repair_link(1, 2);
     });
     nodes.start_node(1);
@@ -90,7 +93,7 @@ fn repair_waits_until_peer_with_entry_is_reachable() {
     assert_eq!(*nodes.node(1).fatal().borrow(), None);
 }
 
-#[test]
+#[scenario]
 fn unrepairable_entry_is_unchanged_and_reported() {
     let mut nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 });
     nodes.kill(2);
@@ -112,7 +115,7 @@ fn unrepairable_entry_is_unchanged_and_reported() {
 }
 
 /// One peer is unreachable and the other's copy is also corrupt, so each search lasts until the timeout.
-#[test]
+#[scenario]
 fn unrepairable_entry_does_not_block_other_repairs() {
     let nodes = loaded(ScrubOptions { bytes_per_second: 0, interval_ms: 0 });
     for (id, text) in [(1, "record 10"), (3, "record 10"), (1, "record 20")] {
@@ -131,7 +134,7 @@ fn unrepairable_entry_does_not_block_other_repairs() {
     assert_eq!(group.scrub_counts().corrupt(), 2, "reported once");
 }
 
-#[test]
+#[scenario]
 fn read_error_does_not_abort_scrub() {
     let nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 });
     let segments = nodes.group(1).log().segments();

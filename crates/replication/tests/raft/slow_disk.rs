@@ -2,23 +2,23 @@
 
 use std::time::{Duration, Instant};
 
+use duolog_simulator::{DiskOperation, scenario};
 use duolog_types::{FlushPolicy, LogIndex};
 
-use crate::common::disk::Door;
 use crate::common::nodes::{TIMEOUT, body};
 use crate::common::state::ACKED_WHEN_COMMITTED;
 use crate::common::{GROUP, Nodes, Settings};
 
 const LATER: FlushPolicy = FlushPolicy::WithinMs(1_000);
 
-#[test]
+#[scenario]
 fn raft_must_11_received_marks_come_before_the_flush_and_are_not_limited_in_number() {
     let nodes = Nodes::start_with(Settings::patient());
     let leader = nodes.leader();
     nodes.write_everywhere("before");
     let term = nodes.term(leader);
     let elections = nodes.elections();
-    nodes.others(leader).iter().for_each(|id| nodes.gate(*id).hold(Door::Flush));
+    nodes.others(leader).iter().for_each(|id| nodes.timing(*id).hold(DiskOperation::Flush));
     let committed = nodes.group(leader).watermarks().borrow().committed_next;
     let started = Instant::now();
     let mut rounds = 0;
@@ -34,27 +34,27 @@ fn raft_must_11_received_marks_come_before_the_flush_and_are_not_limited_in_numb
     assert_eq!(nodes.group(leader).watermarks().borrow().committed_next, committed, "no follower has flushed");
     assert!(elections.lock().is_empty(), "heartbeats are acknowledged before the flush: {elections:?}");
     nodes.until_true("the lease", || nodes.group(leader).lease_is_valid(duolog_types::Term(term)));
-    nodes.others(leader).iter().for_each(|id| nodes.gate(*id).release(Door::Flush));
+    nodes.others(leader).iter().for_each(|id| nodes.timing(*id).release(DiskOperation::Flush));
     for response in responses {
         nodes.outcome(response).unwrap();
     }
 }
 
-#[test]
+#[scenario]
 fn a_follower_with_a_stalled_disk_still_reports_what_it_has_received() {
     let nodes = Nodes::led_by(1, Settings::patient());
     nodes.write_everywhere("before");
-    nodes.gate(2).hold(Door::Flush);
+    nodes.timing(2).hold(DiskOperation::Flush);
     let (index, response) = nodes.append(1, body(ACKED_WHEN_COMMITTED, 100), FlushPolicy::Now);
     nodes.outcome(response).unwrap();
     let group = nodes.group(1);
     let by_all = group.received_by(3, duolog_types::Term(nodes.term(1)), index);
     let is_received = nodes.runtime.block_on(async { tokio::time::timeout(TIMEOUT, by_all).await });
-    nodes.gate(2).release(Door::Flush);
+    nodes.timing(2).release(DiskOperation::Flush);
     assert_eq!(is_received, Ok(true));
 }
 
-#[test]
+#[scenario]
 fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
     const LOAD_TIME: Duration = Duration::from_secs(4);
     const RECORDS_PER_TICK: u64 = 30;
@@ -66,7 +66,7 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
     nodes.write_everywhere("before");
     let elections = nodes.elections();
     for id in nodes.running() {
-        nodes.disk(id).set_flush_delay(Duration::from_millis(300));
+        nodes.timing(id).slow_down(Duration::from_millis(300));
     }
     let group = nodes.group(1);
     let payload = body("record", 1_024);

@@ -5,10 +5,10 @@ use std::time::Duration;
 use duolog_commit_log::{LogError, SegmentRole};
 use duolog_replication::backup::BackupRequest;
 use duolog_replication::{RaftGroup, ScrubOptions, testing};
+use duolog_simulator::{DiskOperation, pass, scenario};
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
 
 use crate::common::corruption::{corrupt, corrupt_entry, sealed_segment};
-use crate::common::disk::Door;
 use crate::common::nodes::body;
 use crate::common::{GROUP, Nodes, Settings};
 
@@ -46,7 +46,7 @@ fn assert_purged_but_readable(nodes: &Nodes, id: u64, upto: LogIndex) {
     }
 }
 
-#[test]
+#[scenario]
 fn raft_must_06_a_purge_is_a_mark_and_deletes_nothing() {
     let nodes = Nodes::start_with(Settings::small_segments());
     nodes.make_leader(1);
@@ -68,7 +68,7 @@ fn raft_must_06_a_purge_is_a_mark_and_deletes_nothing() {
     nodes.write_everywhere("after");
 }
 
-#[test]
+#[scenario]
 fn raft_must_06_the_mark_stays_below_the_slowest_voter() {
     let mut nodes = Nodes::led_by(1, Settings::small_segments());
     nodes.kill(3);
@@ -102,22 +102,22 @@ fn raft_must_06_the_mark_stays_below_the_slowest_voter() {
 }
 
 /// openraft does not purge entries that it is replicating, and a stalled node still acknowledges heartbeats.
-#[test]
+#[scenario]
 fn stalled_node_does_not_block_purge() {
     let mut nodes = Nodes::not_started(Settings::small_segments());
     nodes.hooks.behind_bytes_max = Some(100 << 10);
     [1, 2, 3].into_iter().for_each(|id| nodes.start_node(id));
     nodes.make_leader(1);
     nodes.write_everywhere("before");
-    nodes.gate(3).hold(Door::Flush);
+    nodes.timing(3).hold(DiskOperation::Flush);
     let last = load(&nodes, 1, "missed", 100);
     let group = nodes.group(1);
     nodes.until_true("purged", || {
         release(&nodes, &group, last.0 + 1);
-        std::thread::sleep(Duration::from_millis(20));
+        pass(Duration::from_millis(20));
         group.log().purged().is_some_and(|(_, index)| index.0 + 1 >= last.0)
     });
-    nodes.gate(3).release(Door::Flush);
+    nodes.timing(3).release(DiskOperation::Flush);
     nodes.write_everywhere("after");
 }
 
@@ -141,7 +141,7 @@ pub fn assert_no_holes(nodes: &Nodes, id: u64) {
     assert!(nodes.has_live_batches(id), "node {id}");
 }
 
-#[test]
+#[scenario]
 fn raft_must_07_after_a_snapshot_consumers_read_below_the_purge_mark() {
     let (mut nodes, last) = nodes_that_need_a_snapshot(Settings::small_segments(), [1, 2]);
     nodes.start_node(3);
@@ -167,7 +167,7 @@ fn raft_must_07_after_a_snapshot_consumers_read_below_the_purge_mark() {
     nodes.write_everywhere("the end");
 }
 
-#[test]
+#[scenario]
 fn raft_must_07_sender_corruption_is_repaired_during_transfer() {
     let settings =
         Settings { scrub: ScrubOptions { bytes_per_second: 0, interval_ms: 0 }, ..Settings::small_segments() };
@@ -183,7 +183,7 @@ fn raft_must_07_sender_corruption_is_repaired_during_transfer() {
     assert_eq!(nodes.recorder(3).texts(GROUP), nodes.recorder(1).texts(GROUP));
 }
 
-#[test]
+#[scenario]
 fn raft_must_07_interrupted_snapshot_leaves_no_holes() {
     let settings =
         Settings { scrub: ScrubOptions { bytes_per_second: 0, interval_ms: 0 }, ..Settings::small_segments() };
@@ -204,7 +204,7 @@ fn raft_must_07_interrupted_snapshot_leaves_no_holes() {
 }
 
 /// The sender can first read only the early batches, and then only the late ones.
-#[test]
+#[scenario]
 fn a_snapshot_resumes_after_both_nodes_restart() {
     let settings =
         Settings { scrub: ScrubOptions { bytes_per_second: 0, interval_ms: 0 }, ..Settings::small_segments() };
@@ -241,7 +241,7 @@ fn raft_must_07_a_receiver_that_restarts_before_the_transfer_keeps_its_entries()
     // A new leader does not know what node 3 has, so its heartbeats commit nothing there.
     nodes.make_leader(1);
     // The checkpoint is written between the status request and the transfer.
-    nodes.recorder(1).gate().hold(Door::Write);
+    nodes.recorder(1).gate().hold(DiskOperation::Write);
     nodes.links.rejoin(3);
     nodes.recorder(1).gate().wait_until_somebody_waits();
     nodes.kill(3);
@@ -251,18 +251,18 @@ fn raft_must_07_a_receiver_that_restarts_before_the_transfer_keeps_its_entries()
     // Otherwise the receiver could fill a hole from another node.
     nodes.links.cut(3, 2);
     nodes.links.cut(3, 1);
-    nodes.recorder(1).gate().release(Door::Write);
+    nodes.recorder(1).gate().release(DiskOperation::Write);
     nodes.until_true("a snapshot", || receiver.installed_snapshots() > 0);
     assert_no_holes(&nodes, 3);
 }
 
 /// A snapshot that does not fit is not sent.
-#[test]
+#[scenario]
 fn node_with_full_disk_rejects_snapshot() {
     const FREE_BYTES_MIN: u64 = 1 << 20;
     let settings = Settings { disk_free_bytes_min: FREE_BYTES_MIN, ..Settings::small_segments() };
     let (mut nodes, _) = nodes_that_need_a_snapshot(settings, [2, 1]);
-    nodes.gate(3).set_free_bytes(Some(8 << 10));
+    nodes.space(3).set_free_bytes(Some(8 << 10));
     nodes.start_node(3);
     let receiver = nodes.group(3);
     let sent = nodes.runtime.block_on(testing::send_snapshot(nodes.node(1), GROUP, NodeId(3)));
@@ -270,14 +270,14 @@ fn node_with_full_disk_rejects_snapshot() {
     assert_eq!(receiver.installed_snapshots(), 0);
     assert_eq!(*nodes.node(3).fatal().borrow(), None);
     nodes.write("meanwhile");
-    nodes.gate(3).set_free_bytes(None);
+    nodes.space(3).set_free_bytes(None);
     nodes.until_true("a snapshot", || receiver.installed_snapshots() > 0);
     nodes.until_everywhere("meanwhile");
     assert_no_holes(&nodes, 3);
 }
 
 /// Only the purge mark remains of its log, and it is also the state's position.
-#[test]
+#[scenario]
 fn last_node_is_backed_up_with_fully_purged_log() {
     let (mut nodes, _) = nodes_that_need_a_snapshot(Settings::small_segments(), [2, 1]);
     nodes.start_node(3);

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use duolog_replication::ScrubOptions;
 use duolog_replication::admin::TopologyChange;
+use duolog_simulator::scenario;
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
 
 use crate::common::corruption as disk_corruption;
@@ -60,7 +61,7 @@ fn kill_all(nodes: &mut Nodes) {
     nodes.running().into_iter().for_each(|id| nodes.kill(id));
 }
 
-#[test]
+#[scenario]
 fn corrupt_state_is_replaced_by_current_peer_state() {
     let mut nodes = nodes_with(&["before"]);
     let old = nodes.others(nodes.leader())[0];
@@ -84,7 +85,7 @@ fn corrupt_state_is_replaced_by_current_peer_state() {
     assert_intact(&nodes, &["before", "meanwhile", "after", "with its vote"]);
 }
 
-#[test]
+#[scenario]
 fn uncommitted_entries_are_truncated_first() {
     let mut nodes = nodes_with(&["before"]);
     let old = nodes.leader();
@@ -147,7 +148,7 @@ fn uncommitted_entries_are_truncated_although_peer_advanced() {
     }
 }
 
-#[test]
+#[scenario]
 fn peer_corruption_is_not_copied() {
     let scrub = ScrubOptions { bytes_per_second: 0, interval_ms: 0 };
     let mut nodes = Nodes::led_by(1, Settings { scrub, ..Settings::small_segments() });
@@ -167,7 +168,7 @@ fn peer_corruption_is_not_copied() {
 }
 
 /// As after `kill -9` of all nodes: no node has applied more than this node's log holds.
-#[test]
+#[scenario]
 fn log_beyond_peers_applied_index_is_kept() {
     let texts = records(50);
     let mut nodes = nodes_with(&texts);
@@ -183,7 +184,7 @@ fn log_beyond_peers_applied_index_is_kept() {
 }
 
 /// Without this node's vote nothing is known to be committed, so no node has a state to copy.
-#[test]
+#[scenario]
 fn state_is_rebuilt_from_log_without_peer() {
     let mut nodes = nodes_with(&["before"]);
     kill_all(&mut nodes);
@@ -197,7 +198,7 @@ fn state_is_rebuilt_from_log_without_peer() {
 }
 
 /// The peer needs this node's vote to learn that the entries this node has applied and purged are committed.
-#[test]
+#[scenario]
 fn lagging_peer_state_catches_up_to_local_purge_mark() {
     let mut nodes = nodes_with(&records(10));
     nodes.make_leader(1);
@@ -248,7 +249,7 @@ fn assert_goes_on(nodes: &Nodes) {
 }
 
 /// The log is purged, so the state cannot be rebuilt from it.
-#[test]
+#[scenario]
 fn missing_state_is_copied() {
     let mut nodes = nodes_with(&records(10));
     nodes.make_leader(1);
@@ -260,7 +261,7 @@ fn missing_state_is_copied() {
 }
 
 /// The node was down so long that the others have no entries left to compare with its log, whose tail was never committed.
-#[test]
+#[scenario]
 fn state_is_copied_when_peers_packed_all_shared_entries() {
     let mut nodes = Nodes::not_started(Settings::default());
     nodes.hooks.behind_bytes_max = Some(1);
@@ -285,7 +286,7 @@ fn state_is_copied_when_peers_packed_all_shared_entries() {
 }
 
 /// None of the nodes in its config exists any more.
-#[test]
+#[scenario]
 fn state_is_copied_from_last_known_members() {
     let mut nodes = nodes_with_a_new_one();
     let written = nodes.data_dir(2).join("members.json");
@@ -300,7 +301,7 @@ fn state_is_copied_from_last_known_members() {
 
 /// The source joined after the corrupt node's config was written, and the only other running node has no state to
 /// offer.
-#[test]
+#[scenario]
 fn a_state_is_copied_from_a_node_that_joined_later() {
     let mut nodes = nodes_with_a_new_one();
     std::fs::remove_file(nodes.data_dir(2).join("members.json")).unwrap_or_default();
@@ -317,7 +318,7 @@ fn a_state_is_copied_from_a_node_that_joined_later() {
 }
 
 /// No node serves it and its log is purged, so it must fail instead of waiting forever.
-#[test]
+#[scenario]
 fn node_removed_while_down_exits() {
     let mut nodes = nodes_with(&records(10));
     nodes.make_leader(1);

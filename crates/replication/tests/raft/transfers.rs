@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use duolog_replication::admin::TopologyChange;
+use duolog_simulator::scenario;
 use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
 
 use crate::common::nodes::{TIMEOUT, body};
@@ -56,7 +57,7 @@ fn finish_move(nodes: &Nodes, snapshots: u64) {
     assert!((BACKLOG_BYTES..BACKLOG_BYTES * 5 / 4).contains(&new.stored_bytes()), "{}", new.stored_bytes());
 }
 
-#[test]
+#[scenario]
 fn the_throttle_holds_the_log_from_a_new_replica_but_not_from_a_voter() {
     let (nodes, _) = with_backlog();
     nodes.links.cut(LEADER, 3);
@@ -68,7 +69,7 @@ fn the_throttle_holds_the_log_from_a_new_replica_but_not_from_a_voter() {
     finish_move(&nodes, 0);
 }
 
-#[test]
+#[scenario]
 fn a_throttled_snapshot_holds_the_purge_mark() {
     let (nodes, end) = with_backlog();
     let leader = nodes.node(LEADER).group(DATA).unwrap();

@@ -8,19 +8,19 @@ use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{AccessConfig, RocketmqConfig};
 use duolog_security::secrets::SecretsKey;
 use duolog_security::tls::{Acceptor, AcceptorOptions, Authority, ClientFiles, Connector, NODE_NAME, NodeFiles};
+use duolog_simulator::{network, scenario};
 use duolog_test_broker::eventually;
 use duolog_types::{
     Acl, AclOperation, AclPermission, AclResourceType, PatternType, Secret, User, UserStatus, UserType,
 };
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 use tokio_stream::StreamExt;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Endpoint;
 
 use crate::support::{
-    Client, Credentials, Node, WAIT_MS, attempts, checks, config, create_topic, delete_topic, message, millis, orphan,
-    plain, receive_all, resource, signed_listener, signing, start_on,
+    Client, Credentials, Node, WAIT_MS, attempts, channel, checks, config, create_topic, delete_topic, message, millis,
+    orphan, plain, receive_all, resource, signed_listener, signing, start_on,
 };
 use crate::telemetry::{Stream, producer};
 
@@ -94,7 +94,7 @@ async fn receive(client: &mut Client, topic: &str) -> (Status, Vec<String>) {
     (status, messages.into_iter().filter_map(|message| message.system_properties.unwrap().receipt_handle).collect())
 }
 
-#[tokio::test]
+#[scenario]
 async fn only_valid_signature_of_enabled_user_is_accepted() {
     let nodes = cluster_with::<2>(config(), false).await;
     let good = Credentials::new("ann", SECRET);
@@ -121,7 +121,7 @@ async fn only_valid_signature_of_enabled_user_is_accepted() {
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn old_signatures_pass_when_age_check_is_disabled() {
     let access = AccessConfig { signature_age_ms_max: 0, ..AccessConfig::default() };
     let nodes = cluster::<2>(access).await;
@@ -129,7 +129,7 @@ async fn old_signatures_pass_when_age_check_is_disabled() {
     assert_eq!(send(&nodes[1], old, "t-1").await.code(), Code::Ok);
 }
 
-#[tokio::test]
+#[scenario]
 async fn acls_authorize_topics_and_groups() {
     let nodes = cluster::<2>(AccessConfig::default()).await;
     for node in &nodes {
@@ -169,7 +169,7 @@ async fn check_acls(node: &Node) {
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn receipt_requires_permission_on_its_own_topic() {
     let nodes = cluster::<1>(AccessConfig::default()).await;
     let mut root = signing(nodes[0].port, "root@1", Credentials::new("root", SECRET)).await;
@@ -187,7 +187,7 @@ async fn receipt_requires_permission_on_its_own_topic() {
 }
 
 /// Clients retry the acknowledgement forever if they get a topic error instead.
-#[tokio::test]
+#[scenario]
 async fn receipt_of_deleted_topic_is_invalid_with_authentication() {
     let nodes = cluster::<1>(AccessConfig::default()).await;
     let credentials = Credentials::new("ann", SECRET);
@@ -209,7 +209,7 @@ async fn receipt_of_deleted_topic_is_invalid_with_authentication() {
     assert_eq!(dead_lettered.code(), Code::Ok, "{dead_lettered:?}");
 }
 
-#[tokio::test]
+#[scenario]
 async fn user_deleted_during_long_poll_gets_no_message() {
     let nodes = cluster::<1>(AccessConfig::default()).await;
     let mut ann = signing(nodes[0].port, "ann@1", Credentials::new("ann", SECRET)).await;
@@ -227,7 +227,7 @@ async fn user_deleted_during_long_poll_gets_no_message() {
     assert_eq!((status.code(), receipts.len()), (Code::Ok, 1), "{status:?}");
 }
 
-#[tokio::test]
+#[scenario]
 async fn one_user_cannot_take_all_client_slots() {
     let config = RocketmqConfig { clients_max: 10, ..config() };
     let nodes = cluster_with::<1>(config, true).await;
@@ -246,7 +246,7 @@ async fn one_user_cannot_take_all_client_slots() {
     assert!(rejected.message.contains("expected at most 255"), "{rejected:?}");
 }
 
-#[tokio::test]
+#[scenario]
 async fn user_cannot_impersonate_another_users_client() {
     let [node] = cluster_with::<1>(config(), false).await;
     assert_eq!(send(&node, Credentials::new("ann", SECRET), "t-1").await.code(), Code::Ok);
@@ -271,7 +271,7 @@ async fn user_cannot_impersonate_another_users_client() {
     assert_eq!(attempts(&receive_all(&mut ann, request("of-ann", WAIT_MS)).await.1), [2]);
 }
 
-#[tokio::test]
+#[scenario]
 async fn forwarded_marker_grants_no_permission() {
     let nodes = cluster::<1>(AccessConfig::default()).await;
     let mut client = plain(nodes[0].port, "c@1").await;
@@ -287,7 +287,7 @@ async fn forwarded_marker_grants_no_permission() {
     assert_eq!(status.code(), Code::Forbidden);
 }
 
-#[tokio::test]
+#[scenario]
 async fn telemetry_is_authenticated_like_other_rpcs() {
     let nodes = cluster::<1>(AccessConfig::default()).await;
     for (credentials, topic, code) in [
@@ -305,7 +305,7 @@ async fn telemetry_is_authenticated_like_other_rpcs() {
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn a_user_that_is_disabled_loses_its_stream() {
     let nodes = cluster::<1>(AccessConfig { stream_check_interval_ms: 50, ..AccessConfig::default() }).await;
     let mut client = signing(nodes[0].port, "c@1", Credentials::new("ann", SECRET)).await;
@@ -326,7 +326,7 @@ async fn a_user_that_is_disabled_loses_its_stream() {
 }
 
 /// The stream stays open, because its permissions are checked rarely.
-#[tokio::test]
+#[scenario]
 async fn producer_with_revoked_permission_gets_no_checks() {
     let [node] = cluster::<1>(AccessConfig { stream_check_interval_ms: 3_600_000, ..AccessConfig::default() }).await;
     let broker = &node.broker;
@@ -344,13 +344,12 @@ async fn producer_with_revoked_permission_gets_no_checks() {
     assert_eq!((checks(broker, allowed), checks(broker, denied)), (Some(1), Some(0)));
 }
 
-#[tokio::test]
+#[scenario]
 async fn every_rpc_requires_a_signature() {
     let nodes = cluster::<1>(AccessConfig::default()).await;
     let proto = include_str!("../../proto/apache/rocketmq/v2/service.proto");
     for rpc in proto.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next()) {
-        let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{}", nodes[0].port)).unwrap();
-        let mut grpc = tonic::client::Grpc::new(endpoint.connect().await.unwrap());
+        let mut grpc = tonic::client::Grpc::new(channel(nodes[0].port).await);
         let mut request = tonic::Request::new(());
         request.metadata_mut().insert("x-mq-client-id", "c@1".parse().unwrap());
         let path = format!("/apache.rocketmq.v2.MessagingService/{rpc}").parse().unwrap();
@@ -362,7 +361,7 @@ async fn every_rpc_requires_a_signature() {
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn only_a_connection_without_a_valid_signature_is_closed() {
     let nodes = cluster_with::<1>(RocketmqConfig { handshake_timeout_ms: 2_000, ..config() }, true).await;
     let mut ann = signing(nodes[0].port, "c@1", Credentials::new("ann", SECRET)).await;
@@ -374,7 +373,7 @@ async fn only_a_connection_without_a_valid_signature_is_closed() {
 }
 
 /// The default listener would demand a signature, and the ACL does not allow the forwarding node's address.
-#[tokio::test]
+#[scenario]
 async fn session_is_forwarded() {
     let listeners = [
         signed_listener(),
@@ -387,7 +386,7 @@ async fn session_is_forwarded() {
     let port = nodes[1].ports[1];
     for (host, code) in [("192.0.2.7", Code::Ok), ("192.0.2.8", Code::Forbidden)] {
         let connect = tower::service_fn(move |_| async move {
-            let mut tcp = TcpStream::connect(("127.0.0.1", port)).await?;
+            let mut tcp = network().connect("127.0.0.1", port).await?;
             tcp.write_all(format!("PROXY TCP4 {host} 127.0.0.1 1 2\r\n").as_bytes()).await?;
             std::io::Result::Ok(hyper_util::rt::TokioIo::new(tcp))
         });
@@ -400,7 +399,7 @@ async fn session_is_forwarded() {
     assert_eq!(nodes[0].broker.log_end("t-1", 0), 1);
 }
 
-#[tokio::test]
+#[scenario]
 async fn certificate_of_a_disabled_user_is_rejected_without_acls() {
     let dir = tempfile::tempdir().unwrap();
     let ca = Authority::generate("test", 1).unwrap();
@@ -418,9 +417,7 @@ async fn certificate_of_a_disabled_user_is_rejected_without_acls() {
     let connect = tower::service_fn(move |_| {
         let tls = tls.clone();
         async move {
-            tls.connect(NODE_NAME, TcpStream::connect(("127.0.0.1", port)).await?)
-                .await
-                .map(hyper_util::rt::TokioIo::new)
+            tls.connect(NODE_NAME, network().connect("127.0.0.1", port).await?).await.map(hyper_util::rt::TokioIo::new)
         }
     });
     let channel = Endpoint::from_static("http://node").connect_with_connector_lazy(connect);
@@ -434,7 +431,7 @@ async fn certificate_of_a_disabled_user_is_rejected_without_acls() {
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn send_needs_permission_for_each_light_message_queue() {
     let [node] = cluster::<1>(AccessConfig::default()).await;
     create_acl(&node, allow(AclResourceType::Topic, PatternType::Literal, "%LMQ%a", AclOperation::Write));

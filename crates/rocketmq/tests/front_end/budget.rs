@@ -15,15 +15,15 @@ use duolog_rocketmq::proto::{
     AckMessageEntry, AckMessageRequest, Code, HeartbeatRequest, Message, Publishing, Resource, SendMessageRequest,
     Settings, Subscription, SubscriptionEntry, TelemetryCommand,
 };
+use duolog_simulator::scenario;
 use duolog_test_broker::eventually;
 use http_body::{Body, Frame};
 use prost::Message as _;
 use tokio::time::{Interval, interval, timeout};
 use tonic::Code as GrpcCode;
 use tonic::codegen::{Service, http};
-use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{Node, code, config, create_topic, message, start_on};
+use crate::support::{Node, channel, code, config, create_topic, message, start_on};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -92,8 +92,7 @@ async fn call(
     name: &str,
     body: impl Body<Data = Bytes, Error = tonic::Status> + Send + 'static,
 ) -> Option<GrpcCode> {
-    let mut channel: Channel =
-        Endpoint::from_shared(format!("http://127.0.0.1:{port}")).unwrap().connect().await.unwrap();
+    let mut channel = channel(port).await;
     let request = http::Request::post(format!("http://127.0.0.1:{port}/apache.rocketmq.v2.MessagingService/{name}"))
         .header("content-type", "application/grpc")
         .header("x-mq-client-id", "half@1")
@@ -111,7 +110,7 @@ async fn half_sent(port: u16) -> Option<GrpcCode> {
     call(port, "SendMessage", Frames { left, ends: false }).await
 }
 
-#[tokio::test]
+#[scenario]
 async fn partial_request_blocks_others_only_briefly() {
     let node = node(4_000).await;
     let port = node.port;
@@ -136,7 +135,7 @@ async fn partial_request_blocks_others_only_briefly() {
     node.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn requests_over_budget_wait_and_are_served() {
     let node = node(120_000).await;
     let mut sending = tokio::task::JoinSet::new();
@@ -154,7 +153,7 @@ async fn requests_over_budget_wait_and_are_served() {
     node.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn forwarded_request_does_not_wait_for_the_budget_of_clients() {
     let config = RocketmqConfig { request_budget_bytes: 1 << 20, request_stall_ms_max: 120_000, ..config() };
     let nodes = start_on::<2>(config, &[ListenerConfig::default()], &|_, _| {}).await;
@@ -165,7 +164,7 @@ async fn forwarded_request_does_not_wait_for_the_budget_of_clients() {
     assert_eq!((sent.status.unwrap().code(), stalled.is_finished()), (Code::Ok, false));
 }
 
-#[tokio::test]
+#[scenario]
 async fn node_forwards_at_most_its_share_of_the_leaders_budget() {
     let config =
         RocketmqConfig { request_budget_bytes: 1 << 20, request_stall_ms_max: 1_000, retry_ms: 20_000, ..config() };
@@ -191,7 +190,7 @@ async fn node_forwards_at_most_its_share_of_the_leaders_budget() {
     assert_eq!(send(1).await.unwrap(), Code::Ok);
 }
 
-#[tokio::test]
+#[scenario]
 async fn stalled_request_times_out() {
     let node = node(300).await;
     let message = large().encode_to_vec();
@@ -211,7 +210,7 @@ async fn stalled_request_times_out() {
     node.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn trickling_request_times_out() {
     let node = node(150).await;
     let message = large().encode_to_vec();
@@ -222,7 +221,7 @@ async fn trickling_request_times_out() {
 }
 
 /// Otherwise any unauthenticated client could block all others.
-#[tokio::test]
+#[scenario]
 async fn unsigned_request_takes_no_permit() {
     let node = node_with(true, 20_000).await;
     // The rejection is in the response message, so the headers have no status.
@@ -237,7 +236,7 @@ async fn unsigned_request_takes_no_permit() {
     node.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn too_many_messages_or_entries_are_rejected() {
     let node = node(20_000).await;
     let mut client = node.client("a").await;
@@ -258,7 +257,7 @@ async fn too_many_messages_or_entries_are_rejected() {
     node.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn too_many_topics_end_the_telemetry_stream() {
     let node = node(20_000).await;
     let topics = vec![Resource::default(); 1_025];
@@ -279,7 +278,7 @@ async fn too_many_topics_end_the_telemetry_stream() {
     node.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn elements_are_counted_despite_small_frames_and_false_lengths() {
     let node = node(20_000).await;
     let many = SendMessageRequest { messages: vec![Message::default(); 1_025] }.encode_to_vec();

@@ -6,6 +6,7 @@ use duolog_broker::api::handles::write_deferred;
 use duolog_replication::testing::{Ballot, request_vote};
 use duolog_rocketmq::RocketmqConfig;
 use duolog_rocketmq::proto::*;
+use duolog_simulator::scenario;
 use duolog_test_broker::{DATA_GROUP, eventually};
 use duolog_types::{NodeId, TopicPartition, partition_of_key};
 
@@ -51,7 +52,7 @@ async fn cluster(topic: &str, kind: &str, leaders: &[i32]) -> ([Node; 2], Client
     (nodes, client)
 }
 
-#[tokio::test]
+#[scenario]
 async fn requests_are_forwarded_to_leader() {
     let (nodes, mut client) = cluster("t", "NORMAL", &[1, 0]).await;
     let messages = (0..4).map(|i| message("t", &format!("01{i}"), i % 2)).collect();
@@ -83,7 +84,7 @@ async fn requests_are_forwarded_to_leader() {
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn queue_of_former_leader_is_served_by_new_leader() {
     let (nodes, mut client) = cluster("t", "NORMAL", &[0, 0]).await;
     assert_eq!(send(&mut client, vec![message("t", "01A", 1)]).await, [Code::Ok]);
@@ -95,7 +96,7 @@ async fn queue_of_former_leader_is_served_by_new_leader() {
 }
 
 /// A push consumer polls the other assigned nodes itself. A request that names no node gets messages from any node.
-#[tokio::test]
+#[scenario]
 async fn push_consumer_polls_only_addressed_node() {
     let (nodes, mut client) = cluster("t", "NORMAL", &[1, 0]).await;
     become_push_consumer(&mut client).await;
@@ -111,7 +112,7 @@ async fn push_consumer_polls_only_addressed_node() {
 }
 
 /// The Node.js push consumer requests immediate redelivery of failed messages.
-#[tokio::test]
+#[scenario]
 async fn push_consumer_gets_failed_message_after_backoff() {
     let nodes = start::<2>().await;
     // The third delivery fails. A remote leader does not know the client's type, so the first delay applies.
@@ -141,7 +142,7 @@ async fn push_consumer_gets_failed_message_after_backoff() {
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn follower_serves_offsets() {
     let (_nodes, mut client) = cluster("t", "NORMAL", &[0, 0]).await;
     assert_eq!(send(&mut client, vec![message("t", "01A", 0)]).await, [Code::Ok]);
@@ -162,7 +163,7 @@ async fn follower_serves_offsets() {
     assert_eq!([get(&mut client, 1).await, get(&mut client, 0).await], [(Code::Ok, 0), (Code::Ok, 1)]);
 }
 
-#[tokio::test]
+#[scenario]
 async fn failover_only_delays_request() {
     let ([leader, follower], mut client) = cluster("t", "NORMAL", &[0]).await;
     let broker = leader.stop().await;
@@ -173,7 +174,7 @@ async fn failover_only_delays_request() {
     assert_eq!((follower.metric("sent_messages_total"), follower.broker.log_end("t", 0)), (Some(1), 1));
 }
 
-#[tokio::test]
+#[scenario]
 async fn request_without_leader_ends_before_deadline() {
     let node = start_isolated(RocketmqConfig { retry_ms: 600, ..config() }).await;
     let mut client = node.client("c@1").await;
@@ -187,7 +188,7 @@ async fn request_without_leader_ends_before_deadline() {
     assert!((100..10_000).contains(&started_at.elapsed().as_millis()), "{:?}", started_at.elapsed());
 }
 
-#[tokio::test]
+#[scenario]
 async fn request_for_known_topic_without_leader_is_retried_until_deadline() {
     let nodes = start_with::<2>(RocketmqConfig { retry_ms: 600, ..config() }).await;
     create_topic(&nodes, "t", "NORMAL", &[0]);
@@ -210,7 +211,7 @@ async fn request_for_known_topic_without_leader_is_retried_until_deadline() {
     assert_eq!(follower.metrics.forwarded(), 0);
 }
 
-#[tokio::test]
+#[scenario]
 async fn unreachable_node_is_retried_and_reported() {
     let nodes = start_with::<2>(RocketmqConfig { retry_ms: 300, ..config() }).await;
     create_topic(&nodes, "t", "NORMAL", &[0]);
@@ -224,7 +225,7 @@ async fn unreachable_node_is_retried_and_reported() {
     assert_eq!(receive(&mut client, "t", -1, "node-0").await.0, Code::HaNotAvailable);
 }
 
-#[tokio::test]
+#[scenario]
 async fn message_group_overrides_client_partition() {
     let (nodes, mut client) = cluster("f", "FIFO", &[0; 4]).await;
     let fifo = |i: i32| {
@@ -237,7 +238,7 @@ async fn message_group_overrides_client_partition() {
 }
 
 /// Two nodes lead alternate partitions. The highest priority comes first, whichever node gets the request.
-#[tokio::test]
+#[scenario]
 async fn highest_priority_comes_first_across_nodes() {
     let (nodes, mut client) = cluster("p", "PRIORITY", &[0, 1, 0, 1]).await;
     let urgent = |priority: i32| {

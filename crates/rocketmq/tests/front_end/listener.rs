@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use crate::support::{Client, Node, config, create_topic, message, plain, resource, start_on, start_with, tls};
 use duolog_frontend::config::ListenerConfig;
+use duolog_net::Socket;
 use duolog_rocketmq::proto::{Address, Code, Endpoints, HeartbeatRequest, QueryRouteRequest};
 use duolog_rocketmq::{RocketmqConfig, RocketmqServer};
+use duolog_simulator::{network, scenario};
 use duolog_test_broker::{TestNode, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -23,12 +24,12 @@ async fn node(config: RocketmqConfig) -> Node {
 }
 
 /// Whether the node closed the connection.
-async fn is_closed(stream: &mut TcpStream) -> bool {
+async fn is_closed(stream: &mut Socket) -> bool {
     let mut response = Vec::new();
     tokio::time::timeout(LIMIT, stream.read_to_end(&mut response)).await.is_ok()
 }
 
-#[tokio::test]
+#[scenario]
 async fn one_port_serves_tls_and_plaintext() {
     let node = node(config()).await;
     node.broker.create_topic("t", 1, &[]);
@@ -46,7 +47,7 @@ async fn one_port_serves_tls_and_plaintext() {
     node.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn garbage_does_not_affect_other_clients() {
     let node = node(RocketmqConfig { handshake_timeout_ms: 300, ..config() }).await;
     let mut client = node.client("a").await;
@@ -64,7 +65,7 @@ async fn garbage_does_not_affect_other_clients() {
         &noise,
         &after_preface,
     ] {
-        let mut stream = TcpStream::connect(("127.0.0.1", node.port)).await.unwrap();
+        let mut stream = network().connect("127.0.0.1", node.port).await.unwrap();
         // The node may close before it has read everything.
         let _ = stream.write_all(bytes).await;
         assert!(is_closed(&mut stream).await, "{:?} is not closed", bytes.escape_ascii().to_string());
@@ -74,25 +75,25 @@ async fn garbage_does_not_affect_other_clients() {
     node.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn too_many_connections_are_rejected() {
     let node = node(RocketmqConfig { connections_max: 2, ..config() }).await;
     let mut client = node.client("a").await;
-    let _silent = TcpStream::connect(("127.0.0.1", node.port)).await.unwrap();
+    let _silent = network().connect("127.0.0.1", node.port).await.unwrap();
     eventually("both are connected", || node.metrics.connections() >= 2).await;
-    let mut rejected = TcpStream::connect(("127.0.0.1", node.port)).await.unwrap();
+    let mut rejected = network().connect("127.0.0.1", node.port).await.unwrap();
     assert!(is_closed(&mut rejected).await);
     beat(&mut client).await;
     assert!(node.metrics.render().contains("duolog_rocketmq_connections_refused_total 1"));
 }
 
-#[tokio::test]
+#[scenario]
 async fn shutdown_closes_open_connections() {
     let config = RocketmqConfig { shutdown_grace_ms: 100, ..config() };
     let node = node(config).await;
     let mut client = node.client("a").await;
     beat(&mut client).await;
-    let mut silent = TcpStream::connect(("127.0.0.1", node.port)).await.unwrap();
+    let mut silent = network().connect("127.0.0.1", node.port).await.unwrap();
     silent.write_all(b"P").await.unwrap();
     tokio::time::timeout(LIMIT, node.stop()).await.expect("it stops");
     assert!(is_closed(&mut silent).await);
@@ -112,15 +113,15 @@ fn the_panic_of_a_background_task_propagates_out_of_serve() {
     });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
     runtime.block_on(async {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = network().listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         tokio::select! {
-            () = server.serve(vec![duolog_net::ServerSocket::Tcp(listener).into()], Box::pin(std::future::pending::<()>())) => {}
+            () = server.serve(vec![listener.into()], Box::pin(std::future::pending::<()>())) => {}
             _ = expired => {}
         }
     });
 }
 
-#[tokio::test]
+#[scenario]
 async fn routes_follow_the_listener_of_the_client() {
     let named = |name: &str, advertise_client_address| ListenerConfig {
         name: name.into(),

@@ -2,6 +2,7 @@
 
 use duolog_rocketmq::proto::telemetry_command::Command;
 use duolog_rocketmq::proto::*;
+use duolog_simulator::scenario;
 use duolog_types::partition_of_key;
 
 use crate::support::{
@@ -41,7 +42,7 @@ async fn receive(client: &mut Client) -> Vec<(String, i32, i64)> {
     received.map(|system| (system.lite_topic().to_owned(), system.queue_id, system.queue_offset())).collect()
 }
 
-#[tokio::test]
+#[scenario]
 async fn subscription_at_one_node_holds_at_every_leader() {
     use LiteSubscriptionAction::{PartialAdd, PartialRemove};
     let nodes = start_two_leaders().await;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use duolog_rocketmq::proto::{Code, MessageQueue, ReceiveMessageRequest, SendMessageRequest};
+use duolog_simulator::scenario;
 use duolog_types::{QuotaEntity, QuotaKind};
 
 use crate::support::{Client, Node, code, create_topic, message, receive_all, resource, start};
@@ -22,7 +23,7 @@ async fn send(client: &mut Client, id: &str) -> Code {
     code(&client.send_message(SendMessageRequest { messages: vec![large] }).await.unwrap().into_inner().status)
 }
 
-#[tokio::test]
+#[scenario]
 async fn forwarded_send_counts_once_and_a_long_wait_is_rejected() {
     let [leader, follower] = limited::<2>(QuotaKind::Produce).await;
     let mut client = follower.client("c@1").await;
@@ -33,7 +34,7 @@ async fn forwarded_send_counts_once_and_a_long_wait_is_rejected() {
     assert_eq!(send(&mut leader.client("c@1").await, "D").await, Code::Ok, "the leader has counted nothing");
 }
 
-#[tokio::test]
+#[scenario]
 async fn client_cannot_escape_its_quota_by_marking_a_request_as_forwarded() {
     let [node] = limited::<1>(QuotaKind::Produce).await;
     let mut client = node.client("c@1").await;
@@ -43,7 +44,7 @@ async fn client_cannot_escape_its_quota_by_marking_a_request_as_forwarded() {
     assert_eq!(code(&client.send_message(forged).await.unwrap().into_inner().status), Code::TooManyRequests);
 }
 
-#[tokio::test]
+#[scenario]
 async fn consumer_over_its_quota_gets_an_empty_poll() {
     let nodes = limited::<1>(QuotaKind::Consume).await;
     let mut client = nodes[0].client("c@1").await;

@@ -9,6 +9,7 @@ use crate::support::{
 use duolog_broker::api::GroupId;
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::*;
+use duolog_simulator::scenario;
 use duolog_test_broker::{TIMEOUT, batch, eventually, topic_ref};
 use duolog_types::{Offset, TopicPartition, partition_of_key};
 use tonic::IntoRequest;
@@ -61,7 +62,7 @@ async fn one(topics: &[(&str, &str, i32)]) -> (Node, Client) {
     (node, client)
 }
 
-#[tokio::test]
+#[scenario]
 async fn a_route_has_a_queue_per_partition() {
     let (node, mut client) = one(&[("t", "MIXED", 3)]).await;
     let request = |name| QueryRouteRequest { topic: resource(name), endpoints: None };
@@ -81,7 +82,7 @@ async fn a_route_has_a_queue_per_partition() {
     assert_eq!(code(&illegal.status), Code::IllegalTopic);
 }
 
-#[tokio::test]
+#[scenario]
 async fn routes_sends_and_receives_follow_the_switches_of_a_topic() {
     let (node, mut client) = one(&[]).await;
     node.broker.create_topic("closed", 1, &[("duolog.permission", "none")]);
@@ -101,7 +102,7 @@ async fn routes_sends_and_receives_follow_the_switches_of_a_topic() {
     assert!(messages[0].system_properties.as_ref().unwrap().queue_id < groups as i32);
 }
 
-#[tokio::test]
+#[scenario]
 async fn assignments_are_brokers_or_partitions() {
     let nodes = start_two_leaders().await;
     create_topic(&nodes, "n", "NORMAL", &[0, 0, 1]);
@@ -119,7 +120,7 @@ async fn assignments_are_brokers_or_partitions() {
     assert_eq!(exchange("f").await, expected(&[("node-0", 0), ("node-0", 1), ("node-1", 2)]));
 }
 
-#[tokio::test]
+#[scenario]
 async fn a_message_is_sent_received_and_acknowledged() {
     let (node, mut client) = one(&[("t", "NORMAL", 2)]).await;
     let sent = send(&mut client, vec![message("t", "01A", 1), message("t", "01B", 1)]).await;
@@ -173,7 +174,7 @@ async fn a_message_is_sent_received_and_acknowledged() {
     assert!(text.contains("duolog_rocketmq_answers_total{code=\"MULTIPLE_RESULTS\"} 1"), "{text}");
 }
 
-#[tokio::test]
+#[scenario]
 async fn a_message_becomes_a_dead_letter_after_17_attempts() {
     let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     send(&mut client, vec![message("t", "01A", 0)]).await;
@@ -189,7 +190,7 @@ async fn a_message_becomes_a_dead_letter_after_17_attempts() {
 }
 
 /// Clients adopt the receipt handle of every response.
-#[tokio::test]
+#[scenario]
 async fn rejected_invisible_time_change_keeps_receipt_valid() {
     let (_node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     send(&mut client, vec![message("t", "01A", 0)]).await;
@@ -210,7 +211,7 @@ async fn rejected_invisible_time_change_keeps_receipt_valid() {
     assert_eq!(code(&acknowledged.status), Code::Ok);
 }
 
-#[tokio::test]
+#[scenario]
 async fn receipt_is_invalid_after_topic_deletion() {
     let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     send(&mut client, vec![message("t", "01A", 1)]).await;
@@ -232,7 +233,7 @@ async fn receipt_is_invalid_after_topic_deletion() {
     assert_eq!(code(&dead_lettered.status), Code::Ok);
 }
 
-#[tokio::test]
+#[scenario]
 async fn invalid_messages_are_rejected_individually() {
     let (_node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     let empty = Message { body: Vec::new().into(), ..message("t", "01B", 0) };
@@ -263,7 +264,7 @@ async fn invalid_messages_are_rejected_individually() {
 }
 
 /// RocketMQ 5.5.0 accepts all of this.
-#[tokio::test]
+#[scenario]
 async fn empty_fields_a_namespace_and_a_body_of_4_mib_are_accepted_and_a_suspension_is_no_attempt() {
     let (_node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     client = client.max_decoding_message_size(8 << 20);
@@ -291,7 +292,7 @@ async fn empty_fields_a_namespace_and_a_body_of_4_mib_are_accepted_and_a_suspens
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn ack_is_confirmed_before_response() {
     let [leader, _follower] = start::<2>().await;
     leader.broker.create_topic("t", 1, &[("duolog.replication", "async"), ("duolog.flush", "sync")]);
@@ -308,7 +309,7 @@ async fn ack_is_confirmed_before_response() {
     assert_eq!(leader.metric("sent_messages_total"), Some(2), "the broker acknowledged both messages");
 }
 
-#[tokio::test]
+#[scenario]
 async fn half_and_delayed_messages_have_handles() {
     let (node, mut client) = one(&[("tx", "TRANSACTION", 1), ("d", "DELAY", 1)]).await;
     let half = change(message("tx", "01A", 0), |system| system.set_message_type(MessageType::Transaction));
@@ -352,7 +353,7 @@ async fn half_and_delayed_messages_have_handles() {
     assert_eq!(code(&client.recall_message(visible).await.unwrap().into_inner().status), Code::InvalidReceiptHandle);
 }
 
-#[tokio::test]
+#[scenario]
 async fn long_poll_waits_and_reports_no_message() {
     let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     let (status, messages) = receive(&mut client, receive_request("t", -1, 50)).await;
@@ -368,7 +369,7 @@ async fn long_poll_waits_and_reports_no_message() {
     node.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn unconsumed_messages_are_released() {
     let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     // The message is released immediately for a push consumer too, because consumption did not fail.
@@ -388,7 +389,7 @@ async fn unconsumed_messages_are_released() {
 }
 
 /// Large unread responses would exhaust memory.
-#[tokio::test]
+#[scenario]
 async fn client_with_unread_responses_gets_no_more_messages() {
     let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     for i in 0..6 {
@@ -424,7 +425,7 @@ async fn client_with_unread_responses_gets_no_more_messages() {
     tokio::time::timeout(TIMEOUT, served).await.expect("capacity is free again");
 }
 
-#[tokio::test]
+#[scenario]
 async fn receive_requests_are_validated() {
     let (_node, mut client) = one(&[("t", "NORMAL", 1), ("f", "FIFO", 2)]).await;
     let sql = |text: &str| {
@@ -452,7 +453,7 @@ async fn receive_requests_are_validated() {
     assert_eq!(receive(&mut client, receive_request("f", queue, WAIT_MS)).await.1.len(), 1);
 }
 
-#[tokio::test]
+#[scenario]
 async fn heartbeats_renew_and_require_client_id() {
     let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     send(&mut client, vec![message("t", "01A", 0)]).await;
@@ -479,7 +480,7 @@ async fn heartbeats_renew_and_require_client_id() {
     assert_eq!(receive(&mut nobody, receive_request("t", -1, 1)).await.0.code(), Code::ClientIdRequired);
 }
 
-#[tokio::test]
+#[scenario]
 async fn a_pull_follows_a_reset_and_fails_while_its_group_is_paused() {
     use pull_message_response::Content;
     let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
@@ -498,7 +499,7 @@ async fn a_pull_follows_a_reset_and_fails_while_its_group_is_paused() {
     assert!(matches!(first.content, Some(Content::Status(status)) if status.code() == Code::Forbidden));
 }
 
-#[tokio::test]
+#[scenario]
 async fn a_pull_consumer_keeps_its_own_offsets() {
     let (_node, mut client) = one(&[("t", "NORMAL", 2)]).await;
     let queue = |id| Some(MessageQueue { topic: resource("t"), id, ..MessageQueue::default() });

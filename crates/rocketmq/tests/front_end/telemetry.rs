@@ -14,6 +14,7 @@ use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::telemetry_command::Command;
 use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{Producers, check_transactions};
+use duolog_simulator::scenario;
 use duolog_test_broker::{TIMEOUT, TestNode, batch, eventually};
 use duolog_types::{LogIndex, NodeId, Offset, TimestampMs, TopicId, TopicPartition};
 use futures_util::future::BoxFuture;
@@ -81,7 +82,7 @@ fn settings(command: TelemetryCommand) -> Settings {
     settings
 }
 
-#[tokio::test]
+#[scenario]
 async fn settings_are_served_for_each_kind_of_client() {
     let [node] = start::<1>().await;
     node.broker.create_topic("n", 1, &[]);
@@ -105,7 +106,7 @@ async fn settings_are_served_for_each_kind_of_client() {
     assert!(!matches!(stream.from_node.message().await, Ok(Some(_))), "the stream ends with the node");
 }
 
-#[tokio::test]
+#[scenario]
 async fn client_of_another_node_is_listed_and_gets_a_direct_delivery() {
     let nodes = start::<2>().await;
     create_topic(&nodes, "t", "NORMAL", &[0]);
@@ -142,7 +143,7 @@ async fn client_of_another_node_is_listed_and_gets_a_direct_delivery() {
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn client_without_id_is_rejected() {
     let [node] = start::<1>().await;
     let mut client = node.client("").await;
@@ -167,7 +168,7 @@ pub fn due_check(topic: &str, index: u64, checks: u32) -> TransactionCheck {
 }
 
 /// The leader is node 0; the producer is connected to it or to another node.
-#[tokio::test]
+#[scenario]
 async fn transaction_check_reaches_producer_on_any_node() {
     let nodes = start::<2>().await;
     let leader = &nodes[0].broker;
@@ -195,7 +196,7 @@ async fn transaction_check_reaches_producer_on_any_node() {
 
 /// The first producer may not respond while the second knows the outcome. They connect to the leader (node 0) or to
 /// other nodes.
-#[tokio::test]
+#[scenario]
 async fn transaction_checks_reach_every_producer() {
     let nodes = start::<3>().await;
     for (name, connected_to) in [("local", [0_usize, 0]), ("remote", [1, 2])] {
@@ -232,7 +233,7 @@ async fn transaction_checks_reach_every_producer() {
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn check_goes_to_the_next_producer_if_a_stream_is_full() {
     let [node] = start::<1>().await;
     let (mut first, mut second) = (node.client("p@1").await, node.client("p@2").await);
@@ -249,7 +250,7 @@ async fn check_goes_to_the_next_producer_if_a_stream_is_full() {
     node.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn undelivered_check_is_not_counted() {
     let nodes = start::<2>().await;
     create_topic(&nodes, "tx", "TRANSACTION", &[0]);
@@ -289,7 +290,7 @@ impl Producers for Recorder {
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn check_goes_only_to_the_protocol_of_its_producer() {
     for has_remoting in [true, false] {
         let node = TestNode::start().with_topic("tx", 1);
@@ -310,7 +311,7 @@ async fn check_goes_only_to_the_protocol_of_its_producer() {
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn queues_stay_in_the_machine_room_of_their_node() {
     let nodes = start_on::<2>(config(), &[ListenerConfig::default()], &|_, options| {
         options.broker_groups = 3;

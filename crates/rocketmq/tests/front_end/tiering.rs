@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use duolog_frontend::config::ListenerConfig;
 use duolog_rocketmq::proto::*;
+use duolog_simulator::scenario;
 use duolog_test_broker::tier;
 
 use crate::support::{Client, Node, WAIT_MS, code, config, message, millis, receive_all, resource, start_on};
@@ -29,7 +30,7 @@ async fn pull(client: &mut Client) -> Vec<Message> {
     messages
 }
 
-#[tokio::test]
+#[scenario]
 async fn tiered_messages_equal_the_local_ones() {
     let [node]: [Node; 1] = start_on(config(), &[ListenerConfig::default()], &|settings, _| {
         settings.retention_check_interval = Duration::from_millis(20)

@@ -1,13 +1,15 @@
 //! The default configuration of a test node.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::Settings;
-use duolog_commit_log::{LogOptions, RealDisk};
+use duolog_commit_log::{LogDriver, LogOptions, RealDisk};
 use duolog_local_cluster::PortBlock;
 use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
+use duolog_simulator::{DiskTiming, is_virtual};
 use duolog_types::{Endpoint, NodeId, Protocol};
 
 /// Settings without authorization. Topics are created on first use, with four partitions.
@@ -58,23 +60,45 @@ pub fn cluster_options(data_dir: &Path) -> ClusterOptions {
         tls: None,
         bucket: None,
         nodes: vec![address(0, 1)],
-        log: LogOptions { segment_size_bytes: 16 << 20, allocation_step_bytes: 1 << 20, ..LogOptions::default() },
+        log: LogOptions {
+            segment_size_bytes: 16 << 20,
+            allocation_step_bytes: 1 << 20,
+            driver: if is_virtual() { DiskTiming::default().driver() } else { LogDriver::Threads },
+            ..LogOptions::default()
+        },
         disk: Arc::new(RealDisk),
         restore: None,
         mapped_endpoints: Vec::new(),
         disk_free_bytes_min: 1 << 20,
         scrub: ScrubOptions::default(),
         cleaner: CleanerOptions::default(),
-        // The lease must outlast the pauses of a busy machine.
-        times: RaftTimes { heartbeat_interval_ms: 100, election_timeout_min_ms: 4_000, election_timeout_max_ms: 5_000 },
+        times: raft_times(),
         drop_received_marks: false,
     }
 }
 
-/// The addresses of up to six nodes, and the reservation of their ports.
-pub(crate) fn free_addresses(count: usize) -> (Vec<NodeAddress>, Arc<PortBlock>) {
+fn raft_times() -> RaftTimes {
+    if is_virtual() {
+        return RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 250, election_timeout_max_ms: 400 };
+    }
+    // The lease must outlast the pauses of a busy machine.
+    RaftTimes { heartbeat_interval_ms: 100, election_timeout_min_ms: 4_000, election_timeout_max_ms: 5_000 }
+}
+
+/// The addresses of up to six nodes, and the reservation of real ports.
+pub(crate) fn free_addresses(count: usize) -> (Vec<NodeAddress>, Option<Arc<PortBlock>>) {
+    if is_virtual() {
+        let first_port = 7_000 + 10 * next_host() as u16;
+        return ((0..count as u16).map(|id| address(id, first_port + id)).collect(), None);
+    }
     let ports = PortBlock::reserve().expect("free ports");
-    ((0..).zip(&ports.spare()[..count]).map(|(id, port)| address(id, *port)).collect(), Arc::new(ports))
+    ((0..).zip(&ports.spare()[..count]).map(|(id, port)| address(id, *port)).collect(), Some(Arc::new(ports)))
+}
+
+/// A number that no other node of this test has.
+pub(crate) fn next_host() -> u32 {
+    thread_local!(static NEXT: Cell<u32> = const { Cell::new(0) });
+    NEXT.replace(NEXT.get() + 1)
 }
 
 /// Node 2 advertises the Kafka address `node-2:9292`.

@@ -4,26 +4,25 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use duolog_commit_log::{DiskFile, DiskHook, DiskUsage};
-use parking_lot::{Condvar, Mutex};
+use duolog_simulator::{DiskOperation, DiskTiming};
 
 /// A disk that can hold flushes back, or report that it is full. It skips fdatasync, because no test here loses power.
 #[derive(Default)]
 pub struct TestDisk {
-    is_held: Mutex<bool>,
-    released: Condvar,
+    /// It has an effect only in a scenario.
+    pub timing: DiskTiming,
     is_full: AtomicBool,
 }
 
 impl TestDisk {
     /// Blocks flushes. A single node then appends entries, but commits none.
     pub fn hold_flushes(&self) {
-        *self.is_held.lock() = true;
+        self.timing.hold(DiskOperation::Flush);
     }
 
     /// Ends [`Self::hold_flushes`].
     pub fn release_flushes(&self) {
-        *self.is_held.lock() = false;
-        self.released.notify_all();
+        self.timing.release(DiskOperation::Flush);
     }
 
     /// Reports no free space from now on. The node notices it at its next check.
@@ -34,7 +33,6 @@ impl TestDisk {
 
 impl DiskHook for TestDisk {
     fn flush(&self, _: &dyn DiskFile) -> io::Result<()> {
-        self.released.wait_while(&mut self.is_held.lock(), |is_held| *is_held);
         Ok(())
     }
 

@@ -1,6 +1,9 @@
 //! Real brokers in the process of a test, for the tests of the broker and the front ends, and for the fuzzers.
 //!
-//! Every synchronous function blocks until it is done, also in an async test, and panics on failure. Each node has its own runtime.
+//! In a scenario of the simulator, each node is a process in virtual time, with the server's default Raft timing. Elsewhere
+//! it has real threads and ports, which only the fuzzers and the tests of threads need.
+//!
+//! Every synchronous function waits until it is done, also in an async scenario, and panics on failure.
 
 mod config;
 mod data;
@@ -17,14 +20,14 @@ pub use config::{cluster_options, settings};
 pub use data::{batch, batch_at, topic_ref};
 pub use disk::TestDisk;
 pub use duolog_replication::admin;
-pub use node::TestNode;
+pub use node::{TestNode, start_broker};
 pub use tiering::tier;
 pub use topology::{move_group, wait_for_rest};
 
 /// The only data group with the default options.
 pub const DATA_GROUP: BrokerGroupId = BrokerGroupId(1);
 
-/// A timeout that allows for a busy machine.
+/// The time after which a wait counts as a hang.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -33,7 +36,7 @@ pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let started_at = Instant::now();
     while !condition() {
         assert!(started_at.elapsed() < TIMEOUT, "timed out waiting until: {what}");
-        std::thread::sleep(POLL_INTERVAL);
+        duolog_simulator::pass(POLL_INTERVAL);
     }
 }
 

@@ -2,20 +2,19 @@
 
 use std::ops::Deref;
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use duolog_broker::{Broker, Settings};
-use duolog_bucket::Bucket;
 use duolog_commit_log::{HookedDisk, RealDisk};
 use duolog_local_cluster::PortBlock;
 use duolog_replication::ClusterOptions;
 use duolog_replication::admin::TopologyChange;
+use duolog_replication::testing::Hooks;
+use duolog_simulator::{Executor, directory_bucket, is_virtual, links};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
-use tokio::runtime::{Builder, Runtime};
 
-use crate::config::{cluster_options, free_addresses, settings};
+use crate::config::{cluster_options, free_addresses, next_host, settings};
 use crate::{DATA_GROUP, TIMEOUT, TestDisk, move_group, until, wait_for_rest};
 
 /// Changes the configuration of a node before its start.
@@ -25,7 +24,8 @@ type Configure<'a> = &'a dyn Fn(&mut Settings, &mut ClusterOptions);
 pub struct TestNode {
     pub broker: Broker,
     pub disk: Arc<TestDisk>,
-    runtime: Option<Runtime>,
+    /// `None` only during the drop.
+    runtime: Option<Executor>,
     _dir: TempDir,
     bucket_dir: Arc<TempDir>,
     _ports: Option<Arc<PortBlock>>,
@@ -52,7 +52,7 @@ impl TestNode {
         let (addresses, ports) = free_addresses(N);
         let bucket_dir = Arc::new(temporary_dir());
         let nodes: [Self; N] = std::array::from_fn(|id| {
-            Self::launch(Some(ports.clone()), bucket_dir.clone(), &|settings, options| {
+            Self::launch(ports.clone(), bucket_dir.clone(), &|settings, options| {
                 (options.node_id, options.nodes) = (addresses[id].id, addresses.clone());
                 options.grpc_listen.set_port(addresses[id].grpc_port);
                 configure(settings, options);
@@ -81,7 +81,7 @@ impl TestNode {
     /// users and ACLs never finish loading.
     pub fn isolated(configure: Configure<'_>) -> Self {
         let (addresses, ports) = free_addresses(3);
-        Self::launch(Some(ports), temporary_dir().into(), &|settings, options| {
+        Self::launch(ports, temporary_dir().into(), &|settings, options| {
             options.nodes.clone_from(&addresses);
             configure(settings, options);
         })
@@ -100,10 +100,12 @@ impl TestNode {
         let (dir, disk) = (temporary_dir(), Arc::new(TestDisk::default()));
         let (mut settings, mut options) = (settings(), cluster_options(dir.path()));
         options.disk = Arc::new(HookedDisk::new(Arc::new(RealDisk), disk.clone()));
-        options.bucket = Some(Bucket::directory(bucket_dir.path()).expect("a bucket"));
+        if is_virtual() {
+            options.log.driver = disk.timing.driver();
+        }
+        options.bucket = Some(directory_bucket(bucket_dir.path()));
         configure(&mut settings, &mut options);
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
-        let broker = off_runtime(|| Broker::start(settings, options, runtime.handle())).expect("the broker starts");
+        let (broker, runtime) = start_broker(settings, options);
         Self { broker, disk, runtime: Some(runtime), _dir: dir, bucket_dir, _ports: ports }
     }
 
@@ -123,14 +125,13 @@ impl TestNode {
     }
 
     /// Runs a future on the node's runtime, and returns its output.
-    pub fn run<T: Send>(&self, future: impl Future<Output = T> + Send) -> T {
-        let mut output = None;
-        self.run_boxed(Box::pin(async { output = Some(future.await) }));
-        output.expect("the future has completed")
+    pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
+        self.runtime().block_on(future)
     }
 
-    fn run_boxed(&self, future: Pin<Box<dyn Future<Output = ()> + Send + '_>>) {
-        off_runtime(|| self.runtime.as_ref().expect("the node runs").block_on(future));
+    #[must_use]
+    pub fn runtime(&self) -> &Executor {
+        self.runtime.as_ref().expect("the node runs")
     }
 }
 
@@ -145,18 +146,24 @@ impl Deref for TestNode {
 impl Drop for TestNode {
     fn drop(&mut self) {
         let failure = self.fatal().borrow().clone();
-        self.disk.release_flushes();
-        off_runtime(|| {
-            self.runtime = None;
-            duolog_replication::testing::kill(self.broker.replication());
-        });
+        self.runtime = None;
+        duolog_replication::testing::kill(self.broker.replication());
         assert!(failure.is_none() || std::thread::panicking(), "the node failed: {failure:?}");
     }
 }
 
-/// Runs blocking code on another thread, because tokio rejects it on the thread of an async test.
-fn off_runtime<T: Send>(job: impl FnOnce() -> T + Send) -> T {
-    std::thread::scope(|scope| scope.spawn(job).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+/// Starts a broker with an executor of its own, and does not wait until it serves.
+#[must_use]
+pub fn start_broker(settings: Settings, options: ClusterOptions) -> (Broker, Executor) {
+    let host = next_host();
+    let runtime = Executor::start(host);
+    let broker = if is_virtual() {
+        let hooks = Hooks { network: links().network(host), ..Hooks::default() };
+        runtime.block_on(Broker::start_here(settings, options, hooks))
+    } else {
+        Broker::start(settings, options, runtime.handle())
+    };
+    (broker.expect("the broker starts"), runtime)
 }
 
 fn temporary_dir() -> TempDir {

@@ -55,7 +55,7 @@ pub fn wait_for_rest(nodes: &[TestNode]) {
                 "broker group {group} has the leaders {:?}: {transfer:?}",
                 leaders()
             );
-            std::thread::sleep(POLL_INTERVAL);
+            duolog_simulator::pass(POLL_INTERVAL);
         }
     }
     nodes.iter().for_each(TestNode::wait_until_serving);

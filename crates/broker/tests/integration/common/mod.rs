@@ -2,22 +2,22 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::{Acks, EpochCheck, Fetch, FetchPartition, NewTopic, ProducePartition, TopicRef};
 use duolog_broker::{Broker, Settings};
-use duolog_replication::{ClusterOptions, RaftTimes};
-use duolog_test_broker::{DATA_GROUP, cluster_options, settings};
+use duolog_replication::ClusterOptions;
+use duolog_simulator::{Executor, is_virtual};
+use duolog_test_broker::{DATA_GROUP, cluster_options, settings, start_broker};
 pub use duolog_test_broker::{TIMEOUT, batch_at, until};
 use duolog_types::{IsolationLevel, Offset};
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
 
 pub struct Node {
     pub broker: Broker,
-    pub runtime: Runtime,
+    pub runtime: Executor,
     pub dir: Arc<TempDir>,
 }
 
@@ -25,7 +25,7 @@ pub struct Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            self.broker.stop().unwrap();
+            if is_virtual() { self.runtime.block_on(self.broker.stop_here()) } else { self.broker.stop() }.unwrap();
         }
     }
 }
@@ -45,20 +45,14 @@ impl Node {
 
     /// Starts a node with custom settings.
     pub fn start_with(change: impl FnOnce(&mut Settings, &mut ClusterOptions)) -> Self {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        Self::start_on(runtime, change)
-    }
-
-    /// Starts a node whose client-facing tasks run on a given runtime.
-    pub fn start_on(runtime: Runtime, change: impl FnOnce(&mut Settings, &mut ClusterOptions)) -> Self {
-        Self::start_by(runtime, |mut settings, mut options, runtime| {
+        Self::start_by(|mut settings, mut options| {
             change(&mut settings, &mut options);
-            Broker::start(settings, options, runtime.handle()).unwrap()
+            start_broker(settings, options)
         })
     }
 
     /// Starts a node whose broker `start` creates from the default settings.
-    pub fn start_by(runtime: Runtime, start: impl FnOnce(Settings, ClusterOptions, &Runtime) -> Broker) -> Self {
+    pub fn start_by(start: impl FnOnce(Settings, ClusterOptions) -> (Broker, Executor)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let settings = Settings {
             num_partitions: 1,
@@ -67,14 +61,9 @@ impl Node {
             authorization_enabled: true,
             ..settings()
         };
-        let times = RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 250, election_timeout_max_ms: 400 };
-        let options = ClusterOptions { broker_groups: 3, times, ..cluster_options(dir.path()) };
-        let broker = start(settings, options, &runtime);
-        let started_at = Instant::now();
-        while !broker.is_ready() {
-            assert!(started_at.elapsed() < TIMEOUT, "the node is not ready");
-            runtime.block_on(async { tokio::time::sleep(Duration::from_millis(5)).await });
-        }
+        let options = ClusterOptions { broker_groups: 3, ..cluster_options(dir.path()) };
+        let (broker, runtime) = start(settings, options);
+        until("the node is ready", || broker.is_ready());
         Self { broker, runtime, dir: Arc::new(dir) }
     }
 

@@ -7,6 +7,7 @@ use duolog_broker::api::{ConfigChange, ConfigEdit, ItemResult, TopicRef};
 use duolog_broker::{BrokerError, TransactionState};
 use duolog_record::check_back::{COMMIT_HEADER as COMMIT, PREPARE_HEADER as PREPARE, ROLLBACK_HEADER as ROLLBACK};
 use duolog_record::{BatchBuilder, Compression, Record, RecordBatch, RecordHeader};
+use duolog_simulator::scenario;
 use duolog_state::rows::CheckBackCounts;
 use duolog_types::{ProducerEpoch, ProducerId};
 
@@ -65,7 +66,7 @@ fn first_check(node: &Node) -> Record {
     RecordBatch::parse(fetched.records[0].clone()).unwrap().records(1 << 20).unwrap().next().unwrap().unwrap()
 }
 
-#[test]
+#[scenario]
 fn first_verdict_wins_and_bad_ones_do_not_disturb_the_producer() {
     let node = start("3600000");
     let prepares =
@@ -88,7 +89,7 @@ fn first_verdict_wins_and_bad_ones_do_not_disturb_the_producer() {
     assert_eq!(counts(&node), CheckBackCounts { unknown_verdicts: 1, contradicting_verdicts: 2, ..decided });
 }
 
-#[test]
+#[scenario]
 fn invalid_steps_are_refused_and_publish_nothing() {
     let node = start("3600000");
     send(&node, &[(PREPARE, "a")]);
@@ -111,7 +112,7 @@ fn invalid_steps_are_refused_and_publish_nothing() {
     assert_eq!(values(&node, 1), ["2"]);
 }
 
-#[test]
+#[scenario]
 fn record_in_doubt_is_checked_then_parked_and_can_still_be_decided() {
     let node = start("100");
     send(&node, &[(PREPARE, "a")]);
@@ -145,7 +146,7 @@ fn record_in_doubt_is_checked_then_parked_and_can_still_be_decided() {
     assert_eq!((counts(&node).in_doubt, counts(&node).parked), (0, 0));
 }
 
-#[test]
+#[scenario]
 fn overdue_record_is_checked_and_not_parked_while_expiry_is_paused() {
     let node = start("100");
     node.create_topic_of("checks", 1, &[]);
@@ -159,7 +160,7 @@ fn overdue_record_is_checked_and_not_parked_while_expiry_is_paused() {
     until("it is parked", || counts(&node).parked == 1);
 }
 
-#[test]
+#[scenario]
 fn check_has_only_the_start_of_a_huge_key() {
     let node = start("100");
     node.create_topic_of("checks", 1, &[]);

@@ -4,13 +4,14 @@ use duolog_broker::OverdueKind;
 use duolog_broker::api::messages::{Delivery, Filter, Pull, Resolution, STORE_TIME_HEADER};
 use duolog_broker::api::properties::{CHECK_TIMES, KIND_HEADER};
 use duolog_record::RecordHeader;
+use duolog_simulator::scenario;
 use duolog_types::Offset;
 
 use super::node::{Node, after, batch_with};
 use crate::common::{pull_request, until};
 
 /// As in RocketMQ 5.5.0.
-#[test]
+#[scenario]
 fn committed_message_carries_transaction_check_count() {
     let node = Node::start_with_topic(&[]);
     let half = || {
@@ -34,7 +35,7 @@ fn committed_message_carries_transaction_check_count() {
     until("each has its count", || ["IS NULL", "= 2", "= 1"].map(matching) == [[0], [1], [2]]);
 }
 
-#[test]
+#[scenario]
 fn old_half_message_is_still_checked_while_expiry_is_paused() {
     let node = Node::start_with_topic(&[]);
     node.runtime.block_on(node.broker.set_expiry_paused(true)).unwrap();

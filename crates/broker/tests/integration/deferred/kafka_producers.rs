@@ -6,6 +6,7 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::messages::DELIVER_AT_HEADER;
 use duolog_broker::api::{Acks, ItemResult, ProducePartition, Produced};
 use duolog_record::{BatchBuilder, Compression, RecordHeader};
+use duolog_simulator::scenario;
 use duolog_types::{Offset, ProducerEpoch, ProducerId};
 use futures_util::{pin_mut, poll};
 
@@ -36,7 +37,7 @@ pub fn values(node: &Node, count: usize) -> Vec<String> {
     node.wait_seen(count).into_iter().map(|(_, value)| value).collect()
 }
 
-#[test]
+#[scenario]
 fn each_record_is_visible_once_at_its_delivery_time() {
     let node = Node::start_with_topic(&[("message.type", "DELAY")]);
     let (late, soon) = (after(4_000), after(2_000));
@@ -66,7 +67,7 @@ fn each_record_is_visible_once_at_its_delivery_time() {
     assert_eq!(values(&node, 5), ["at once", "past", "soon", "late", "next"]);
 }
 
-#[test]
+#[scenario]
 fn retried_part_of_split_batch_is_deduplicated() {
     let node = Node::start_with_topic(&[("message.type", "MIXED")]);
     let time = after(500).0;
@@ -82,7 +83,7 @@ fn retried_part_of_split_batch_is_deduplicated() {
     assert_eq!(values(&node, 40), expected);
 }
 
-#[test]
+#[scenario]
 fn split_batch_counts_once_in_five_batch_window() {
     let node = Node::start_with_topic(&[("message.type", "MIXED")]);
     let mut batches = vec![records(0, &[("plain", None)])];
@@ -98,7 +99,7 @@ fn split_batch_counts_once_in_five_batch_window() {
     assert_eq!(produce(&node, &batches[0]), Err(BrokerError::OutOfOrderSequence { found: 0, last: 33 }));
 }
 
-#[test]
+#[scenario]
 fn invalid_delivery_time_is_rejected_only_on_delay_topics() {
     let node = Node::start_with_topic(&[("message.type", "DELAY")]);
     let far = records(0, &[("far", Some(i64::MAX))]);
@@ -112,7 +113,7 @@ fn invalid_delivery_time_is_rejected_only_on_delay_topics() {
 }
 
 /// A connection polls a request once before reading the next. This request has more partitions than one poll's budget.
-#[test]
+#[scenario]
 fn pipelined_requests_for_many_partitions_keep_their_order() {
     const PARTITIONS: i32 = 400;
     let node = Node::start_small();

@@ -13,6 +13,7 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{DeferredHandle, Delivery, Resolution, STORE_TIME_HEADER};
 use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 use duolog_record::{BatchBuilder, RecordHeader};
+use duolog_simulator::{directory_bucket, scenario};
 use duolog_types::{BrokerGroupId, LogIndex, Offset};
 use node::*;
 
@@ -31,7 +32,7 @@ fn seen(values: &[&str]) -> Vec<(i64, String)> {
     values.iter().zip(0..).map(|(value, offset)| (offset, (*value).to_owned())).collect()
 }
 
-#[test]
+#[scenario]
 fn delayed_message_is_visible_only_when_due() {
     let node = Node::start_with_topic(&[]);
     node.hide("not due", Delivery::At(after(600_000)));
@@ -60,7 +61,7 @@ fn delayed_message_is_visible_only_when_due() {
     }
 }
 
-#[test]
+#[scenario]
 fn end_transaction_is_idempotent() {
     let node = Node::start_with_topic(&[]);
     let (committed, rolled_back) = (node.half("committed"), node.half("rolled back"));
@@ -85,7 +86,7 @@ fn end_transaction_is_idempotent() {
 }
 
 /// In asynchronous modes, a message is acknowledged and a reference is readable before being applied.
-#[test]
+#[scenario]
 fn end_transaction_right_after_ack_works_in_every_mode() {
     for (replication, flush) in [("sync", "async"), ("async", "sync"), ("async", "async")] {
         let configs = [("duolog.replication", replication), ("duolog.flush", flush)];
@@ -101,12 +102,12 @@ fn end_transaction_right_after_ack_works_in_every_mode() {
     }
 }
 
-#[test]
+#[scenario]
 fn tiering_keeps_pending_messages_and_allows_no_recall_of_delivered_ones() {
     let bucket = tempfile::tempdir().unwrap();
     let node = Node::start_with(|settings, options| {
         settings.retention_check_interval = Duration::from_millis(20);
-        options.bucket = Some(duolog_bucket::Bucket::directory(bucket.path()).unwrap());
+        options.bucket = Some(directory_bucket(bucket.path()));
     });
     node.create_topic_of(TOPIC, 1, &[]);
     let (half, late) = (node.half("half"), node.hide("late", Delivery::At(after(600_000))));
@@ -118,7 +119,7 @@ fn tiering_keeps_pending_messages_and_allows_no_recall_of_delivered_ones() {
     assert_eq!(node.fetch(1, 30_000).iter().map(value).collect::<Vec<_>>(), ["half"]);
 }
 
-#[test]
+#[scenario]
 fn deferred_messages_survive_restart() {
     let node = Node::start_with_topic(&[]);
     let (first, second, third) = (node.half("first"), node.half("second"), node.half("third"));
@@ -154,7 +155,7 @@ fn wait_applied(node: &Node, half: DeferredHandle) {
     until("it is applied", || node.broker.deferred().transaction(half).unwrap().is_some());
 }
 
-#[test]
+#[scenario]
 fn producer_is_checked_once_per_scan() {
     let node = Node::start_with_topic(&[]);
     let handle = node.hide("checked", Delivery::OnCommit { check_at: now() });
@@ -179,7 +180,7 @@ fn producer_is_checked_once_per_scan() {
 }
 
 /// A message without a reachable producer expires by age.
-#[test]
+#[scenario]
 fn old_half_message_expires() {
     let node = Node::start_with_topic(&[]);
     let hour = 3_600_000;
@@ -195,7 +196,7 @@ fn old_half_message_expires() {
     assert_eq!(node.end(young, Resolution::Commit), Ok(()));
 }
 
-#[test]
+#[scenario]
 fn deferred_send_requires_single_message() {
     let node = Node::start_with_topic(&[]);
     let too_late = Delivery::At(after(41 * 24 * 3_600_000));
@@ -217,7 +218,7 @@ fn wait_cleaned(node: &Node, megabytes: u64, live_bytes: Range<u64>) {
     });
 }
 
-#[test]
+#[scenario]
 fn log_retains_deferred_batches_only_while_referenced() {
     let node = Node::start_with_topic(&[("flush.messages", "1000")]);
     let fill = |megabytes: usize| {
@@ -258,7 +259,7 @@ fn log_retains_deferred_batches_only_while_referenced() {
 }
 
 /// Lateness is left to the benchmarks, because the test machine may be busy.
-#[test]
+#[scenario]
 fn thousand_delayed_messages_per_second_are_never_early() {
     let node = Node::start_with_topic(&[]);
     let mut begin = after(3_000).0;

@@ -8,6 +8,7 @@ use duolog_broker::TransactionState;
 use duolog_broker::api::ItemResult;
 use duolog_broker::api::messages::{DeferredHandle, Delivery, Resolution, SendMessage, Sent, TransactionCheck};
 use duolog_record::{BatchBuilder, Record, RecordBatch, RecordHeader};
+use duolog_simulator::pass;
 use duolog_types::TimestampMs;
 
 pub use crate::common::{Node, TIMEOUT, topic};
@@ -58,7 +59,7 @@ impl Node {
     pub fn restart_at(self, time: TimestampMs) -> Self {
         let dir = self.stop();
         while now() < time {
-            std::thread::sleep(Duration::from_millis(10));
+            pass(Duration::from_millis(10));
         }
         Self::start_small_from(Some(dir.path()))
     }

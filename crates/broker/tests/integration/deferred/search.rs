@@ -3,6 +3,7 @@
 use duolog_broker::api::messages::{Delivery, KEYS_HEADER, MESSAGE_ID_HEADER, Resolution, Sent};
 use duolog_broker::api::{EpochCheck, NameFilter, NameSearch, OffsetQuery};
 use duolog_record::RecordHeader;
+use duolog_simulator::scenario;
 use duolog_types::Offset;
 
 use crate::common::until;
@@ -44,7 +45,7 @@ fn check(node: &Node, end: i64) {
     assert!(candidates(node, "delayed", end).len() < 5, "a key is a whole word");
 }
 
-#[test]
+#[scenario]
 fn search_skips_batches_without_key() {
     let node = Node::start_with_topic(&[("duolog.flush", "async")]);
     let send = |name: &str, delivery| send(&node, &format!("id-{name}"), &format!("order-{name} all-{name}"), delivery);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{Consumer, DeliveredMessage, Receive};
 use duolog_broker::api::{ConfigEdit, EpochCheck, GroupId, OffsetCommits, OffsetQuery, PartitionOffset, TopicRef};
+use duolog_simulator::{pass, scenario};
 use duolog_types::{Offset, TimestampMs};
 
 use crate::common::{Node, until};
@@ -66,7 +67,7 @@ impl Node {
     }
 }
 
-#[test]
+#[scenario]
 fn broadcast_consumers_receive_all_and_resume() {
     let node = Node::with_topic(&[]);
     node.configure(&[("consumption.mode", "broadcasting")]).unwrap();
@@ -86,7 +87,7 @@ fn broadcast_consumers_receive_all_and_resume() {
     assert_eq!(values(&node.receive_as("one", |_| {})), ["c"]);
     let given_up = node.receive_as("two", |request| request.invisible_ms = 1);
     assert_eq!(values(&given_up), ["c"]);
-    std::thread::sleep(Duration::from_millis(5));
+    pass(Duration::from_millis(5));
     assert!(node.receive_as("two", |request| request.attempts_max = 1).is_empty());
     let dead = TopicRef::Name("%DLQ%g".to_owned());
     let letters = |request: &mut Receive| {
@@ -96,7 +97,7 @@ fn broadcast_consumers_receive_all_and_resume() {
     until("the group has a dead letter", || node.receive_with(letters).is_ok_and(|letters| values(&letters) == ["c"]));
 }
 
-#[test]
+#[scenario]
 fn reset_of_a_broadcasting_group_moves_each_consumer() {
     let node = Node::with_topic(&[]);
     node.configure(&[("consumption.mode", "broadcasting")]).unwrap();
@@ -113,7 +114,7 @@ fn reset_of_a_broadcasting_group_moves_each_consumer() {
     }
 }
 
-#[test]
+#[scenario]
 fn paused_group_only_acknowledges_and_deleted_progress_starts_over() {
     let node = Node::start_with(|settings, _| settings.consumer_offset_interval = Duration::from_secs(3_600));
     node.create_topic("t", &[]);
@@ -130,7 +131,7 @@ fn paused_group_only_acknowledges_and_deleted_progress_starts_over() {
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["a", "b"]);
 }
 
-#[test]
+#[scenario]
 fn group_starts_at_configured_position() {
     let node = Node::with_topic(&[]);
     node.send_at(TimestampMs(3_000), "a", None, &[]);
@@ -154,7 +155,7 @@ fn group_starts_at_configured_position() {
 }
 
 /// As a group with `consumeMessageOrderly` in RocketMQ 5.5.0.
-#[test]
+#[scenario]
 fn ordered_group_keeps_queue_order_regardless_of_keys() {
     let node = Node::with_topic(&[]);
     node.configure(&[("consumption.order", "fifo")]).unwrap();
@@ -175,7 +176,7 @@ fn ordered_group_keeps_queue_order_regardless_of_keys() {
     node.configure(&[("consumption.order", "sideways")]).unwrap_err();
 }
 
-#[test]
+#[scenario]
 fn fifo_topic_orders_keyless_records() {
     let node = Node::with_topic(&[("message.type", "FIFO")]);
     for (value, key) in [("1", None), ("2", None), ("a", Some("a"))] {
@@ -187,7 +188,7 @@ fn fifo_topic_orders_keyless_records() {
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["2"]);
 }
 
-#[test]
+#[scenario]
 fn names_allow_rocketmq_characters() {
     let node = Node::start();
     node.create_topic("shop%orders|eu", &[("message.type", "NORMAL")]);
@@ -200,7 +201,7 @@ fn names_allow_rocketmq_characters() {
     assert_eq!(values(&letters.unwrap()), ["a"]);
 }
 
-#[test]
+#[scenario]
 fn kafka_tools_describe_and_reset_pop_offsets() {
     let node = Node::with_topic(&[]);
     node.send_each(&["a", "b", "c"]);
@@ -233,7 +234,7 @@ fn kafka_tools_describe_and_reset_pop_offsets() {
 }
 
 /// The leader fails after another delivery, but before it sees the external commit.
-#[test]
+#[scenario]
 fn offset_reset_survives_leader_failure_before_sync() {
     let node = Node::start_with(|settings, _| settings.consumer_offset_interval = Duration::from_secs(3_600));
     node.create_topic("t", &[]);
@@ -256,7 +257,7 @@ fn offset_reset_survives_leader_failure_before_sync() {
 }
 
 /// As after an allowed loss: new records must not be skipped.
-#[test]
+#[scenario]
 fn group_committed_beyond_log_end_starts_at_log_end() {
     let node = Node::with_topic(&[]);
     node.commit(7);

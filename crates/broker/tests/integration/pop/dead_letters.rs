@@ -2,6 +2,7 @@
 
 use duolog_broker::api::TopicRef;
 use duolog_broker::api::messages::{BORN_TIME_HEADER, DELIVER_AT_HEADER, DeliveredMessage};
+use duolog_simulator::scenario;
 use duolog_types::TimestampMs;
 
 use crate::common::Node;
@@ -18,7 +19,7 @@ fn move_to_dead_letters(node: &Node) -> DeliveredMessage {
 }
 
 /// The message is older than the dead-letter topic's seven days of retention.
-#[test]
+#[scenario]
 fn dead_letter_has_new_timestamp_and_keeps_born_time() {
     for (headers, born) in [(&[][..], "1"), (&[(BORN_TIME_HEADER, "5")], "5")] {
         let node = Node::with_topic(&[]);
@@ -34,7 +35,7 @@ fn dead_letter_has_new_timestamp_and_keeps_born_time() {
 
 /// The message exceeds the default limit of 1 MiB and has a malformed delivery time; the dead-letter topic accepts
 /// delayed messages.
-#[test]
+#[scenario]
 fn dead_letter_bypasses_produce_validation() {
     let large = "x".repeat(1_500_000);
     for (letters, value, headers) in [

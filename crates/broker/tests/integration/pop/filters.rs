@@ -5,11 +5,12 @@ use std::time::Duration;
 use duolog_broker::BrokerError;
 use duolog_broker::api::GroupId;
 use duolog_broker::api::messages::{Filter, TAG_HEADER};
+use duolog_simulator::scenario;
 
 use crate::common::Node;
 use crate::pop::node::{HOUR_MS, consumer, values};
 
-#[test]
+#[scenario]
 fn filter_skips_non_matching_messages() {
     let node = Node::with_topic(&[]);
     for (value, tag, price) in [("a", "x", "1"), ("b", "y", "20"), ("c", "z", "30")] {
@@ -29,7 +30,7 @@ fn filter_skips_non_matching_messages() {
 }
 
 /// As in RocketMQ 5.5.0.
-#[test]
+#[scenario]
 fn redelivery_uses_filter_of_current_request() {
     let tags = |last: &str| (0..200).map(|number| format!("shop{number}")).chain([last.to_owned()]).collect();
     for filter in [Filter::Tags(tags("new")), Filter::Sql("TAGS = 'new'".to_owned())] {

@@ -6,6 +6,7 @@ use std::time::Instant;
 use duolog_broker::api::messages::DeliveredMessage;
 use duolog_broker::api::{Acks, ProducePartition, TopicRef};
 use duolog_record::BatchBuilder;
+use duolog_simulator::scenario;
 use duolog_types::TimestampMs;
 use futures_util::future::join_all;
 
@@ -27,7 +28,7 @@ fn message_count() -> usize {
 }
 
 /// In-flight messages survive a restart, use little memory, and can be acknowledged.
-#[test]
+#[scenario]
 fn in_flight_messages_are_compact_and_survive_restart() {
     let count = message_count();
     let node = Node::start();

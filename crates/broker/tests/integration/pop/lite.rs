@@ -12,6 +12,7 @@ use duolog_broker::api::lite::{
 use duolog_broker::api::messages::{DeliveredMessage, Delivery, Filter, Receive, Resolution, SendMessage, Sent};
 use duolog_broker::api::{Acks, GroupId, ItemResult, ProducePartition};
 use duolog_record::{BatchBuilder, Compression, RecordHeader};
+use duolog_simulator::scenario;
 use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 use futures_util::FutureExt;
 
@@ -73,7 +74,7 @@ fn fail(node: &Node, message: &DeliveredMessage) {
     node.runtime.block_on(node.broker.pop().change_invisible(consumer(), message.receipt, 0)).unwrap();
 }
 
-#[test]
+#[scenario]
 fn lite_topics_are_delivered_in_order_to_their_subscribers_across_a_restart() {
     let node = start(&[]);
     produce(&node, &["a0", "b0", "x0", "a1"]);
@@ -106,7 +107,7 @@ fn lite_topics_are_delivered_in_order_to_their_subscribers_across_a_restart() {
     until("a reset of the group moves its lite topics", || values(&receive(&node, "d")) == ["a2"]);
 }
 
-#[test]
+#[scenario]
 fn filtered_messages_and_dead_letters_do_not_block_a_lite_topic() {
     let node = start(&[]);
     sync(&node, "c", ADD, &["a"]).unwrap();
@@ -125,7 +126,7 @@ fn filtered_messages_and_dead_letters_do_not_block_a_lite_topic() {
     assert_eq!(values(&node.runtime.block_on(waiting).unwrap()), ["a3"]);
 }
 
-#[test]
+#[scenario]
 fn subscription_starts_where_it_asks_and_an_exclusive_one_evicts() {
     let resets = [("lite.sub.reset.offset.exclusive", "true"), ("lite.sub.reset.offset.unsubscribe", "true")];
     let node = start(&[("lite.sub.model", "Exclusive"), resets[0], resets[1]]);
@@ -151,7 +152,7 @@ fn subscription_starts_where_it_asks_and_an_exclusive_one_evicts() {
     assert_eq!([receive(&node, "d").len(), receive(&node, "c").len()], [0, 3]);
 }
 
-#[test]
+#[scenario]
 fn changing_the_binding_loses_no_message() {
     let node = Node::with_topic(&[("message.type", "LITE")]);
     for records in [batch(LITE_TOPIC_HEADER, [("v", "a b")]), batch("other", [("v", "a")])] {
@@ -179,7 +180,7 @@ fn dispatch(node: &Node, value: &str, queues: &str, delivery: Delivery) -> Sent 
     node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap()
 }
 
-#[test]
+#[scenario]
 fn light_message_queue_follows_commits_and_retention() {
     let node = Node::start_with(|settings, _| settings.retention_check_interval = Duration::from_millis(10));
     node.create_topic("t", &[]);
@@ -217,7 +218,7 @@ fn light_message_queue_follows_commits_and_retention() {
     assert!(matches!(node.runtime.block_on(pull(0)), Err(BrokerError::OffsetOutOfRange { start: 1, .. })));
 }
 
-#[test]
+#[scenario]
 fn empty_lite_topic_expires_and_its_subscriber_gets_the_next_one() {
     let node = Node::start_with(|settings, _| {
         (settings.retention_check_interval, settings.offsets_retention) =

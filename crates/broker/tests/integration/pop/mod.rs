@@ -20,6 +20,7 @@ use duolog_broker::api::messages::{ConnectionId, DeliveredMessage, Receive};
 use duolog_broker::api::properties::derived_id;
 use duolog_broker::api::{GroupId, OffsetQuery, TopicRef};
 use duolog_record::BatchBuilder;
+use duolog_simulator::{pass, scenario};
 use duolog_types::TimestampMs;
 use futures_util::FutureExt;
 use node::{HOUR_MS, consumer, request, topic, values};
@@ -28,7 +29,7 @@ fn is_bad_receipt(result: Result<(), BrokerError>) -> bool {
     matches!(result, Err(BrokerError::InvalidReceipt(_)))
 }
 
-#[test]
+#[scenario]
 fn message_is_invisible_until_timeout_or_ack_across_restart() {
     let node = Node::with_topic(&[]);
     node.send_each(&["a", "b", "c"]);
@@ -93,7 +94,7 @@ fn node_without_offset_sync() -> Node {
     node
 }
 
-#[test]
+#[scenario]
 fn long_poll_receives_new_and_released_messages() {
     let node = node_without_offset_sync();
     let finish = park_receive(&node);
@@ -109,7 +110,7 @@ fn long_poll_receives_new_and_released_messages() {
 }
 
 /// As with `suspend` in RocketMQ 5.5.0.
-#[test]
+#[scenario]
 fn suspended_message_keeps_delivery_attempt() {
     let node = Node::with_topic(&[]);
     node.send("a", None, &[]);
@@ -132,7 +133,7 @@ fn receive_and_disconnect(node: &Node, change: impl Fn(&mut Receive)) {
     });
 }
 
-#[test]
+#[scenario]
 fn messages_of_cancelled_receive_are_redelivered() {
     let node = Node::with_topic(&[]);
     // The group is now known, so the first poll acquires the message.
@@ -148,7 +149,7 @@ fn messages_of_cancelled_receive_are_redelivered() {
 }
 
 /// A delayed, abandoned request arrives after its retry was served. The retry's consumer keeps the messages.
-#[test]
+#[scenario]
 fn late_request_does_not_steal_messages_from_its_retry() {
     let node = Node::with_topic(&[]);
     node.send("a", None, &[]);
@@ -163,7 +164,7 @@ fn late_request_does_not_steal_messages_from_its_retry() {
     );
 }
 
-#[test]
+#[scenario]
 fn live_consumer_keeps_its_messages() {
     let node = Node::with_topic(&[]);
     node.send("a", None, &[]);
@@ -186,7 +187,7 @@ fn live_consumer_keeps_its_messages() {
     node.acknowledge(kept[0].receipt).unwrap();
 }
 
-#[test]
+#[scenario]
 fn messages_of_terminated_consumer_are_redelivered_soon() {
     let node = Node::with_topic(&[]);
     node.send_each(&["kept", "lost"]);
@@ -209,7 +210,7 @@ fn messages_of_terminated_consumer_are_redelivered_soon() {
 }
 
 /// A message wakes one waiting consumer, which wakes the next if more messages remain.
-#[test]
+#[scenario]
 fn waiting_consumers_share_new_messages() {
     let (node, sent) = (node_without_offset_sync(), ["a", "b", "c", "d", "e", "f", "g", "h"]);
     let consumers = sent.map(|_| park_receive(&node));
@@ -223,7 +224,7 @@ fn waiting_consumers_share_new_messages() {
     assert_eq!(values(&received), sent);
 }
 
-#[test]
+#[scenario]
 fn message_group_blocks_only_its_own_messages() {
     let node = Node::with_topic(&[("message.type", "FIFO")]);
     for (value, key) in [("a1", "a"), ("a2", "a"), ("b1", "b")] {
@@ -248,7 +249,7 @@ fn message_group_blocks_only_its_own_messages() {
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["a2"]);
 }
 
-#[test]
+#[scenario]
 fn message_over_max_attempts_is_dead_lettered() {
     let node = Node::with_topic(&[]);
     node.send("poison", Some("key"), &[("colour", "red")]);
@@ -270,7 +271,7 @@ fn message_over_max_attempts_is_dead_lettered() {
             break letters;
         }
         assert!(started_at.elapsed() < TIMEOUT, "no dead letter");
-        std::thread::sleep(Duration::from_millis(10));
+        pass(Duration::from_millis(10));
     };
     let poison = letters.iter().find(|letter| letter.record.value.as_deref() == Some(b"poison")).unwrap();
     assert_eq!(poison.record.key.as_deref(), Some(&b"key"[..]));
@@ -281,7 +282,7 @@ fn message_over_max_attempts_is_dead_lettered() {
     assert!(node.receive_with(|request| request.attempts_max = 2).unwrap().is_empty());
 }
 
-#[test]
+#[scenario]
 fn kafka_clients_see_the_same_records() {
     let node = Node::with_topic(&[]);
     node.send("a", None, &[]);
@@ -298,7 +299,7 @@ fn kafka_clients_see_the_same_records() {
 }
 
 /// The partition is the priority.
-#[test]
+#[scenario]
 fn the_highest_priority_comes_first() {
     let node = Node::start();
     node.create_topic_of("t", 3, &[("message.type", "PRIORITY")]);
@@ -314,7 +315,7 @@ fn the_highest_priority_comes_first() {
 }
 
 /// The dead-letter topic already exists with fewer partitions than broker groups, or is being created.
-#[test]
+#[scenario]
 fn dead_letters_use_colocated_partition() {
     for letters_partitions in [Some(1), None] {
         let node = Node::start_with(|_, options| options.broker_groups = 4);

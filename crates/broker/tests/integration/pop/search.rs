@@ -6,6 +6,7 @@ use duolog_broker::Boundary;
 use duolog_broker::api::messages::{Delivery, SendMessage};
 use duolog_broker::api::search::{Criterion, Search};
 use duolog_record::{BatchBuilder, Record};
+use duolog_simulator::scenario;
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 
 use super::node::{HOUR_MS, topic};
@@ -34,7 +35,7 @@ fn search(node: &Node, change: impl FnOnce(&mut Search)) -> (String, bool) {
     (found.records.iter().map(|(_, record)| value(record)).collect(), found.is_late)
 }
 
-#[test]
+#[scenario]
 fn search_finds_the_newest_matches_within_its_limits() {
     let node = Node::start();
     node.create_topic_of("t", 2, &[]);
@@ -68,7 +69,7 @@ fn search_finds_the_newest_matches_within_its_limits() {
     assert_eq!(search(&node, |search| search.time_max = Duration::ZERO), (String::new(), true));
 }
 
-#[test]
+#[scenario]
 fn only_an_offset_in_the_partition_has_a_message() {
     let node = Node::with_topic(&[]);
     node.send_each(&["a", "b"]);
@@ -79,7 +80,7 @@ fn only_an_offset_in_the_partition_has_a_message() {
     assert_eq!(values, ["", "a", "b", ""]);
 }
 
-#[test]
+#[scenario]
 fn seek_to_the_store_time_of_a_message_finds_it() {
     let node = Node::with_topic(&[("duolog.flush", "async")]);
     let queue = node.broker.metadata().queue_of(partition(&node, 0)).unwrap();

@@ -11,6 +11,7 @@ use duolog_broker::api::share::{
 };
 use duolog_broker::api::{MemberId, TopicRef};
 use duolog_record::{BatchBuilder, Compression, RecordBatch};
+use duolog_simulator::scenario;
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 use futures_util::FutureExt;
 
@@ -121,7 +122,7 @@ fn start(configs: &[(&str, &str)]) -> Node {
 
 const LONG_LOCK: (&str, &str) = ("share.record.lock.duration.ms", "3600000");
 
-#[test]
+#[scenario]
 fn waiting_member_gets_new_released_and_abandoned_records() {
     let node = start(&[LONG_LOCK]);
     let (mut a, mut b) = (Member::new(&node, "a"), Member::new(&node, "b"));
@@ -147,7 +148,7 @@ fn produce_batch(node: &Node, count: u8) {
     node.produce_to_first_partition(builder.build().unwrap().into_bytes());
 }
 
-#[test]
+#[scenario]
 fn only_the_member_that_fills_the_window_returns_early() {
     let node = start(&[LONG_LOCK, ("share.partition.max.record.locks", "100")]);
     produce_batch(&node, 101);
@@ -160,7 +161,7 @@ fn only_the_member_that_fills_the_window_returns_early() {
     assert_eq!(finish(), [(100, 1)]);
 }
 
-#[test]
+#[scenario]
 fn redelivery_omits_the_other_records_of_its_batch() {
     let node = start(&[LONG_LOCK]);
     produce_batch(&node, 100);
@@ -174,7 +175,7 @@ fn redelivery_omits_the_other_records_of_its_batch() {
     assert_eq!(found, [(0, 0), (40, 40), (41, 41), (99, 99)]);
 }
 
-#[test]
+#[scenario]
 fn dropped_fetch_costs_no_delivery() {
     let node = start(&[LONG_LOCK]);
     let mut member = Member::new(&node, "a");
@@ -188,7 +189,7 @@ fn dropped_fetch_costs_no_delivery() {
     assert_eq!(member.fetch(1, TIMEOUT), [(offset, 1)]);
 }
 
-#[test]
+#[scenario]
 fn back_off_and_lock_end_without_a_request() {
     let node = start(&[
         ("share.record.lock.duration.ms", "1000"),
@@ -203,7 +204,7 @@ fn back_off_and_lock_end_without_a_request() {
     assert_eq!(node.broker.pop().share_counts().exhausted, 1);
 }
 
-#[test]
+#[scenario]
 fn new_leader_releases_deliveries_and_stores_pending_dead_letters() {
     let node = start(&[LONG_LOCK, ("errors.deadletterqueue.topic.name", "dlq.g")]);
     node.send_each(&["rejected", "accepted", "held"]);
@@ -221,7 +222,7 @@ fn new_leader_releases_deliveries_and_stores_pending_dead_letters() {
     assert_eq!(Member::new(&node, "b").fetch(9, TIMEOUT), [(2, 1)]);
 }
 
-#[test]
+#[scenario]
 fn large_dead_letter_is_compressed() {
     let copies = ("errors.deadletterqueue.copy.record.enable", "true");
     let node = start(&[LONG_LOCK, ("errors.deadletterqueue.topic.name", "dlq.g"), copies]);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use duolog_broker::api::NewPartitions;
+use duolog_simulator::scenario;
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 
 use crate::common::{Node, TIMEOUT};
@@ -23,7 +24,7 @@ impl Node {
 }
 
 /// The partitions span three broker groups. RocketMQ 5.5.0 also delivers all messages of added queues.
-#[test]
+#[scenario]
 fn unpolled_and_added_partitions_skip_no_messages() {
     for start in ["last", "99999999999999"] {
         let node = Node::start();
@@ -37,7 +38,7 @@ fn unpolled_and_added_partitions_skip_no_messages() {
     }
 }
 
-#[test]
+#[scenario]
 fn group_with_deleted_offsets_still_counts_as_started() {
     let node = Node::start_with(|settings, _| settings.consumer_offset_interval = Duration::from_secs(3_600));
     node.create_topic_of("t", 1, &[]);
@@ -50,7 +51,7 @@ fn group_with_deleted_offsets_still_counts_as_started() {
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["added"]);
 }
 
-#[test]
+#[scenario]
 fn started_pull_consumer_reads_added_partition_from_beginning() {
     let node = Node::start();
     node.create_topic_of("t", 1, &[]);

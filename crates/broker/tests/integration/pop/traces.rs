@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use duolog_broker::api::messages::{DeliveredMessage, DeliveryId, ReceiptHandle};
 use duolog_broker::api::{GroupId, TopicRef};
+use duolog_simulator::scenario;
 
 use crate::common::{Node, TIMEOUT};
 use crate::pop::node::{HOUR_MS, consumer, values};
@@ -37,7 +38,7 @@ fn next(node: &Node, count: usize) -> Vec<String> {
     found
 }
 
-#[test]
+#[scenario]
 fn deliveries_acks_and_dead_letters_are_traced() {
     let node = Node::with_topic(&[("duolog.trace", "true")]);
     node.send("a", None, &[]);
@@ -56,7 +57,7 @@ fn deliveries_acks_and_dead_letters_are_traced() {
     assert_eq!(next(&node, 4), expected);
 }
 
-#[test]
+#[scenario]
 fn other_topics_are_not_traced() {
     let node = Node::with_topic(&[]);
     node.send("a", None, &[]);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use duolog_broker::api::messages::DeliveredMessage;
 use duolog_broker::api::{Acks, ProducePartition};
 use duolog_record::{BatchBuilder, Compression};
+use duolog_simulator::{pass, scenario};
 use duolog_types::{Offset, TimestampMs};
 
 use crate::common::{Node, pull_request};
@@ -22,7 +23,7 @@ fn unreadable() -> Bytes {
     BATCH.clone()
 }
 
-#[test]
+#[scenario]
 fn pop_skips_undecompressable_batch() {
     for message_type in ["NORMAL", "FIFO"] {
         let node = Node::with_topic(&[("message.type", message_type)]);
@@ -45,7 +46,7 @@ fn pop_skips_undecompressable_batch() {
     }
 }
 
-#[test]
+#[scenario]
 fn pull_skips_undecompressable_batch() {
     let node = Node::with_topic(&[]);
     node.produce_to_first_partition(unreadable());
@@ -58,7 +59,7 @@ fn pull_skips_undecompressable_batch() {
     assert_eq!((rest.records.len(), rest.next_offset), (0, Offset(3)));
 }
 
-#[test]
+#[scenario]
 fn every_record_of_a_batch_of_any_size_is_delivered() {
     let node = Node::with_topic(&[]);
     let mut builder = BatchBuilder::new().compression(Compression::Zstd);
@@ -76,7 +77,7 @@ fn every_record_of_a_batch_of_any_size_is_delivered() {
 }
 
 /// A few kilobytes may decompress to gigabytes.
-#[test]
+#[scenario]
 fn highly_compressed_records_are_delivered_in_small_batches() {
     const BATCHES: usize = 8;
     let node = Node::with_topic(&[]);
@@ -89,9 +90,9 @@ fn highly_compressed_records_are_delivered_in_small_batches() {
         |received: &[DeliveredMessage]| received.iter().map(|message| message.record.offset.0).collect::<Vec<_>>();
     let first = node.receive(16, 1);
     assert_eq!(offsets(&first), [0, 1], "32 MiB and a little");
-    std::thread::sleep(Duration::from_millis(10));
+    pass(Duration::from_millis(10));
     assert_eq!(offsets(&node.receive(16, 1)), [0, 1], "due again, before what follows");
-    std::thread::sleep(Duration::from_millis(10));
+    pass(Duration::from_millis(10));
     let mut received = Vec::new();
     while received.len() < BATCHES {
         let some = node.receive(16, HOUR_MS);

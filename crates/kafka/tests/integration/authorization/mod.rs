@@ -3,10 +3,11 @@
 mod samples;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::rc::Rc;
 
 use duolog_broker::api::{GroupId, TopicRef};
 use duolog_kafka::{Permissions, SupportedApi, supported_apis};
+use duolog_simulator::scenario;
 use duolog_types::AclOperation::{
     Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite, Read, Write,
 };
@@ -36,7 +37,7 @@ const USER: &str = Principal::ANONYMOUS;
 type Grant = (AclResourceType, &'static str, AclOperation);
 
 /// A broker with the topics `t` and `secret`.
-async fn start(grants: &[Grant]) -> (Arc<TestNode>, TestServer, Client) {
+async fn start(grants: &[Grant]) -> (Rc<TestNode>, TestServer, Client) {
     let node = TestNode::start_with(&|settings, _| settings.authorization_enabled = true);
     let (server, client) = TestServer::with_client(node.with_topic("t", 1).with_topic("secret", 1)).await;
     for (resource_type, name, operation) in grants {
@@ -110,7 +111,7 @@ fn is_rejected(api: ApiKey, response: &str, resource_type: AclResourceType) -> b
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn every_api_needs_exactly_the_permissions_that_it_names() {
     let (node, server, mut client) = start(&[]).await;
     grant_only(&node, &[(Group, Read)]);
@@ -148,7 +149,7 @@ async fn every_api_needs_exactly_the_permissions_that_it_names() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn every_api_returns_a_retriable_error_while_the_acls_load() {
     let node = TestNode::isolated(&|settings, _| settings.authorization_enabled = true);
     let (server, mut client) = TestServer::with_client(node).await;
@@ -167,7 +168,7 @@ fn produced(response: &ProduceResponse) -> Vec<i16> {
     response.responses.iter().map(|topic| topic.partition_responses[0].error_code).collect()
 }
 
-#[tokio::test]
+#[scenario]
 async fn produce_is_checked_per_topic_and_for_its_transactional_id() {
     let (broker, server, mut client) = start(&[(Topic, "t", Write)]).await;
     for version in [3, 13] {
@@ -185,7 +186,7 @@ async fn produce_is_checked_per_topic_and_for_its_transactional_id() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn producer_id_needs_write_on_any_topic_or_idempotent_write() {
     for (grant, expected) in [
         ((Topic, "t", Read), CLUSTER_DENIED),
@@ -205,7 +206,7 @@ fn fetched(response: &FetchResponse) -> Vec<(i16, bool)> {
     partitions.map(|p| (p.error_code, p.records.as_ref().is_some_and(|records| !records.is_empty()))).collect()
 }
 
-#[tokio::test]
+#[scenario]
 async fn fetch_session_follows_the_acls() {
     for version in [12, 18] {
         let (broker, server, mut client) = start(&[(Topic, "*", Write), (Topic, "t", Read)]).await;
@@ -221,7 +222,7 @@ async fn fetch_session_follows_the_acls() {
     }
 }
 
-#[tokio::test]
+#[scenario]
 async fn waiting_fetch_returns_no_records_after_a_revocation() {
     let (broker, server, mut client) = start(&[(Topic, "*", Write), (Topic, "t", Read)]).await;
     client.send(12, &samples::fetch(&broker, 12, &["t"]).with_min_bytes(1).with_max_wait_ms(60_000)).await;
@@ -232,7 +233,7 @@ async fn waiting_fetch_returns_no_records_after_a_revocation() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn waiting_share_fetch_acquires_nothing_after_a_revocation() {
     let (broker, server, mut client) = start(&[(Topic, "*", Write), (Topic, "t", Read), (Group, "share", Read)]).await;
     client.call(2, share::fetch(&broker, 0, &[])).await;
@@ -245,7 +246,7 @@ async fn waiting_share_fetch_acquires_nothing_after_a_revocation() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn fetch_with_a_replica_id_needs_cluster_action() {
     for (grant, expected) in [((Topic, "t", Read), TOPIC_DENIED), ((Cluster, Acl::CLUSTER_NAME, ClusterAction), 0)] {
         let (broker, server, mut client) = start(&[grant]).await;
@@ -264,7 +265,7 @@ fn listed(response: &MetadataResponse) -> Vec<(&str, i16, usize)> {
     topics.map(|t| (t.name.as_ref().map_or("", |name| name.as_str()), t.error_code, t.partitions.len())).collect()
 }
 
-#[tokio::test]
+#[scenario]
 async fn metadata_reveals_only_permitted_topics() {
     let (broker, server, mut client) = start(&[(Topic, "t", Read)]).await;
     let log_entries = broker.log_entries();
@@ -283,7 +284,7 @@ async fn metadata_reveals_only_permitted_topics() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn auto_creation_needs_create_on_the_topic_or_the_cluster() {
     let (broker, server, mut client) = start(&[(Topic, "*", Write), (Topic, "a", Create)]).await;
     assert_eq!(listed(&client.call(12, samples::metadata(&["a", "b"])).await), [("a", 0, 4), ("b", TOPIC_DENIED, 0)]);
@@ -292,7 +293,7 @@ async fn auto_creation_needs_create_on_the_topic_or_the_cluster() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn topics_are_created_one_by_one_and_show_configs_only_with_permission() {
     let grants = [(Topic, "a", Create), (Topic, "c", Create), (Topic, "c", DescribeConfigs)];
     let (_, server, mut client) = start(&grants).await;
@@ -305,7 +306,7 @@ async fn topics_are_created_one_by_one_and_show_configs_only_with_permission() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn topic_deletion_reveals_only_what_the_client_may_describe() {
     let (broker, server, mut client) = start(&[(Topic, "t", Describe), (Topic, "gone", Describe)]).await;
     let topic = delete_topics_request::DeleteTopicState::default;
@@ -327,7 +328,7 @@ async fn topic_deletion_reveals_only_what_the_client_may_describe() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn offsets_are_checked_per_topic() {
     let (broker, server, mut client) = start(&[(Group, "g", Read), (Topic, "secret", Read)]).await;
     let response = client.call(9, simple_commit("g", &["t", "secret"])).await;
@@ -344,7 +345,7 @@ async fn offsets_are_checked_per_topic() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn one_denied_topic_keeps_all_partitions_out_of_a_transaction() {
     let (broker, server, mut client) =
         start(&[(TransactionalId, "open", Write), (Topic, "t", Write), (Topic, "absent", Write)]).await;
@@ -360,7 +361,7 @@ async fn one_denied_topic_keeps_all_partitions_out_of_a_transaction() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn listings_omit_what_the_client_may_not_describe() {
     let grants = [(Group, "g", Read), (TransactionalId, "open", Write), (Topic, "t", Read)];
     let (broker, server, mut client) = start(&grants).await;
@@ -375,7 +376,7 @@ async fn listings_omit_what_the_client_may_not_describe() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn naming_a_check_topic_needs_write_on_it() {
     let (broker, server, mut client) = start(&[(Topic, "t", AlterConfigs), (Topic, "new", Create)]).await;
     let (key, value) = (text("duolog.check.topic"), Some(text(" secret ")));
@@ -395,7 +396,7 @@ async fn naming_a_check_topic_needs_write_on_it() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn starting_to_broadcast_needs_a_permission_on_the_cluster() {
     let (broker, server, mut client) = start(&[(Group, "g", AlterConfigs)]).await;
     let set = |group: &str, mode: &str| {
@@ -416,7 +417,7 @@ async fn starting_to_broadcast_needs_a_permission_on_the_cluster() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[scenario]
 async fn acls_of_all_of_kafkas_resource_types_are_stored() {
     let (_, server, mut client) = start(&[(Cluster, Acl::CLUSTER_NAME, Alter)]).await;
     for (resource_type, operation) in [(5, 15), (6, 8), (7, 13)] {

@@ -1,5 +1,6 @@
-//! A test server on a real socket, and a client built on kafka-protocol's encoders.
+//! A test server on the simulated network, and a client built on kafka-protocol's encoders.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,10 +8,11 @@ use bytes::{Buf, Bytes};
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::listener::Port;
 use duolog_kafka::{KafkaConfig, KafkaMetrics, KafkaServer};
+use duolog_net::Socket;
+use duolog_simulator::network;
 use kafka_protocol::messages::{ApiKey, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
@@ -18,7 +20,7 @@ use super::{TestNode, frame};
 
 /// A server on its own port, stopped and awaited by [`TestServer::stop`].
 pub struct TestServer {
-    pub node: Arc<TestNode>,
+    pub node: Rc<TestNode>,
     pub port: u16,
     pub metrics: Arc<KafkaMetrics>,
     stop: oneshot::Sender<()>,
@@ -26,35 +28,35 @@ pub struct TestServer {
 }
 
 impl TestServer {
-    pub async fn start(node: impl Into<Arc<TestNode>>) -> Self {
+    pub async fn start(node: impl Into<Rc<TestNode>>) -> Self {
         Self::start_with(node, KafkaConfig::default()).await
     }
 
     /// Starts a server and connects a client to it.
-    pub async fn with_client(node: impl Into<Arc<TestNode>>) -> (Self, Client) {
+    pub async fn with_client(node: impl Into<Rc<TestNode>>) -> (Self, Client) {
         let server = Self::start(node).await;
         let client = server.client().await;
         (server, client)
     }
 
-    pub async fn start_with(node: impl Into<Arc<TestNode>>, config: KafkaConfig) -> Self {
+    pub async fn start_with(node: impl Into<Rc<TestNode>>, config: KafkaConfig) -> Self {
         Self::start_on(node, config, ListenerConfig::default()).await
     }
 
-    pub async fn start_on(node: impl Into<Arc<TestNode>>, config: KafkaConfig, settings: ListenerConfig) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    pub async fn start_on(node: impl Into<Rc<TestNode>>, config: KafkaConfig, settings: ListenerConfig) -> Self {
+        let listener = network().listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let node: Arc<TestNode> = node.into();
+        let node: Rc<TestNode> = node.into();
         let server = KafkaServer::new(node.broker.clone(), config);
         let metrics = server.metrics();
         let (stop, stopped) = oneshot::channel();
-        let ports = vec![Port { socket: duolog_net::ServerSocket::Tcp(listener), config: Arc::new(settings) }];
+        let ports = vec![Port { socket: listener, config: Arc::new(settings) }];
         let task = tokio::spawn(async move { server.serve(ports, Box::pin(async { drop(stopped.await) })).await });
         Self { node, port, metrics, stop, task }
     }
 
     pub async fn client(&self) -> Client {
-        Client { stream: TcpStream::connect(("127.0.0.1", self.port)).await.unwrap(), next_correlation_id: 1 }
+        Client { stream: network().connect("127.0.0.1", self.port).await.unwrap(), next_correlation_id: 1 }
     }
 
     /// The number of requests of an API that the server has begun to process.
@@ -72,7 +74,7 @@ impl TestServer {
 
 /// A client on one connection.
 pub struct Client {
-    pub stream: TcpStream,
+    pub stream: Socket,
     next_correlation_id: i32,
 }
 

@@ -7,7 +7,7 @@ pub mod names;
 pub mod share;
 pub mod transactions;
 
-use std::sync::Arc;
+use std::rc::Rc;
 
 use bytes::Bytes;
 pub use client::{Client, TestServer};
@@ -20,10 +20,10 @@ use kafka_protocol::records::RecordBatchDecoder;
 pub const EPOCH: i32 = 1;
 
 /// Three nodes. Node 0 is the controller. Node 1 leads every partition, and is the coordinator of every id.
-pub fn three_nodes() -> [Arc<TestNode>; 3] {
+pub fn three_nodes() -> [Rc<TestNode>; 3] {
     let nodes = TestNode::cluster(&|_, _| {});
     move_group(&nodes, 1, &[1, 2, 0]);
-    nodes.map(Arc::new)
+    nodes.map(Rc::new)
 }
 
 /// The values of fetched records.

@@ -2,6 +2,7 @@
 
 pub mod corruption;
 pub mod disk;
+pub mod gate;
 pub mod links;
 pub mod nodes;
 pub mod state;

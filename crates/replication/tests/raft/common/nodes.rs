@@ -1,4 +1,4 @@
-//! In-process test nodes that can be started, stopped, killed and powered off.
+//! Nodes that can be started, stopped, killed and powered off. In a scenario they run in virtual time, and elsewhere on threads.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use duolog_bucket::Bucket;
-use duolog_commit_log::{LogOptions, SimDisk};
-use duolog_local_cluster::PortBlock;
+use duolog_commit_log::{HookedDisk, LogDriver, LogOptions, SimDisk};
 use duolog_replication::admin::{AddNode, AdminError, BalanceReport, ChangeTopology, FindMember, TopologyChange};
 use duolog_replication::backup::BackupRequest;
 use duolog_replication::testing::{self, Hooks};
@@ -17,25 +15,25 @@ use duolog_replication::{
     CleanerOptions, CleanerStatus, Cluster, ClusterOptions, CommandResponse, Leadership, Member, NodeAddress, Proposal,
     ProposeError, RaftGroup, RaftTimes, ReplicaParts, ScrubOptions, StartError, TypeConfig, outcome,
 };
+use duolog_simulator::{DiskTiming, Executor, directory_bucket, host, is_virtual, pass};
 use duolog_state::EntryKind;
 use duolog_types::bucket::BackupSummary;
 use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
-use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
-use super::disk::{Door, Gate, gated};
-use super::links::Links;
+use super::disk::Space;
+use super::links::{Links, NODES};
 use super::state::{NoopListener, Recorder, Seen};
 
 /// The broker group that most tests use.
 pub const GROUP: BrokerGroupId = BrokerGroupId::SYSTEM;
-/// Timeout for a condition, allowing for a busy machine.
+/// The time after which a wait counts as a hang.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Number of nodes that may be started. The first three are the initial members.
-const NODES: [u64; 4] = [1, 2, 3, 4];
+pub const PORT: u16 = 7_070;
+/// The initial members.
 const MEMBERS: [u64; 3] = [1, 2, 3];
 
 /// Node settings.
@@ -89,12 +87,12 @@ impl Settings {
 
 struct Node {
     running: Option<Cluster>,
-    /// Runs the call server, as a broker's client runtime does.
-    call_runtime: Option<Runtime>,
+    /// The process of the node. With threads it runs only the call server, as a broker's client runtime does.
+    process: Option<Executor>,
     dir: PathBuf,
-    port: u16,
     disk: SimDisk,
-    gate: Gate,
+    space: Arc<Space>,
+    timing: DiskTiming,
     recorder: Recorder,
     boot: u32,
 }
@@ -114,7 +112,7 @@ pub type ProposalReceiver = oneshot::Receiver<ClientWriteResult<TypeConfig>>;
 /// The nodes of a test, by id from 1.
 pub struct Nodes {
     pub links: Links,
-    pub runtime: Runtime,
+    pub runtime: Executor,
     /// Applies to nodes started later.
     pub hooks: Hooks,
     /// The other nodes that each node's config lists.
@@ -125,11 +123,6 @@ pub struct Nodes {
     pub settings: Settings,
     nodes: BTreeMap<u64, Node>,
     _root: tempfile::TempDir,
-    _ports: PortBlock,
-}
-
-fn new_runtime() -> Runtime {
-    tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 }
 
 /// A body that begins with a text.
@@ -145,7 +138,7 @@ pub fn body(text: &str, bytes: usize) -> Bytes {
 
 /// Makes a node call itself.
 pub fn admin_request<C: Call + Clone>(nodes: &Nodes, id: u64, request: &C) -> CallResult<C> {
-    nodes.runtime.block_on(nodes.node(id).calls().call(NodeId(id), request.clone()))
+    nodes.process(id).block_on(nodes.node(id).calls().call(NodeId(id), request.clone()))
 }
 
 /// Waits until a node has announced itself, and returns the announcement.
@@ -215,38 +208,33 @@ impl Nodes {
     pub fn not_started(settings: Settings) -> Self {
         let root = tempfile::tempdir().unwrap();
         std::fs::create_dir(root.path().join("bucket")).unwrap();
-        let runtime = new_runtime();
-        let ports = PortBlock::reserve().unwrap();
         let nodes: BTreeMap<u64, Node> = NODES
             .iter()
-            .zip(ports.spare())
-            .map(|(id, port)| {
+            .map(|id| {
                 let dir = root.path().join(format!("node-{id}"));
                 std::fs::create_dir(&dir).unwrap();
                 let node = Node {
                     running: None,
-                    call_runtime: None,
+                    process: None,
                     dir,
-                    port,
                     disk: SimDisk::new(),
-                    gate: Gate::default(),
+                    space: Arc::default(),
+                    timing: DiskTiming::default(),
                     recorder: Recorder::default(),
                     boot: 1,
                 };
                 (*id, node)
             })
             .collect();
-        let links = Links::open(&runtime, &nodes.iter().map(|(id, node)| (*id, node.port)).collect());
         Self {
-            links,
-            runtime,
+            links: Links(duolog_simulator::links()),
+            runtime: Executor::of_test(),
             hooks: Hooks::default(),
             listed: MEMBERS.to_vec(),
             join: Vec::new(),
             settings,
             nodes,
             _root: root,
-            _ports: ports,
         }
     }
 
@@ -263,21 +251,24 @@ impl Nodes {
             boot_id_path,
             replication_factor: 3,
             rack: None,
-            join: self.join.iter().map(|id| ("127.0.0.1".to_owned(), self.nodes[id].port)).collect(),
+            join: self.join.iter().map(|id| (host(*id as u32), PORT)).collect(),
             auto_join: self.settings.auto_join,
-            grpc_listen: ([127, 0, 0, 1], node.port).into(),
+            grpc_listen: ([0, 0, 0, 0], PORT).into(),
             tls: None,
-            bucket: Some(Bucket::directory(&node.dir.with_file_name("bucket")).unwrap()),
+            bucket: Some(directory_bucket(&node.dir.with_file_name("bucket"))),
             nodes: listed
-                .map(|(id, node)| NodeAddress {
+                .map(|(id, _)| NodeAddress {
                     id: NodeId(*id),
-                    host: "127.0.0.1".to_owned(),
-                    grpc_port: node.port,
+                    host: host(*id as u32),
+                    grpc_port: PORT,
                     endpoints: Vec::new(),
                 })
                 .collect(),
-            log: self.settings.log.clone(),
-            disk: Arc::new(gated(node.disk.process(), node.gate.clone())),
+            log: LogOptions {
+                driver: if is_virtual() { node.timing.driver() } else { LogDriver::Threads },
+                ..self.settings.log.clone()
+            },
+            disk: Arc::new(HookedDisk::new(Arc::new(node.disk.process()), node.space.clone())),
             restore: None,
             mapped_endpoints: Vec::new(),
             disk_free_bytes_min: self.settings.disk_free_bytes_min,
@@ -294,35 +285,23 @@ impl Nodes {
         if Identity::is_rolled_back(&self.data_dir(id)) {
             self.node_mut(id).disk = SimDisk::new();
         }
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let links = self.links.clone();
-            let hooks = Hooks {
-                address_of: Some(Arc::new(move |to| ("127.0.0.1".to_owned(), links.port(id, to.0)))),
-                ..self.hooks.clone()
-            };
-            let factory = Arc::new(self.nodes[&id].recorder.clone());
-            let prepare = move |_| ReplicaParts {
-                factory: factory.clone(),
-                append_hook: Arc::new(NoopListener),
-                on_open: Box::new(drop),
-            };
-            match Cluster::start_with(self.options(id), Box::new(prepare), hooks) {
-                // The previous instance has not released its resources yet.
-                Err(StartError::Listen { .. } | StartError::InUse(_)) if Instant::now() < deadline => {
-                    std::thread::sleep(POLL_INTERVAL);
-                }
-                Err(error) => return Err(error),
-                Ok(running) => {
-                    let runtime = new_runtime();
-                    runtime.block_on(async { running.serve_calls() });
-                    self.node_mut(id).call_runtime = Some(runtime);
-
-                    self.node_mut(id).running = Some(running);
-                    return Ok(());
-                }
-            }
-        }
+        let hooks = Hooks { network: self.links.0.network(id as u32), ..self.hooks.clone() };
+        let factory = Arc::new(self.nodes[&id].recorder.clone());
+        let prepare = Box::new(move |_| ReplicaParts {
+            factory: factory.clone(),
+            append_hook: Arc::new(NoopListener),
+            on_open: Box::new(drop),
+        });
+        let process = Executor::start(id as u32);
+        let running = if is_virtual() {
+            process.block_on(Cluster::join_here(self.options(id), prepare, hooks))?
+        } else {
+            Cluster::start_with(self.options(id), prepare, hooks)?
+        };
+        process.block_on(async { running.serve_calls() });
+        let node = self.node_mut(id);
+        (node.running, node.process) = (Some(running), Some(process));
+        Ok(())
     }
 
     pub fn start_node(&mut self, id: u64) {
@@ -348,18 +327,18 @@ impl Nodes {
         let node = self.node_mut(id);
         let Some(running) = node.running.take() else { return };
         testing::kill(&running);
-        node.call_runtime = None;
+        node.process = None;
         end(&node.disk);
-        // I/O that was blocked at a gate now fails.
-        node.gate.release(Door::Write);
-        node.gate.release(Door::Flush);
+        node.timing = DiskTiming::default();
+        self.links.0.close_sockets(id as u32);
     }
 
     /// A planned stop.
     pub fn stop(&mut self, id: u64) {
         let node = self.node_mut(id);
-        node.running.take().expect("it runs").stop().unwrap();
-        node.call_runtime = None;
+        let (running, process) = node.running.take().zip(node.process.take()).expect("it runs");
+        if is_virtual() { process.block_on(running.stop_here()) } else { running.stop() }.unwrap();
+        drop((process, running));
         node.disk.kill();
     }
 
@@ -400,8 +379,17 @@ impl Nodes {
         self.node(id).system().clone()
     }
 
-    pub fn gate(&self, id: u64) -> &Gate {
-        &self.nodes[&id].gate
+    pub fn process(&self, id: u64) -> &Executor {
+        self.nodes[&id].process.as_ref().expect("it runs")
+    }
+
+    pub fn space(&self, id: u64) -> &Space {
+        &self.nodes[&id].space
+    }
+
+    pub fn timing(&self, id: u64) -> &DiskTiming {
+        assert!(is_virtual(), "only a scenario controls the timing of a disk");
+        &self.nodes[&id].timing
     }
 
     pub fn disk(&self, id: u64) -> &SimDisk {
@@ -417,7 +405,7 @@ impl Nodes {
     }
 
     pub fn address(&self, id: u64) -> String {
-        format!("127.0.0.1:{}", self.nodes[&id].port)
+        format!("{}:{PORT}", host(id as u32))
     }
 
     /// Ids of the running nodes.
@@ -438,7 +426,7 @@ impl Nodes {
                 return found;
             }
             assert!(Instant::now() < deadline, "timed out waiting for: {what}\n{}", self.describe());
-            std::thread::sleep(POLL_INTERVAL);
+            pass(POLL_INTERVAL);
         }
     }
 
@@ -493,7 +481,7 @@ impl Nodes {
                 return;
             }
             // A node that has just started may not have everything yet.
-            let _ = self.runtime.block_on(self.group(leader).transfer_leadership(NodeId(id)));
+            let _ = self.process(leader).block_on(self.group(leader).transfer_leadership(NodeId(id)));
             let deadline = Instant::now() + Duration::from_secs(1);
             self.until_true("the transfer", || self.leader_of(GROUP) == Some(id) || Instant::now() > deadline);
         }
@@ -558,7 +546,7 @@ impl Nodes {
     pub fn write(&self, text: &str) -> LogIndex {
         let id = *self.running().first().expect("a node runs");
         let write = self.node(id).propose(GROUP, body(text, 0), FlushPolicy::Now, Instant::now() + TIMEOUT);
-        self.runtime.block_on(write).unwrap().0
+        self.process(id).block_on(write).unwrap().0
     }
 
     /// Writes a text and waits until every running node has applied it.
@@ -591,7 +579,7 @@ impl Nodes {
 
     /// Makes a node write a backup.
     pub fn back_up(&self, id: u64, request: BackupRequest) -> std::io::Result<BackupSummary> {
-        self.runtime.block_on(self.node(id).write_backup(request, Arc::default())).map(|written| written.summary)
+        self.process(id).block_on(self.node(id).write_backup(request, Arc::default())).map(|written| written.summary)
     }
 
     /// Makes a node pack its whole log, and waits until it is done.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use duolog_replication::{AppendListener, CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
+use duolog_simulator::DiskOperation;
 use duolog_state::command::CatalogCommand;
 use duolog_state::reader::StoredBatch;
 use duolog_state::{AppliedEntry, Command, EntryKind, Response};
@@ -17,7 +18,7 @@ use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, Offset, Term, TopicId
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::disk::{Door, Gate};
+use super::gate::Gate;
 
 /// An applied entry: its position and the start of its body.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,7 +93,7 @@ impl Recorder {
         live
     }
 
-    /// Blocks the states' flushes at [`Door::Flush`], and their checkpoints at [`Door::Write`].
+    /// Blocks the states' flushes at [`DiskOperation::Flush`], and their checkpoints at [`DiskOperation::Write`].
     pub fn gate(&self) -> &Gate {
         &self.1
     }
@@ -216,7 +217,7 @@ impl ReplicatedState for State {
 
 impl StateFiles for State {
     fn make_durable(&self) -> io::Result<Option<Mark>> {
-        self.recorder.1.pass(Door::Flush);
+        self.recorder.1.pass(DiskOperation::Flush);
         let mut all = self.recorder.0.lock();
         let recorded = all.get_mut(&self.group).expect("inserted by open");
         let path = recorded.path.as_ref().ok_or_else(|| io::Error::other("the node was killed"))?;
@@ -226,7 +227,7 @@ impl StateFiles for State {
     }
 
     fn checkpoint(&self, dir: &Path) -> io::Result<Option<Mark>> {
-        self.recorder.1.pass(Door::Write);
+        self.recorder.1.pass(DiskOperation::Write);
         std::fs::create_dir(dir)?;
         self.recorder.0.lock().get_mut(&self.group).expect("inserted by open").checkpoints += 1;
         let file = self.with(|file| file.clone());

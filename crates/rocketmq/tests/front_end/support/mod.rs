@@ -10,8 +10,8 @@ use duolog_rocketmq::proto::{Code, Message, ReceiveMessageRequest, Resource, Sta
 
 pub use data::{checks, committed, configure_group, create_topic, delete_topic, orphan, step_down};
 pub use server::{
-    Client, Credentials, Node, config, message, plain, signed_listener, signing, start, start_isolated, start_on,
-    start_two_leaders, start_with, tls,
+    Client, Credentials, Node, channel, config, message, plain, signed_listener, signing, start, start_isolated,
+    start_on, start_two_leaders, start_with, tls,
 };
 
 /// The wait of a poll that expects a message. It is shorter than the invisible duration of an auto-renewed message.

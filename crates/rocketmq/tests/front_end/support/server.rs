@@ -1,20 +1,21 @@
-//! Front ends on real sockets, and clients with and without TLS.
+//! Front ends on the simulated network, and clients with and without TLS.
 
 use std::sync::Arc;
 
 use duolog_broker::Settings;
 use duolog_frontend::config::{ListenerConfig, TlsMode};
 use duolog_frontend::listener::Port;
+use duolog_net::Socket;
 use duolog_replication::ClusterOptions;
 use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
 use duolog_rocketmq::proto::{Message, Resource, SystemProperties};
 use duolog_rocketmq::{Producers, RocketmqConfig, RocketmqMetrics, RocketmqServer, check_transactions};
 use duolog_security::tls::Acceptor;
+use duolog_simulator::network;
 use duolog_test_broker::TestNode;
 use duolog_types::Protocol;
 use hyper_util::rt::TokioIo;
 use ring::hmac;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
@@ -93,7 +94,7 @@ impl Interceptor for Named {
     }
 }
 
-/// A broker and its front end. The front end runs on the test's thread, so it pauses while the test blocks.
+/// A broker and its front end. The front end runs in the test's process.
 pub struct Node {
     /// The port of the first listener.
     pub port: u16,
@@ -148,9 +149,9 @@ impl Node {
     }
 }
 
-/// A config whose request timeout allows for a busy machine.
+/// The default config, with a short shutdown.
 pub fn config() -> RocketmqConfig {
-    RocketmqConfig { retry_ms: 30_000, shutdown_grace_ms: 500, ..RocketmqConfig::default() }
+    RocketmqConfig { shutdown_grace_ms: 500, ..RocketmqConfig::default() }
 }
 
 /// A default listener that requires signatures.
@@ -203,8 +204,8 @@ pub async fn start_on<const N: usize>(
 async fn bind(listeners: &[ListenerConfig]) -> Vec<Port> {
     let mut ports = Vec::new();
     for listener in listeners {
-        let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        ports.push(Port { socket: duolog_net::ServerSocket::Tcp(socket), config: Arc::new(listener.clone()) });
+        let socket = network().listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+        ports.push(Port { socket, config: Arc::new(listener.clone()) });
     }
     ports
 }
@@ -214,6 +215,13 @@ fn endpoint(port: &Port) -> duolog_types::Endpoint {
     duolog_types::Endpoint { protocol: Protocol::Rocketmq, listener, host: "127.0.0.1".to_owned(), port }
 }
 
+/// An HTTP/2 connection without TLS.
+pub async fn channel(port: u16) -> Channel {
+    let connect = move |_: Uri| async move { network().connect("127.0.0.1", port).await.map(TokioIo::new) };
+    let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{port}")).unwrap();
+    endpoint.connect_with_connector(tower::service_fn(connect)).await.unwrap()
+}
+
 /// A client without TLS.
 pub async fn plain(port: u16, id: &str) -> Client {
     signing(port, id, Credentials::none()).await
@@ -221,8 +229,7 @@ pub async fn plain(port: u16, id: &str) -> Client {
 
 /// A plaintext client that signs its requests.
 pub async fn signing(port: u16, id: &str, credentials: Credentials) -> Client {
-    let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{port}")).unwrap();
-    MessagingServiceClient::with_interceptor(endpoint.connect().await.unwrap(), Named(id.to_owned(), credentials))
+    MessagingServiceClient::with_interceptor(channel(port).await, Named(id.to_owned(), credentials))
 }
 
 /// A TLS client that accepts any certificate.
@@ -232,7 +239,7 @@ pub async fn tls(port: u16, id: &str) -> Client {
     MessagingServiceClient::with_interceptor(channel, Named(id.to_owned(), Credentials::none()))
 }
 
-async fn connect_tls(port: u16) -> std::io::Result<TokioIo<TlsStream<TcpStream>>> {
+async fn connect_tls(port: u16) -> std::io::Result<TokioIo<TlsStream<Socket>>> {
     #[expect(deprecated, reason = "the server uses ring too")]
     let provider = Arc::new(provider_of_ring::default_provider());
     let mut config = ClientConfig::builder_with_provider(provider.clone())
@@ -242,7 +249,7 @@ async fn connect_tls(port: u16) -> std::io::Result<TokioIo<TlsStream<TcpStream>>
         .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
         .with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];
-    let tcp = TcpStream::connect(("127.0.0.1", port)).await?;
+    let tcp = network().connect("127.0.0.1", port).await?;
     let name = ServerName::try_from("localhost").unwrap();
     let stream = TlsConnector::from(Arc::new(config)).connect(name, tcp).await?;
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));

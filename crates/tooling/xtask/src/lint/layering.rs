@@ -23,7 +23,7 @@ const BELOW: &[(&str, &[&str])] = &[
     ("security", &["types", "net"]),
     ("replication", &["commit-log", "state-store", "security", "bucket"]),
     ("broker", &["leader", "replication"]),
-    ("test-broker", &["broker", "local-cluster"]),
+    ("test-broker", &["broker", "local-cluster", "simulator"]),
     ("frontend", &["security"]),
     ("kafka", &["broker", "frontend"]),
     ("rocketmq", &["broker", "frontend"]),

@@ -25,7 +25,7 @@ fn exists(tests: &BTreeSet<&str>, name: &str) -> bool {
     }
 }
 
-/// Functions directly below a test attribute (`#[test]`, `#[tokio::test(…)]`, …).
+/// Functions directly below a test attribute (`#[test]`, `#[scenario]`, `#[tokio::test(…)]`, …).
 fn tests(text: &str) -> Vec<&str> {
     let mut is_test = false;
     let mut found = Vec::new();
@@ -34,7 +34,7 @@ fn tests(text: &str) -> Vec<&str> {
             Some(rest) if is_test => found.extend(rest.split(['(', '<']).next()),
             _ => {}
         }
-        is_test = line.starts_with("#[") && line.contains("test")
+        is_test = line.starts_with("#[") && (line.contains("test") || line.contains("scenario"))
             || is_test && (line.starts_with("#[") || line.starts_with("//"));
     }
     found
