@@ -15,7 +15,7 @@ const FRONT_PAGE: &str = "README.md";
 const INDEX: &str = "docs/README.md";
 
 /// The text of each Markdown file, by its path in the repository.
-type Pages = BTreeMap<PathBuf, String>;
+pub type Pages = BTreeMap<PathBuf, String>;
 
 /// Builds the site, and prints the path of its front page.
 pub fn run() -> Result<()> {
@@ -38,7 +38,7 @@ pub fn run() -> Result<()> {
     Ok(())
 }
 
-fn read_pages() -> Result<Pages> {
+pub fn read_pages() -> Result<Pages> {
     let (root, mut git) = (build::root(), Command::new("git"));
     git.args(["ls-files", "--cached", "--others", "--exclude-standard", "*.md"]).current_dir(&root);
     let mut pages = Pages::new();

@@ -6,13 +6,14 @@ mod features;
 mod folders;
 mod imports;
 mod layering;
+mod named_paths;
 mod named_tests;
 mod sources;
 
 use anyhow::{Result, bail};
 
 use crate::build::{self, console, metadata};
-use crate::docs;
+use crate::{docs, site};
 
 /// Runs the checks that compile nothing first.
 pub fn run() -> Result<()> {
@@ -29,6 +30,7 @@ pub fn run() -> Result<()> {
         let lessons = std::fs::read_to_string(build::root().join("docs/internals/lessons.md"))?;
         report(named_tests::check(&sources, &lessons))
     })?;
+    step("paths that the docs name", || report(named_paths::check(&build::root(), &site::read_pages()?)))?;
     step("types and format of the console", console::lint)?;
     build::prepare()?;
     step("clippy", || {
