@@ -131,6 +131,16 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         cluster
             .alter_group(&topic.broadcasting_group(), &["consumption.mode=broadcasting", "consumption.start=first"])?;
     }
+    // Admin requests are not retried, so they all precede the load.
+    if settings.with_transactions {
+        Transactions::create_topics(&shared, settings.config_names)?;
+    }
+    if settings.with_share_group {
+        Shares::create_topics(&shared, |group, configs| cluster.alter_group(group, configs))?;
+    }
+    if settings.with_check_back {
+        CheckBack::create_topics(&shared)?;
+    }
 
     progress(&format!("load and faults for {} s", settings.duration.as_secs()));
     let readers = start_readers(&shared, plan.scales)?;
@@ -138,11 +148,9 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let observers = start_observers(&shared, &leaders);
     let producers = start_producers(&shared, settings.records_per_second);
     let messages = settings.with_messages.then(|| start_messages(&shared, &cluster)).transpose()?;
-    let transactions =
-        settings.with_transactions.then(|| Transactions::start(&shared, settings.config_names)).transpose()?;
-    let start_shares = || Shares::start(&shared, |group, configs| cluster.alter_group(group, configs));
-    let shares = settings.with_share_group.then(start_shares).transpose()?;
-    let check_back = settings.with_check_back.then(|| CheckBack::start(&shared)).transpose()?;
+    let transactions = settings.with_transactions.then(|| Transactions::start(&shared));
+    let shares = settings.with_share_group.then(|| Shares::start(&shared));
+    let check_back = settings.with_check_back.then(|| CheckBack::start(&shared));
     let load_begin_ms = shared.recorder.now_ms();
     let mut context = FaultContext::new(&shared, &leaders, &mut cluster, settings.seed, progress, on_fault);
     match settings.scenario {

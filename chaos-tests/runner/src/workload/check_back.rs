@@ -36,11 +36,13 @@ pub struct CheckBack {
 }
 
 impl CheckBack {
-    /// Creates the topics and starts the clients.
-    pub fn start(shared: &Arc<Shared>) -> Result<Self> {
+    pub fn create_topics(shared: &Shared) -> Result<()> {
         topics::create_durable(shared, CHECK_TOPIC, 1, &[])?;
         let configs = [("duolog.check.topic", CHECK_TOPIC), ("duolog.check.interval.ms", "500")];
-        topics::create_durable(shared, TOPIC, PARTITIONS, &configs)?;
+        topics::create_durable(shared, TOPIC, PARTITIONS, &configs)
+    }
+
+    pub fn start(shared: &Arc<Shared>) -> Self {
         record(shared, CheckBackEvent::Started);
         let (mut application, mut others) = (Threads::default(), Threads::default());
         let [of_application, of_checker, of_reader] = [shared; 3].map(Arc::clone);
@@ -48,7 +50,7 @@ impl CheckBack {
         application.spawn("application".into(), move |stop| transact(&of_application, &written, stop));
         others.spawn("checker".into(), move |stop| respond_to_checks(&of_checker, &checked, stop));
         others.spawn("reader of orders".into(), move |stop| read(&of_reader, stop));
-        Ok(Self { shared: Arc::clone(shared), application, others })
+        Self { shared: Arc::clone(shared), application, others }
     }
 
     /// Stops the clients once every transaction has its outcome. Call it after the faults.

@@ -33,14 +33,17 @@ pub struct Shares {
 }
 
 impl Shares {
-    /// Creates the topics, sets the group's configs with `alter_group`, and starts the clients.
-    pub fn start(shared: &Arc<Shared>, alter_group: impl FnOnce(&str, &[String]) -> Result<()>) -> Result<Self> {
+    /// Creates the topics, and sets the group's configs with `alter_group`.
+    pub fn create_topics(shared: &Shared, alter_group: impl FnOnce(&str, &[String]) -> Result<()>) -> Result<()> {
         topics::create_durable(shared, DEAD_LETTER_TOPIC, 1, &[("errors.deadletterqueue.group.enable", "true")])?;
         let configs =
             group_configs(DEAD_LETTER_TOPIC, LOCK_MS).into_iter().map(|(key, value)| format!("{key}={value}"));
         alter_group(NAME, &configs.collect::<Vec<_>>())?;
         // The topic comes last, so a node that knows it also knows the group's configs.
-        topics::create_durable(shared, NAME, PARTITIONS, &[])?;
+        topics::create_durable(shared, NAME, PARTITIONS, &[])
+    }
+
+    pub fn start(shared: &Arc<Shared>) -> Self {
         record(shared, ShareEvent::Started);
         let (mut producer, mut others) = (Threads::default(), Threads::default());
         let [of_producer, of_reader] = [shared; 2].map(Arc::clone);
@@ -53,7 +56,7 @@ impl Shares {
                 Ok(())
             });
         }
-        Ok(Self { shared: Arc::clone(shared), producer, others })
+        Self { shared: Arc::clone(shared), producer, others }
     }
 
     /// Stops the clients once every record is settled. Call it after the faults.

@@ -30,8 +30,8 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// Creates the input topic and one account topic per mode, and starts the clients.
-    pub fn start(shared: &Arc<Shared>, names: ConfigNames) -> Result<Self> {
+    /// Creates the input topic and one account topic per mode.
+    pub fn create_topics(shared: &Shared, names: ConfigNames) -> Result<()> {
         let input = Topic {
             name: INPUT_TOPIC.to_owned(),
             replication: Sync::Sync,
@@ -41,13 +41,10 @@ impl Transactions {
         };
         let accounts =
             (0..).zip(&shared.topics).map(|(topic, of)| Topic { name: account_topic(shared, topic), ..of.clone() });
-        topics::create(
-            &shared.bootstrap,
-            &accounts.chain([input]).collect::<Vec<_>>(),
-            names,
-            &[],
-            shared.with_bucket,
-        )?;
+        topics::create(&shared.bootstrap, &accounts.chain([input]).collect::<Vec<_>>(), names, &[], shared.with_bucket)
+    }
+
+    pub fn start(shared: &Arc<Shared>) -> Self {
         let (mut workers, mut others) = (Threads::default(), Threads::default());
         for worker in 0..WORKERS {
             let shared = Arc::clone(shared);
@@ -57,7 +54,7 @@ impl Transactions {
         others.spawn("input producer".into(), move |stop| produce_input(&of_input, stop));
         others.spawn("committed reader".into(), move |stop| readers::follow(&of_reader, stop));
         others.spawn("stable offset observer".into(), move |stop| readers::observe(&of_observer, stop));
-        Ok(Self { shared: Arc::clone(shared), workers, others })
+        Self { shared: Arc::clone(shared), workers, others }
     }
 
     /// Stops the clients and performs the final read. Call it after the faults.
