@@ -20,8 +20,8 @@ pub fn run(shared: &Arc<Shared>, topic: u16, producer_id: u32) -> Result<()> {
     let begin = Instant::now();
     let kafka = producer::connect(shared, &settings)?;
     let partition_count = shared.topics[usize::from(topic)].partition_count as usize;
-    for sequence in 0..partition_count as u64 {
-        producer::send(&kafka, shared, &settings, sequence)?;
+    for partition in 0..partition_count {
+        producer::send(&kafka, shared, &settings, partition, partition as u64)?;
     }
     shared.recorder.record(Event::ProducerEnded { topic, producer: producer_id, sent: partition_count as u64 });
     let is_mine = |value: &Value| matches!(value, Value::Sent { producer, .. } if *producer == producer_id);

@@ -1,8 +1,9 @@
 //! An idempotent producer that sends a known sequence at a fixed rate and records each outcome.
 //!
-//! The i-th record goes to partition i modulo the number of partitions, so that the order within each partition is known.
+//! The records go to the partitions in turn. Their sequence numbers give the order within each partition.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -37,6 +38,7 @@ pub fn run(shared: &Arc<Shared>, settings: &Settings, stop: &Stop) -> Result<()>
     let burst = if shared.load == Load::Light { records_per_second } else { 1 };
     let pause = Duration::from_secs(1) * burst / records_per_second;
     let mut next_at = Instant::now() + pause * (producer % 2) / 2;
+    let mut partitions = (0..kafka.context().outstanding.len()).cycle();
     let mut sequence = 0;
     while !stop.is_requested() {
         if let Some((_, error)) = kafka.client().fatal_error() {
@@ -44,8 +46,12 @@ pub fn run(shared: &Arc<Shared>, settings: &Settings, stop: &Stop) -> Result<()>
             shared.recorder.record(Event::ProducerDied { time_ms, topic, producer, error });
             kafka = connect(shared, settings)?;
         }
-        for _ in 0..burst {
-            if kafka.in_flight_count() < OUTSTANDING_MAX && send(&kafka, shared, settings, sequence)? {
+        // librdkafka polls without a pause while a burst waits behind another one, which slows the nodes further.
+        let is_open = |outstanding: &AtomicU32| shared.load == Load::Full || outstanding.load(Ordering::Relaxed) == 0;
+        let open: Vec<bool> = kafka.context().outstanding.iter().map(is_open).collect();
+        let count = if open.contains(&true) { burst as usize } else { 0 };
+        for partition in partitions.by_ref().filter(|partition| open[*partition]).take(count) {
+            if kafka.in_flight_count() < OUTSTANDING_MAX && send(&kafka, shared, settings, partition, sequence)? {
                 sequence += 1;
             }
         }
@@ -63,8 +69,15 @@ pub fn run(shared: &Arc<Shared>, settings: &Settings, stop: &Stop) -> Result<()>
 }
 
 pub fn connect(shared: &Arc<Shared>, settings: &Settings) -> Result<ThreadedProducer<Reports>> {
-    let context = Reports { shared: Arc::clone(shared), topic: settings.topic, producer: settings.producer };
-    Ok(ThreadedProducer::from_config_and_context(&client::producer(&shared.bootstrap), context)?)
+    let &Settings { topic, producer, .. } = settings;
+    let outstanding = (0..shared.topics[usize::from(topic)].partition_count).map(|_| AtomicU32::new(0)).collect();
+    let context = Reports { shared: Arc::clone(shared), topic, producer, outstanding };
+    let mut config = client::producer(&shared.bootstrap);
+    if shared.load == Load::Light {
+        // A burst becomes one batch per partition.
+        config.set("linger.ms", "50");
+    }
+    Ok(ThreadedProducer::from_config_and_context(&config, context)?)
 }
 
 /// False when the client's queue is full.
@@ -72,16 +85,20 @@ pub fn send(
     kafka: &ThreadedProducer<Reports>,
     shared: &Shared,
     &Settings { topic, producer, .. }: &Settings,
+    partition: usize,
     sequence: u64,
 ) -> Result<bool> {
-    let partitions = shared.topics[usize::from(topic)].partition_count as u64;
     let payload = Value::Sent { producer, sequence }.payload();
-    let ticket = Ticket { sent_ms: shared.recorder.now_ms(), sequence };
+    let ticket = Ticket { sent_ms: shared.recorder.now_ms(), partition, sequence };
     let record = BaseRecord::<(), [u8], Box<Ticket>>::with_opaque_to(shared.name(topic), Box::new(ticket))
-        .partition((sequence % partitions) as i32)
+        .partition(partition as i32)
         .payload(&payload);
     match kafka.send(record) {
-        Ok(()) => Ok(true),
+        Ok(()) => {
+            // The report may come first. The counter wraps, and only this thread reads it.
+            kafka.context().outstanding[partition].fetch_add(1, Ordering::Relaxed);
+            Ok(true)
+        }
         Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull | RDKafkaErrorCode::Fatal), _)) => Ok(false),
         Err((error, _)) => Err(error.into()),
     }
@@ -90,6 +107,7 @@ pub fn send(
 /// The context returned with a record's delivery report.
 pub struct Ticket {
     sent_ms: u64,
+    partition: usize,
     sequence: u64,
 }
 
@@ -98,6 +116,8 @@ pub struct Reports {
     shared: Arc<Shared>,
     topic: u16,
     producer: u32,
+    /// The number of records without a report, by partition.
+    outstanding: Vec<AtomicU32>,
 }
 
 impl ClientContext for Reports {}
@@ -106,6 +126,7 @@ impl ProducerContext for Reports {
     type DeliveryOpaque = Box<Ticket>;
 
     fn delivery(&self, result: &DeliveryResult<'_>, ticket: Box<Ticket>) {
+        self.outstanding[ticket.partition].fetch_sub(1, Ordering::Relaxed);
         let (time_ms, sent_ms) = (self.shared.recorder.now_ms(), Some(ticket.sent_ms));
         let value = Value::Sent { producer: self.producer, sequence: ticket.sequence };
         let partition_key =

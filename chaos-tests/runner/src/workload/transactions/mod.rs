@@ -72,9 +72,10 @@ pub fn read_back(shared: &Shared) -> Result<()> {
     (0..WORKERS).try_for_each(|worker| worker::record_final_offset(shared, worker))
 }
 
-/// Workers identify an input by its offset, so a failed send does no harm.
+/// Workers identify an input by its offset, so a failed or repeated send does no harm.
 fn produce_input(shared: &Shared, stop: &Stop) -> Result<()> {
-    let producer: ThreadedProducer<DefaultProducerContext> = client::producer(&shared.bootstrap).create()?;
+    let producer: ThreadedProducer<DefaultProducerContext> =
+        client::producer(&shared.bootstrap).set("enable.idempotence", "false").create()?;
     while !stop.is_requested() {
         for partition in 0..WORKERS as i32 {
             let _ = producer.send(BaseRecord::<(), _>::to(INPUT_TOPIC).partition(partition).payload("transfer"));
