@@ -99,6 +99,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         relays: settings.faults.iter().any(|kind| kind.needs_network()),
         disk_space: settings.faults.contains(&Kind::FullDisk),
         preload: settings.faults.iter().any(|kind| kind.needs_preload()),
+        slow_elections: false,
         collect_interval: Some(COLLECT_INTERVAL_MIN.max(settings.duration / COLLECTIONS_PER_RUN)),
     };
     let (binary, older) = (&settings.binary, settings.upgrade_from.as_deref());

@@ -55,6 +55,13 @@ impl Config {
         self.merge(json!({ "rack": rack }));
     }
 
+    /// For tests on a busy machine: a pause of up to two seconds fails no request. A fail-over takes about four seconds.
+    pub fn set_slow_elections(&mut self) {
+        self.merge(json!({
+            "raft": { "heartbeat_interval_ms": 200, "election_timeout_min_ms": 1500, "election_timeout_max_ms": 2000 },
+        }));
+    }
+
     /// Replaces the default bucket, [`Node::bucket_dir`].
     pub fn set_bucket(&mut self, url: &str) {
         self.merge(json!({ "bucket": { "url": url } }));

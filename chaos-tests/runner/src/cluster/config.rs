@@ -50,6 +50,8 @@ pub struct Plan {
     pub rehearsal_level: bool,
     /// The cluster grows to [`SCALED_NODES`].
     pub scales: bool,
+    /// Leaders outlast the pauses of a busy machine.
+    pub slow_elections: bool,
     /// The interval of the garbage collection in the bucket, if it is not the default.
     pub collect_interval: Option<Duration>,
 }
@@ -102,6 +104,9 @@ impl Plan {
         }));
         if let Some(interval) = self.collect_interval {
             config.merge(json!({ "bucket": { "collect_interval_ms": interval.as_millis() } }));
+        }
+        if self.slow_elections {
+            config.set_slow_elections();
         }
         if self.disk_space {
             config.merge(json!({

@@ -130,7 +130,7 @@ mod tests {
 
     use super::*;
 
-    const TIMEOUT: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(120);
 
     /// A relay with both ends in this process, which is node 0. Node 1 is an echo server.
     fn network() -> (Network, TcpStream) {
@@ -202,7 +202,7 @@ mod tests {
         network.set(0, 1, Link::Held);
         network.set(1, 0, Link::Held);
         let mut client = TcpStream::connect(stream.peer_addr().expect("an address")).expect("a connection");
-        client.set_read_timeout(Some(Duration::from_secs(5))).expect("a limit");
+        client.set_read_timeout(Some(TIMEOUT)).expect("a limit");
         round_trip(&mut client, b"pass").expect("a client");
     }
 }

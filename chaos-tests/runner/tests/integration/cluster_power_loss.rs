@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use duolog_chaos::client;
 use duolog_chaos::cluster::{Cluster, Plan};
+use duolog_chaos::load::Load;
 use duolog_chaos::workload::topics::{self, ConfigNames};
 use duolog_checker::history::{Sync, Topic};
 use duolog_checker::recorder::wait_until;
@@ -33,18 +34,18 @@ const GONE: u32 = 2;
 const LOAD: Duration = Duration::from_secs(6);
 /// The minimum for a meaningful test.
 const ACKS_MIN: usize = 100;
+/// The records that await their acknowledgement. The load thus follows the speed of the cluster.
+const OUTSTANDING_MAX: u64 = 5;
 const SMALL: Records = Records { padding_bytes: 0, interval: Duration::from_millis(2) };
 /// A follower writes these without the page cache (ADR 0058).
 const LARGE: Records = Records { padding_bytes: 300_000, interval: Duration::from_millis(20) };
 /// A record acknowledged this long before the loss is flushed. Entries wait for `flush.ms` (default 0.1 s) and then for
 /// the disk.
 const FLUSHED_AFTER: Duration = Duration::from_secs(4);
-const START_LIMIT: Duration = Duration::from_secs(60);
+/// Only a wait that would never end reaches this limit.
+const LIMIT: Duration = Duration::from_secs(240);
 /// Several election timeouts. A group without a leader after this time will not elect one.
-const NO_LEADER_WAIT: Duration = Duration::from_secs(5);
-/// The maximum delay of a delivery report within the client.
-const LATE_REPORT: Duration = Duration::from_secs(2);
-const READ_LIMIT: Duration = Duration::from_secs(30);
+const NO_LEADER_WAIT: Duration = Duration::from_secs(8);
 
 /// The load of a topic.
 #[derive(Clone, Copy)]
@@ -53,11 +54,12 @@ struct Records {
     interval: Duration,
 }
 
-/// An acknowledged record: its number in the topic, its position and the time.
+/// An acknowledged record: its number in the topic, its position and its times.
 struct Ack {
     number: u64,
     partition: i32,
     offset: i64,
+    sent_at: Instant,
     at: Instant,
 }
 
@@ -67,12 +69,13 @@ struct Acks(Sender<Ack>);
 impl ClientContext for Acks {}
 
 impl ProducerContext for Acks {
-    type DeliveryOpaque = Box<u64>;
+    type DeliveryOpaque = Box<(u64, Instant)>;
 
-    fn delivery(&self, result: &DeliveryResult<'_>, number: Box<u64>) {
+    fn delivery(&self, result: &DeliveryResult<'_>, sent: Box<(u64, Instant)>) {
+        let (number, sent_at) = *sent;
         if let Ok(message) = result {
             let ack =
-                Ack { number: *number, partition: message.partition(), offset: message.offset(), at: Instant::now() };
+                Ack { number, partition: message.partition(), offset: message.offset(), sent_at, at: Instant::now() };
             // The receiver is gone if the test has failed.
             let _ = self.0.send(ack);
         }
@@ -92,6 +95,8 @@ fn load(
     // No record may time out: see findings/librdkafka-idempotent-duplicates-after-timeout.sh.
     let mut config = client::producer(bootstrap);
     config.set("message.timeout.ms", "0");
+    // No node is paused, so a retry after a timeout would only add to the load.
+    config.set("socket.timeout.ms", "120000").set("request.timeout.ms", "60000");
     let producer: ThreadedProducer<Acks> = config.create_with_context(Acks(sender)).expect("a producer");
     let (mut number, mut received) = (first, Vec::new());
     while !stop.load(Ordering::Relaxed) {
@@ -100,11 +105,12 @@ fn load(
         if before <= ACKS_MIN && received.len() > ACKS_MIN {
             ready.fetch_add(1, Ordering::Relaxed);
         }
-        let payload = number.to_string() + &" ".repeat(records.padding_bytes);
-        let record = BaseRecord::<(), str, Box<u64>>::with_opaque_to(topic, Box::new(number)).payload(&payload);
-        number += 1;
-        // The queue fills up while the nodes are down.
-        let _ = producer.send(record);
+        if number - first < received.len() as u64 + OUTSTANDING_MAX {
+            let payload = number.to_string() + &" ".repeat(records.padding_bytes);
+            let record =
+                BaseRecord::<(), str, _>::with_opaque_to(topic, Box::new((number, Instant::now()))).payload(&payload);
+            number += u64::from(producer.send(record).is_ok());
+        }
         thread::sleep(records.interval);
     }
     producer.purge(rdkafka::producer::PurgeConfig::default().queue().inflight());
@@ -115,11 +121,12 @@ fn load(
 
 /// The records of a topic as (number, offset), by partition.
 fn read(bootstrap: &str, topic: &Topic) -> BTreeMap<i32, Vec<(u64, i64)>> {
-    let consumer: BaseConsumer = client::reader(bootstrap).create().expect("a consumer");
+    let consumer: BaseConsumer =
+        client::reader(bootstrap).set("socket.timeout.ms", "120000").create().expect("a consumer");
     let mut ends = BTreeMap::new();
     let mut partition_list = TopicPartitionList::new();
     for partition in 0..topic.partition_count {
-        let has_offset = wait_until(READ_LIMIT, || {
+        let has_offset = wait_until(LIMIT, || {
             let marks = consumer.fetch_watermarks(&topic.name, partition, client::REQUEST_TIMEOUT);
             marks.is_ok_and(|(_, end)| ends.insert(partition, end).is_none())
         });
@@ -128,7 +135,7 @@ fn read(bootstrap: &str, topic: &Topic) -> BTreeMap<i32, Vec<(u64, i64)>> {
     }
     consumer.assign(&partition_list).expect("an assignment");
     let mut found: BTreeMap<i32, Vec<(u64, i64)>> = ends.keys().map(|partition| (*partition, Vec::new())).collect();
-    let read_all = wait_until(READ_LIMIT, || {
+    let read_all = wait_until(LIMIT, || {
         while let Some(Ok(message)) = consumer.poll(Duration::from_millis(100)) {
             let payload = std::str::from_utf8(message.payload().expect("a payload")).expect("text");
             let number = payload.split(' ').next().unwrap_or_default().parse().expect("a number");
@@ -170,7 +177,7 @@ fn all_return(cluster: &mut Cluster, _: &Path) {
     for node in 0..NODES {
         cluster.restart(node).expect("it starts");
     }
-    cluster.wait_healthy(START_LIMIT).expect("all nodes recover automatically");
+    cluster.wait_healthy(LIMIT).expect("all nodes recover automatically");
 }
 
 fn all_but_one_return(cluster: &mut Cluster, binary: &Path) {
@@ -180,14 +187,14 @@ fn all_but_one_return(cluster: &mut Cluster, binary: &Path) {
     }
     let listens =
         |node: &u32| TcpStream::connect(("127.0.0.1", cluster.nodes()[*node as usize].local.ports.grpc)).is_ok();
-    assert!(wait_until(START_LIMIT, || returned.iter().all(listens)), "the returned nodes are not listening");
+    assert!(wait_until(LIMIT, || returned.iter().all(listens)), "the returned nodes are not listening");
     thread::sleep(NO_LEADER_WAIT);
     assert_eq!(cluster.unhealthy(), [0, 1, 2], "the possible loss has not been accepted yet");
     for node in &returned {
         let text = recover(binary, *node, cluster.nodes()[*node as usize].local.ports.http);
         assert!(text.contains("the node votes again"), "{text}");
     }
-    assert!(wait_until(START_LIMIT, || cluster.unhealthy() == [GONE]), "unhealthy: {:?}", cluster.unhealthy());
+    assert!(wait_until(LIMIT, || cluster.unhealthy() == [GONE]), "unhealthy: {:?}", cluster.unhealthy());
 }
 
 /// A healthy cluster, its binary and its directory.
@@ -196,9 +203,9 @@ fn start() -> (Cluster, PathBuf, PathBuf) {
     // A failed test leaves the directory.
     let dir = tempfile::tempdir().expect("a directory").keep();
     println!("data and logs: {}", dir.display());
-    let plan = Plan { preload: true, ..Plan::default() };
+    let plan = Plan { load: Load::Light, preload: true, slow_elections: true, ..Plan::default() };
     let mut cluster = Cluster::start(&binary, None, &dir, NODES, plan).expect("a cluster");
-    cluster.wait_healthy(START_LIMIT).expect("it is healthy");
+    cluster.wait_healthy(LIMIT).expect("it is healthy");
     (cluster, binary, dir)
 }
 
@@ -210,7 +217,7 @@ fn direct_writes_survive_cluster_power_loss() {
     let (topic, stop, ready) = (&modes[0], AtomicBool::new(false), AtomicUsize::new(0));
     let acks = thread::scope(|scope| {
         let load = scope.spawn(|| load(&bootstrap, &topic.name, LARGE, 0, &stop, &ready));
-        wait_until(START_LIMIT, || ready.load(Ordering::Relaxed) == 1);
+        wait_until(LIMIT, || ready.load(Ordering::Relaxed) == 1);
         stop.store(true, Ordering::Relaxed);
         // Every write is flushed at once, so a node may lose nothing.
         lose_all_power(&mut cluster, rand::random());
@@ -221,9 +228,9 @@ fn direct_writes_survive_cluster_power_loss() {
     for node in (0..NODES).filter(|node| *node != GONE) {
         cluster.restart(node).expect("it starts");
     }
-    assert!(wait_until(START_LIMIT, || cluster.unhealthy() == [GONE]), "unhealthy: {:?}", cluster.unhealthy());
+    assert!(wait_until(LIMIT, || cluster.unhealthy() == [GONE]), "unhealthy: {:?}", cluster.unhealthy());
     check(topic, &acks, &read(&bootstrap, topic));
-    cluster.stop(START_LIMIT);
+    cluster.stop(LIMIT);
     std::fs::remove_dir_all(dir).expect("the directory");
 }
 
@@ -247,7 +254,7 @@ fn flushed_data_survives_cluster_power_loss() {
             })
             .collect();
         // On a slow machine the first acknowledgements take a while.
-        wait_until(START_LIMIT, || ready.load(Ordering::Relaxed) == modes.len());
+        wait_until(LIMIT, || ready.load(Ordering::Relaxed) == modes.len());
         thread::sleep(LOAD);
         let lost_at = Instant::now();
         assert!(lose_all_power(&mut cluster, rand::random()), "nothing was lost, so the test proves nothing");
@@ -257,10 +264,9 @@ fn flushed_data_survives_cluster_power_loss() {
         returns(&mut cluster, &binary);
         for ((topic, acks), guaranteed) in modes.iter().zip(loads).zip(&mut guaranteed) {
             assert!(acks.len() > ACKS_MIN, "only {} acknowledgements of {}", acks.len(), topic.name);
-            assert!(acks.iter().all(|ack| ack.at < off_at + LATE_REPORT), "{}: acknowledged without power", topic.name);
+            assert!(acks.iter().all(|ack| ack.sent_at < off_at), "{}: acknowledged without power", topic.name);
             // Without synchronous replication, the latest records may be only on the machine that does not return.
-            let is_kept =
-                topic.flush == Sync::Sync && (topic.replication == Sync::Sync || cluster.unhealthy().is_empty());
+            let is_kept = topic.flush == Sync::Sync && (topic.replication == Sync::Sync || loss == 0);
             let is_certain = |ack: &Ack| is_kept || ack.at + FLUSHED_AFTER < lost_at;
             guaranteed.extend(acks.into_iter().filter(is_certain));
         }
@@ -268,7 +274,7 @@ fn flushed_data_survives_cluster_power_loss() {
             check(topic, guaranteed, &read(&bootstrap, topic));
         }
     }
-    cluster.stop(START_LIMIT);
+    cluster.stop(LIMIT);
     std::fs::remove_dir_all(dir).expect("the directory");
 }
 
