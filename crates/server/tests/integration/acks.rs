@@ -34,8 +34,7 @@ fn min_insync_replicas_above_quorum_waits_for_all() {
 
 #[test]
 fn timeout_applies_only_to_acks_all() {
-    let tables =
-        "[raft]\nelection_timeout_min_ms = 1500\nelection_timeout_max_ms = 2000\n[testing]\nflush_delay_ms = 100\n";
+    let tables = "[testing]\nflush_delay_ms = 100\n";
     let cluster = Cluster::start(Layout { tables, ..THREE });
     cluster.node(0).client().create_topic("t", &[]);
     wait_for("acks=1 is acknowledged", LIMIT, || produce(&cluster, "t", 1, 1) == Some(0));

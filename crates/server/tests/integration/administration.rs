@@ -22,12 +22,7 @@ use kafka_protocol::messages::*;
 const LIMIT: Duration = Duration::from_secs(60);
 const EARLIEST: i64 = -2;
 
-/// Timeouts with which a briefly paused leader stays the leader.
-const CALM: &str =
-    "[raft]\nheartbeat_interval_ms = 100\nelection_timeout_min_ms = 2500\nelection_timeout_max_ms = 3000\n";
-
 fn cluster(nodes: u64, tables: &'static str) -> Cluster {
-    let tables = if tables.is_empty() { CALM } else { tables };
     Cluster::start(Layout { nodes, broker_groups: 4, tables })
 }
 

@@ -8,12 +8,10 @@ use crate::common::{Cluster, Layout, Node, duolog, wait_for};
 
 const TOPIC: &str = "t";
 const LIMIT: Duration = Duration::from_secs(60);
-/// A leader that outlasts the pauses of a busy machine.
-const TABLES: &str = "[raft]\nelection_timeout_min_ms = 1000\nelection_timeout_max_ms = 1500\n";
 
 /// Three nodes with one partition. Node 0 leads both broker groups, and has probed the others.
 fn cluster() -> Cluster {
-    let layout = Layout { nodes: 3, broker_groups: 2, tables: TABLES };
+    let layout = Layout { nodes: 3, broker_groups: 2, tables: "" };
     let cluster = Cluster::with_records(layout, TOPIC, ["first".to_owned()].into_iter());
     wait_for_command(&cluster, "balancer pause", 0, "is paused");
     wait_for_command(&cluster, "balancer move --broker-group 1 --to 0,1,2", 0, "done");
@@ -110,7 +108,7 @@ fn full_disk_and_the_lag_that_it_causes_are_logged_once() {
     // With any free space, the node would admit a small record that arrives before the leader knows of the full disk.
     let free_bytes = cluster.node(2).config().with_file_name("free-bytes");
     std::fs::write(&free_bytes, "0").unwrap();
-    restart(&mut cluster, &format!("{TABLES}[testing]\ndisk_free_bytes_path = {free_bytes:?}\n"));
+    restart(&mut cluster, &format!("[testing]\ndisk_free_bytes_path = {free_bytes:?}\n"));
     assert_eq!(cluster.produce(TOPIC, "second").error_code, 0);
     let (lagging, caught_up) = ([" WARN ", "replica is lagging", "peer=2"], [" INFO ", "has caught up", "peer=2"]);
     wait_for_line(cluster.node(0), &lagging);
@@ -125,7 +123,7 @@ fn full_disk_and_the_lag_that_it_causes_are_logged_once() {
     assert_eq!(cluster.node(1).metric("duolog_node_drained"), 0);
     wait_for_command(&cluster, "drain --id 1 --force", 0, "node 1 is drained");
 
-    restart(&mut cluster, TABLES);
+    restart(&mut cluster, "");
     wait_for_command(&cluster, "can-stop --id 1 --wait 20", 0, "node 1 can stop now");
     wait_for_line(cluster.node(0), &caught_up);
     wait_for_metric(cluster.node(0), "duolog_partitions_under_replicated", 0);

@@ -187,10 +187,7 @@ fn a_spare_node_serves_the_admin_api_and_replaces_the_lost_node_of_its_rack() {
 
 #[test]
 fn a_drained_node_leads_nothing_and_clients_do_not_notice() {
-    // Avoid elections caused by a slow leader: a drained node may win one, and then transfers leadership.
-    let tables =
-        "[raft]\nheartbeat_interval_ms = 100\nelection_timeout_min_ms = 2000\nelection_timeout_max_ms = 2500\n";
-    let mut cluster = Cluster::start(Layout { tables, ..LAYOUT });
+    let mut cluster = Cluster::start(LAYOUT);
     cluster.node(0).client().create_topic(TOPIC, &[]);
     wait_for("preferred leaders", LIMIT, || led_by(&cluster, 1) == Some(1));
     is_rejected(&cluster, &["drain", "--id", "7"], "node 7 is not a member");

@@ -9,9 +9,8 @@ use crate::common::{Cluster, Layout, wait_for};
 const TOPIC: &str = "t";
 const RECORDS: usize = 8;
 const LIMIT: Duration = Duration::from_secs(60);
-/// Small segments that are never cleaned, and a leader that outlasts the pauses of a busy machine.
-const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 0\n\
-    [raft]\nelection_timeout_min_ms = 2000\nelection_timeout_max_ms = 3000\n";
+/// Small segments that are never cleaned.
+const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 0\n";
 
 fn value(number: usize) -> String {
     format!("record {number} ").repeat(30_000)

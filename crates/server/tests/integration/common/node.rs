@@ -31,9 +31,12 @@ impl Node {
     pub fn new(dir: &Path, layout: &Layout, id: u64, port_block: PortBlock, members: &[(u64, Ports)]) -> Self {
         let local = local::Node::create(Path::new(BINARY), dir, id, port_block.ports()).expect("a directory");
         let mut base = Config::new("test", &local, members);
+        // An election leaves the outcome of the requests in flight unknown, so only the test may cause one.
+        base.set_slow_elections();
         base.merge(json!({
             "broker_groups": layout.broker_groups,
             "boot_id_path": local.path("boot_id"),
+            "broker": { "group_initial_rebalance_delay_ms": 0 },
         }));
         let node = Self { local, port_block, base, files_max: None };
         node.set_boot("first boot");
