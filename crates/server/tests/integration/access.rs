@@ -4,7 +4,6 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
-use std::time::Duration;
 
 use crate::cli::Commands;
 use crate::common::{Cluster, Layout, wait_for};
@@ -14,7 +13,6 @@ use ring::hmac;
 use serde_json::json;
 use tonic::transport::Endpoint;
 
-const LIMIT: Duration = Duration::from_secs(30);
 const ADMIN_SECRET: &str = "the-first-secret";
 const ADMIN_PASSWORD: &str = "the-first-password";
 const TABLES: &str = "[auth]\nauthentication_enabled = true\nauthorization_enabled = true\ninit_user = \"admin\"\n\
@@ -66,7 +64,7 @@ fn cli_creates_and_deletes_users_and_acls() {
     }
     let code = |proof: Option<(&str, &str)>, topic: &str| send(&cluster, proof, topic).code();
     let admin = Some(("admin", ADMIN_SECRET));
-    wait_for("the first super user", LIMIT, || code(admin, "salaries") == Code::Ok);
+    wait_for("the first super user", || code(admin, "salaries") == Code::Ok);
     assert_eq!(code(None, "salaries"), Code::Unauthorized);
 
     let shop = Some(("shop", "a-good-secret"));
@@ -121,7 +119,7 @@ fn users_survive_restart_and_bootstrap_user_is_created_once() {
     let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: TABLES });
     let commands = Commands::of(&cluster).with_login("admin", ADMIN_PASSWORD);
     commands.run(&["topic", "create", "t", "--partitions", "1"]);
-    wait_for("the first super user", LIMIT, || send(&cluster, Some(("admin", ADMIN_SECRET)), "t").code() == Code::Ok);
+    wait_for("the first super user", || send(&cluster, Some(("admin", ADMIN_SECRET)), "t").code() == Code::Ok);
     for change in [
         &["delete", "admin", "--yes"][..],
         &["alter", "admin", "--status", "disabled"],

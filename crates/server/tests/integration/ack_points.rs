@@ -11,7 +11,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Client, Cluster, Layout, ProduceResult, duolog, show, wait_for};
+use crate::common::{Client, Cluster, LIMIT, Layout, ProduceResult, duolog, show, wait_for};
 
 const MODES: [&str; 4] = ["sync-sync", "sync-async", "async-sync", "async-async"];
 const FAST_MAX: Duration = Duration::from_millis(150);
@@ -112,7 +112,7 @@ fn start(case: &Case) -> Cluster {
         let (replication, flush) = mode.split_once('-').expect("two words");
         client.create_topic(mode, &[("duolog.replication", replication), ("duolog.flush", flush)]);
     }
-    wait_for("the preferred node leads", Duration::from_secs(30), || leads_everything(&mut client));
+    wait_for("the preferred node leads", || leads_everything(&mut client));
     cluster
 }
 
@@ -169,7 +169,7 @@ fn an_acknowledged_record_is_invisible_until_a_follower_has_it(cluster: &Cluster
     const TOPIC: &str = MODES[3];
     let mut client = cluster.node(LEADER).client();
     let mut looks = 0;
-    wait_for("a fetch fast enough to be conclusive", Duration::from_secs(60), || {
+    wait_for("a fetch fast enough to be conclusive", || {
         let begin = Instant::now();
         let produced = client.produce(TOPIC, "invisible").expect("a response to Produce");
         assert_eq!(produced.error_code, 0);
@@ -179,7 +179,7 @@ fn an_acknowledged_record_is_invisible_until_a_follower_has_it(cluster: &Cluster
             looks += 1;
             assert!(early.values.is_empty() && early.high_watermark <= produced.offset, "{early:?} after {produced:?}");
         }
-        let late = client.fetch(TOPIC, produced.offset, Duration::from_secs(10)).expect("a response to Fetch");
+        let late = client.fetch(TOPIC, produced.offset, LIMIT / 2).expect("a response to Fetch");
         assert_eq!(late.values, ["invisible"], "an acknowledged record becomes visible");
         assert!(begin.elapsed() >= SLOW_MIN, "visible after {:?}, before a follower had it", begin.elapsed());
         looks >= 3

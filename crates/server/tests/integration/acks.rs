@@ -1,10 +1,7 @@
 //! Semantics of `acks`, the request timeout and `min.insync.replicas` on three nodes. Kafka 4.4.0 is the specification.
 
-use std::time::Duration;
-
 use crate::common::{Cluster, Layout, duolog, wait_for};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const REQUEST_TIMED_OUT: i16 = 7;
 const NOT_ENOUGH_REPLICAS: i16 = 19;
 const THREE: Layout = Layout { nodes: 3, broker_groups: 2, tables: "" };
@@ -17,19 +14,19 @@ fn produce(cluster: &Cluster, topic: &str, acks: i16, timeout_ms: i32) -> Option
 fn min_insync_replicas_above_quorum_waits_for_all() {
     let mut cluster = Cluster::start(THREE);
     cluster.node(0).client().create_topic("t", &[("min.insync.replicas", "3")]);
-    wait_for("node 1 leads", LIMIT, || cluster.node(0).client().leader("t") == Some(1));
+    wait_for("node 1 leads", || cluster.node(0).client().leader("t") == Some(1));
     assert_eq!(cluster.produce("t", "all three have it").error_code, 0);
 
     cluster.node_mut(2).kill();
-    wait_for("acks=all is rejected", LIMIT, || {
+    wait_for("acks=all is rejected", || {
         let code = produce(&cluster, "t", -1, 500);
         assert_ne!(code, Some(0), "acknowledged with two replicas");
         code == Some(NOT_ENOUGH_REPLICAS)
     });
-    wait_for("acks=1 needs a quorum only", LIMIT, || produce(&cluster, "t", 1, 500) == Some(0));
+    wait_for("acks=1 needs a quorum only", || produce(&cluster, "t", 1, 500) == Some(0));
 
     cluster.node_mut(2).start();
-    wait_for("acks=all is acknowledged again", LIMIT, || produce(&cluster, "t", -1, 5_000) == Some(0));
+    wait_for("acks=all is acknowledged again", || produce(&cluster, "t", -1, 5_000) == Some(0));
 }
 
 #[test]
@@ -37,8 +34,8 @@ fn timeout_applies_only_to_acks_all() {
     let tables = "[testing]\nflush_delay_ms = 100\n";
     let cluster = Cluster::start(Layout { tables, ..THREE });
     cluster.node(0).client().create_topic("t", &[]);
-    wait_for("acks=1 is acknowledged", LIMIT, || produce(&cluster, "t", 1, 1) == Some(0));
-    wait_for("acks=all times out", LIMIT, || produce(&cluster, "t", -1, 1) == Some(REQUEST_TIMED_OUT));
+    wait_for("acks=1 is acknowledged", || produce(&cluster, "t", 1, 1) == Some(0));
+    wait_for("acks=all times out", || produce(&cluster, "t", -1, 1) == Some(REQUEST_TIMED_OUT));
 }
 
 #[test]

@@ -1,11 +1,9 @@
 //! The addresses of members, and members that return with other addresses.
 
 use std::net::{TcpListener, TcpStream};
-use std::time::Duration;
 
 use crate::common::{Cluster, Layout, wait_for};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const TOPIC: &str = "moved";
 const LAYOUT: Layout = Layout { nodes: 3, broker_groups: 2, tables: "" };
 
@@ -21,16 +19,16 @@ fn wait_for_current_ports(cluster: &mut Cluster) {
     let grpc: Vec<String> = (0..3).map(|id| cluster.node(id).grpc_address()).collect();
     let remoting: Vec<String> = (0..3).map(|id| cluster.node(id).vip_address(0)).collect();
     for node in (0..3).map(|id| cluster.node(id)) {
-        wait_for("the metadata has the new ports", LIMIT, || {
+        wait_for("the metadata has the new ports", || {
             let metadata = node.client().metadata(TOPIC);
             metadata.is_ok_and(|metadata| metadata.brokers.iter().map(|broker| &broker.port).eq(&kafka))
         });
-        wait_for("the HTTP API has the new name server addresses", LIMIT, || {
+        wait_for("the HTTP API has the new name server addresses", || {
             let Some((200, body)) = node.get("/api/v1/cluster") else { return false };
             let view: duolog_admin_api::Cluster = serde_json::from_str(&body).expect(&body);
             view.nodes.iter().filter_map(|node| node.remoting_address.as_ref()).eq(&remoting)
         });
-        wait_for("every membership has the new ports", LIMIT, || {
+        wait_for("every membership has the new ports", || {
             let Some(status) = node.cluster_status() else { return false };
             let mut groups = status["groups"].as_array().expect("groups").iter();
             groups.all(|group| grpc.iter().zip(0..).all(|(address, id)| group["replicas"][id]["address"] == *address))
@@ -68,7 +66,7 @@ fn remoting_listener_needs_the_port_of_every_broker_group() {
 
     drop(taken);
     // A process that another test forks keeps the listener until its exec.
-    wait_for("the port is free", LIMIT, || TcpStream::connect(&last).is_err());
+    wait_for("the port is free", || TcpStream::connect(&last).is_err());
     node.start();
     cluster.wait_ready();
     let is_open = |broker_group| TcpStream::connect(cluster.node(0).remoting_address(broker_group)).is_ok();
@@ -83,7 +81,7 @@ fn node_that_advertises_a_wrong_port_is_unfit() {
     std::fs::write(&path, config.replace(&format!("kafka_port = {port}"), "kafka_port = 1")).expect("node.toml");
     (0..3).for_each(|id| cluster.node_mut(id).start());
     let says = "unfit to lead: it cannot reach itself at its advertised address 127.0.0.1:1,";
-    wait_for("the node reports its address", LIMIT, || cluster.node(2).output().contains(says));
+    wait_for("the node reports its address", || cluster.node(2).output().contains(says));
     assert!((0..2).all(|id| !cluster.node(id).output().contains("this node is unfit")));
 }
 
@@ -93,7 +91,7 @@ fn node_that_listens_on_a_wrong_port_is_unfit_until_it_is_mapped() {
     cluster.node(2).configure(&format!("[listen]\nkafka = \"127.0.0.1:{}\"\n", cluster.node(2).spare_port()));
     (0..3).for_each(|id| cluster.node_mut(id).start());
     let node = cluster.node(2);
-    wait_for("the node reports its port", LIMIT, || node.output().contains("and listens on another port"));
+    wait_for("the node reports its port", || node.output().contains("and listens on another port"));
     let _mapping = TcpListener::bind(("127.0.0.1", node.ports.kafka)).expect("a free port");
-    wait_for("the node is fit", LIMIT, || node.metric("duolog_node_unfit{reason=\"config\"}") == 0);
+    wait_for("the node is fit", || node.metric("duolog_node_unfit{reason=\"config\"}") == 0);
 }

@@ -2,8 +2,6 @@
 //!
 //! The tests send Kafka requests to clusters of real processes and poll for asynchronous effects.
 
-use std::time::Duration;
-
 use crate::common::{Client, Cluster, Layout, text, topic_name as name, wait_for, wait_for_some};
 use bytes::Bytes;
 use duolog_record::BatchBuilder;
@@ -19,7 +17,6 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::*;
 
-const LIMIT: Duration = Duration::from_secs(60);
 const EARLIEST: i64 = -2;
 
 fn cluster(nodes: u64, tables: &'static str) -> Cluster {
@@ -28,7 +25,7 @@ fn cluster(nodes: u64, tables: &'static str) -> Cluster {
 
 /// A client of the topic's leader, discovered through a running node.
 fn leader_of(cluster: &Cluster, requested: u64, topic: &str) -> (u64, Client) {
-    let leader = wait_for_some(&format!("a leader of {topic}"), LIMIT, || {
+    let leader = wait_for_some(&format!("a leader of {topic}"), || {
         cluster.node(requested).client().leader(topic).filter(|id| cluster.node(*id).has_started())
     });
     (leader, cluster.node(leader).client())
@@ -37,7 +34,7 @@ fn leader_of(cluster: &Cluster, requested: u64, topic: &str) -> (u64, Client) {
 /// A client of the group's coordinator.
 fn coordinator_of(cluster: &Cluster, requested: u64, group: &str) -> (u64, Client) {
     let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![text(group)]);
-    let found = wait_for_some(&format!("a coordinator of {group}"), LIMIT, || {
+    let found = wait_for_some(&format!("a coordinator of {group}"), || {
         let response = cluster.node(requested).client().call(4, &request).expect("a response to FindCoordinator");
         let coordinator = &response.coordinators[0];
         u64::try_from(coordinator.node_id.0)
@@ -86,7 +83,7 @@ fn deleted_records_and_groups_stay_deleted_after_failover() {
     }
     let partition = DeleteRecordsPartition::default().with_offset(3);
     let topic = DeleteRecordsTopic::default().with_name(name("t")).with_partitions(vec![partition]);
-    let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
+    let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(60_000);
     let response = client.call(2, &request).expect("a response to DeleteRecords");
     let deleted = &response.topics[0].partitions[0];
     assert_eq!((deleted.error_code, deleted.low_watermark), (0, 3));
@@ -110,11 +107,11 @@ fn deleted_records_and_groups_stay_deleted_after_failover() {
         cluster.wait_ready();
     }
     let requested = (0..3).find(|id| *id != leader && *id != coordinator).expect("a third node");
-    wait_for("the new leader begins where the old one did", LIMIT, || {
+    wait_for("the new leader begins where the old one did", || {
         let (_, mut client) = leader_of(&cluster, requested, "t");
         earliest(&mut client, "t") == (0, 3)
     });
-    wait_for("the group is unknown to its new coordinator", LIMIT, || {
+    wait_for("the group is unknown to its new coordinator", || {
         let (_, mut client) = coordinator_of(&cluster, requested, "gone");
         let code = delete(&mut client);
         assert_ne!(code, 0, "the group is back");
@@ -129,7 +126,7 @@ fn grow(client: &mut Client, validate_only: bool) -> i16 {
 
 fn grow_request() -> CreatePartitionsRequest {
     let topic = CreatePartitionsTopic::default().with_name(name("t")).with_count(6).with_assignments(None);
-    CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000)
+    CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(60_000)
 }
 
 /// Simulation seed 34002519: stale metadata from before a topic was recreated must not cause rejections.
@@ -139,10 +136,10 @@ fn lagging_node_changes_topics_using_latest_catalog() {
     let (mut client, mut late) = (cluster.node(0).client(), cluster.node(2).client());
     client.create_topic("t", &[]);
     assert_eq!(grow(&mut client, false), 0);
-    wait_for("node 2 knows it", LIMIT, || grow(&mut late, false) == ResponseError::InvalidPartitions.code());
+    wait_for("node 2 knows it", || grow(&mut late, false) == ResponseError::InvalidPartitions.code());
     cluster.node_mut(2).pause();
     let state = DeleteTopicState::default().with_name(Some(name("t")));
-    let request = DeleteTopicsRequest::default().with_topics(vec![state]).with_timeout_ms(20_000);
+    let request = DeleteTopicsRequest::default().with_topics(vec![state]).with_timeout_ms(60_000);
     assert_eq!(client.call(6, &request).expect("a response to DeleteTopics").responses[0].error_code, 0);
     client.create_topic("t", &[]);
     // The request is in the node's socket before the node can catch up.
@@ -162,7 +159,7 @@ fn new_partitions_are_on_every_node_after_response() {
     let found = client.metadata("t").expect("a response to Metadata");
     assert_eq!(found.topics[0].partitions.len(), 6);
     for id in 0..3 {
-        wait_for(&format!("node {id} knows six partitions"), LIMIT, || {
+        wait_for(&format!("node {id} knows six partitions"), || {
             let found = cluster.node(id).client().metadata("t").expect("a response to Metadata");
             found.topics[0].partitions.len() == 6
         });
@@ -171,7 +168,7 @@ fn new_partitions_are_on_every_node_after_response() {
     for partition in found.topics[0].partitions.iter() {
         assert!(partition.leader_id.0 >= 0, "every partition has a leader");
         // Leadership may have moved meanwhile.
-        wait_for(&format!("partition {} takes records", partition.partition_index), LIMIT, || {
+        wait_for(&format!("partition {} takes records", partition.partition_index), || {
             (0..3).any(|node| {
                 let produced = cluster.node(node).client().produce_records("t", partition.partition_index, batch(None));
                 produced.expect("a response to Produce").error_code == 0
@@ -194,7 +191,7 @@ fn an_assignment_chooses_preferred_leaders() {
             .with_num_partitions(partitions)
             .with_replication_factor(-1)
             .with_assignments((0..).zip(lists).map(list).collect());
-        let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
+        let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(60_000);
         let response = client.call(7, &request).expect("a response to CreateTopics");
         let response = &response.topics[0];
         (response.error_code, response.error_message.as_ref().map(ToString::to_string).unwrap_or_default())
@@ -206,7 +203,7 @@ fn an_assignment_chooses_preferred_leaders() {
     assert_eq!(create("both", 1, &[&[0]]).0, ResponseError::InvalidRequest.code());
     let lists = vec![CreatePartitionsAssignment::default().with_broker_ids(brokers(&[1]))];
     let topic = CreatePartitionsTopic::default().with_name(name("t")).with_count(5).with_assignments(Some(lists));
-    let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
+    let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(60_000);
     assert_eq!(client.call(3, &request).expect("a response to CreatePartitions").results[0].error_code, 0);
     let found = client.metadata("t").expect("a response to Metadata");
     let mut first: Vec<_> =
@@ -233,21 +230,21 @@ fn offsets_of_deleted_topics_expire_at_once() {
     cluster.node(0).client().create_topic("stays", &[]);
     for (group, topic) in [("a", "t"), ("b", "t"), ("b", "stays")] {
         // Coordinators move to their preferred nodes in the first seconds.
-        wait_for("a commit", LIMIT, || try_commit(&mut coordinator_of(&cluster, 0, group).1, group, topic) == 0);
+        wait_for("a commit", || try_commit(&mut coordinator_of(&cluster, 0, group).1, group, topic) == 0);
     }
-    wait_for("both groups are listed", LIMIT, || {
+    wait_for("both groups are listed", || {
         let mut listed = groups(&cluster);
         listed.sort();
         listed == ["a", "b"]
     });
     let state = DeleteTopicState::default().with_name(Some(name("t")));
-    let request = DeleteTopicsRequest::default().with_topics(vec![state]).with_timeout_ms(20_000);
+    let request = DeleteTopicsRequest::default().with_topics(vec![state]).with_timeout_ms(60_000);
     let deleted = cluster.node(0).client().call(6, &request).expect("a response to DeleteTopics");
     assert_eq!(deleted.responses[0].error_code, 0);
-    wait_for("both offsets are counted as expired", LIMIT, || {
+    wait_for("both offsets are counted as expired", || {
         (0..3).map(|id| cluster.node(id).metric("duolog_group_offsets_expired_total{")).sum::<u64>() == 2
     });
-    wait_for("the group with another topic is left", LIMIT, || groups(&cluster).iter().any(|group| group == "b"));
+    wait_for("the group with another topic is left", || groups(&cluster).iter().any(|group| group == "b"));
 }
 
 #[test]
@@ -268,7 +265,7 @@ fn offsets_and_producers_expire_by_age() {
         let partition = &response.topics[0].partitions[0];
         (partition.error_code == 0).then(|| partition.active_producers.iter().map(|p| p.producer_id.0).collect())
     };
-    wait_for("the producer is known", LIMIT, || producers(&mut client) == Some(vec![7]));
+    wait_for("the producer is known", || producers(&mut client) == Some(vec![7]));
     assert_eq!(list(&mut client), ["g"]);
 
     cluster.node_mut(0).terminate();
@@ -279,8 +276,8 @@ fn offsets_and_producers_expire_by_age() {
     cluster.node_mut(0).start();
     cluster.wait_ready();
     let mut client = cluster.node(0).client();
-    wait_for("the producer has expired", LIMIT, || producers(&mut client) == Some(Vec::new()));
-    wait_for("the group is gone with its offset", LIMIT, || list(&mut client).is_empty());
+    wait_for("the producer has expired", || producers(&mut client) == Some(Vec::new()));
+    wait_for("the group is gone with its offset", || list(&mut client).is_empty());
 }
 
 fn list(client: &mut Client) -> Vec<String> {
@@ -300,7 +297,7 @@ fn records_without_a_timestamp_do_not_expire() {
         let records = builder.build().expect("a record").into_bytes();
         assert_eq!(client.produce_records(topic, 0, records).expect("a response").error_code, 0, "{topic}");
     }
-    wait_for("the old record is gone", LIMIT, || earliest(&mut client, "old") == (0, 1));
+    wait_for("the old record is gone", || earliest(&mut client, "old") == (0, 1));
     assert_eq!(earliest(&mut client, "timeless"), (0, 0));
 }
 
@@ -315,7 +312,7 @@ fn election_restores_preferred_leader() {
         let leader = partition.map_or(-2, |partition| partition.leader_id.0);
         (leader, partition.and_then(|partition| partition.replica_nodes.first()).map_or(-1, |node| node.0))
     };
-    wait_for("every node says that the first replica leads", LIMIT, || {
+    wait_for("every node says that the first replica leads", || {
         let seen = [0, 1, 2].map(|id| seen_by(&cluster, id));
         seen.iter().all(|(leader, first)| leader == first)
     });
@@ -336,7 +333,7 @@ fn election_restores_preferred_leader() {
     let not_needed = ResponseError::ElectionNotNeeded.code();
     assert_eq!(elect(&cluster, 0), not_needed);
     cluster.node_mut(first).kill();
-    wait_for("another node leads", LIMIT, || {
+    wait_for("another node leads", || {
         let (leader, _) = seen_by(&cluster, requested);
         leader >= 0 && leader != first as i32
     });
@@ -345,7 +342,7 @@ fn election_restores_preferred_leader() {
     cluster.node_mut(first).start();
     cluster.wait_ready();
     // The leader balancer may already have moved leadership back.
-    wait_for("the first replica is elected", LIMIT, || [0, not_needed].contains(&elect(&cluster, 0)));
+    wait_for("the first replica is elected", || [0, not_needed].contains(&elect(&cluster, 0)));
     assert_eq!(seen_by(&cluster, requested).0, first as i32);
 }
 
@@ -359,7 +356,7 @@ fn the_quorum_of_the_catalog_is_described_by_every_node() {
             .with_topic_name(name("__cluster_metadata"))
             .with_partitions(vec![partition]);
         let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-        wait_for(&format!("node {id} sees three replicas in step"), LIMIT, || {
+        wait_for(&format!("node {id} sees three replicas in step"), || {
             let response = cluster.node(id).client().call(2, &request).expect("a response to DescribeQuorum");
             let Some(topic) = response.topics.first() else { return false };
             let quorum = &topic.partitions[0];

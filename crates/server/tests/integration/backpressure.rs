@@ -2,13 +2,11 @@
 
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 
-use crate::common::{Client, Cluster, Ending, Layout, wait_for};
+use crate::common::{Client, Cluster, Ending, LIMIT, Layout, wait_for};
 
 const SMALL: &str = "small";
 const GREEDY: &str = "greedy";
-const LIMIT: Duration = Duration::from_secs(60);
 
 fn start(tables: &'static str) -> Cluster {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables });
@@ -40,7 +38,7 @@ fn stalled_consumers_buffer_few_responses() {
         }
     }
     let fetches = || cluster.node(0).metric("duolog_kafka_requests_total{api=\"Fetch\"}");
-    wait_for("the node has read the requests", LIMIT, || fetches() >= CONSUMERS as u64);
+    wait_for("the node has read the requests", || fetches() >= CONSUMERS as u64);
     for i in 0..50 {
         let value = i.to_string();
         let produced = client.produce(SMALL, &value).expect("a response");
@@ -72,7 +70,7 @@ fn a_flood_on_one_topic_does_not_starve_another() {
             });
         }
         let ending = Ending(&stop);
-        wait_for("the flood is on", LIMIT, || flooded.load(Ordering::Relaxed) > 2 * PRODUCERS);
+        wait_for("the flood is on", || flooded.load(Ordering::Relaxed) > 2 * PRODUCERS);
         let begin = flooded.load(Ordering::Relaxed);
         let mut small = Client::connect(port).expect("the node accepts connections");
         for i in 0..RECORDS {
@@ -114,6 +112,6 @@ fn connection_flood_does_not_exhaust_file_descriptors() {
         assert_eq!((produced.error_code, produced.offset), (0, i));
     }
     drop(open);
-    wait_for("others are served again", LIMIT, || cluster.node(0).is_healthy());
+    wait_for("others are served again", || cluster.node(0).is_healthy());
     assert_eq!(cluster.node(0).client().produce(SMALL, "after").expect("a response").error_code, 0);
 }

@@ -2,14 +2,12 @@
 
 use std::fs;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 
 use duolog_admin_api::Backup;
 
 use crate::common::{Cluster, Ending, Layout, Node, duolog, produce_until, wait_for};
 
 const TOPIC: &str = "kept";
-const LIMIT: Duration = Duration::from_secs(60);
 const LAYOUT: Layout = Layout { nodes: 3, broker_groups: 2, tables: "[log]\nsegment_size_bytes = 1048576\n" };
 
 fn run(arguments: &[&str]) -> (bool, String) {
@@ -167,7 +165,7 @@ fn a_backup_of_five_nodes_is_restored_onto_fewer() {
     let topics = ["c", "a", "t"];
     for topic in topics {
         old.node(0).client().create_topic(topic, &[]);
-        wait_for("the preferred node leads", LIMIT, || old.node(0).client().has_preferred_leader(topic));
+        wait_for("the preferred node leads", || old.node(0).client().has_preferred_leader(topic));
         assert_eq!(old.produce(topic, topic).error_code, 0);
     }
     let lost = placements[0].nodes.clone();
@@ -250,7 +248,7 @@ fn the_other_groups_are_backed_up_while_one_has_no_quorum() {
     drop(new);
 
     lost.iter().for_each(|id| old.node_mut(*id).start());
-    wait_for("a complete backup replaces both", LIMIT, || listed().len() == 1);
+    wait_for("a complete backup replaces both", || listed().len() == 1);
     let next = listed().remove(0);
     assert!(next.warnings.is_empty() && next.taken_at_ms > partial.taken_at_ms, "{next:?}");
     assert!(next.uploaded_bytes < 500_000, "each group reuses its packs: {next:?}");
@@ -327,7 +325,7 @@ fn a_backup_uploads_what_is_new_and_a_damaged_object_is_named() {
     new.node(0).configure(ONE.tables);
     fs::remove_dir_all(new.node(0).data()).expect("the directory of a node that is down");
     new.node_mut(0).start();
-    wait_for("the node explains its wait", LIMIT, || new.node(0).output().contains("has used its restore"));
+    wait_for("the node explains its wait", || new.node(0).output().contains("has used its restore"));
 }
 
 #[test]
@@ -337,7 +335,7 @@ fn a_restored_cluster_shares_no_tiered_object_with_its_source() {
     let (mut old, values) = (Cluster::start(TIERED), [large_value(0)]);
     old.node(0).client().create_topic(TOPIC, &[("remote.storage.enable", "true"), ("local.retention.ms", "1")]);
     assert_eq!(old.produce(TOPIC, &values[0]).error_code, 0);
-    wait_for("the record is only in the bucket", LIMIT, || {
+    wait_for("the record is only in the bucket", || {
         let (_, topic) = old.node(0).get(&format!("/api/v1/topics/{TOPIC}")).expect("the node runs");
         topic.contains("\"local_start_offset\":1")
     });
@@ -351,7 +349,7 @@ fn a_restored_cluster_shares_no_tiered_object_with_its_source() {
     let own = bucket.join(node_file(new.node(0))["cluster_id"].as_str().expect("an id"));
     let garbage = own.join(format!("data/{:016x}-{:032x}", 0, 1));
     fs::write(&garbage, "garbage").expect("an object");
-    wait_for("a collection", LIMIT, || !garbage.exists());
+    wait_for("a collection", || !garbage.exists());
     succeeds(&["backup", "verify", &backup.id, "-b", &new.node(0).http_address()]);
 
     let object = old.node(0).object_with(&backup.prefix, &values[0]).expect("a tiered object");

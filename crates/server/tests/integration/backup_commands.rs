@@ -2,14 +2,11 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use serde_json::json;
 
 use crate::cli::Commands;
 use crate::common::{Cluster, Layout, duolog, wait_for, wait_for_some};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -38,7 +35,7 @@ fn any_node_creates_verifies_restores_and_deletes() {
     commands.bootstrap = cluster.node(2).http_address();
     commands.run(&words("topic create t --partitions 1 -c remote.storage.enable=true -c local.retention.ms=1"));
     assert!(commands.produce(&["t"], "a\nb\nc\n").status.success());
-    let topic = wait_for_some("the records leave the disk", LIMIT, || {
+    let topic = wait_for_some("the records leave the disk", || {
         let details = commands.json(&words("topic describe t"));
         (details["partitions"][0]["local_start_offset"] == 3).then(|| details["topic"].clone())
     });
@@ -67,10 +64,10 @@ fn any_node_creates_verifies_restores_and_deletes() {
     fs::write(largest.path(), vec![0; intact.len()]).unwrap();
     assert_contains(&commands.fails(&["backup", "verify", id]), largest.file_name().to_str().unwrap());
     let is_reported = || commands.run(&words("backup status")).contains(&format!("problem: backup {id} has failed"));
-    wait_for("the status has the corrupt object", LIMIT, is_reported);
+    wait_for("the status has the corrupt object", is_reported);
     fs::write(largest.path(), intact).unwrap();
     Commands::of(&cluster).run(&["backup", "verify", id]);
-    wait_for("the verification on another node ends the problem", LIMIT, || !is_reported());
+    wait_for("the verification on another node ends the problem", || !is_reported());
 
     assert_contains(&commands.fails(&["backup", "delete", id]), "--yes");
     commands.run(&["backup", "delete", id, "--yes"]);
@@ -87,7 +84,7 @@ fn any_node_creates_verifies_restores_and_deletes() {
         cluster.node_mut(1).terminate();
         cluster.node(1).configure(tables);
         cluster.node_mut(1).start();
-        wait_for(verdict, LIMIT, || {
+        wait_for(verdict, || {
             let health = String::from_utf8(duolog(&["cluster", "health", "-b", &address]).stdout).unwrap();
             health.starts_with(verdict) && health.contains("node 1 cannot use the bucket") == (verdict == "degraded")
         });
@@ -101,8 +98,8 @@ fn schedule_replaces_backups_and_a_lost_bucket_is_a_warning() {
     let commands = Commands::of(&cluster);
     assert_contains(&commands.fails(&words("backup schedule --every 5ms")), "at least 1000 ms");
     commands.run(&words("backup schedule --every 1s --keep-count 1"));
-    let first = wait_for_some("a scheduled backup", LIMIT, || ids(&commands).pop());
-    wait_for("it expires", LIMIT, || ids(&commands).first().is_some_and(|oldest| *oldest != first));
+    let first = wait_for_some("a scheduled backup", || ids(&commands).pop());
+    wait_for("it expires", || ids(&commands).first().is_some_and(|oldest| *oldest != first));
     commands.run(&words("backup schedule --every off --keep-for 7d"));
     let expected = json!({"interval_ms": null, "keep_count": 1, "keep_ms": 604_800_000});
     assert_eq!(commands.json(&words("backup schedule")), expected);
@@ -114,13 +111,13 @@ fn schedule_replaces_backups_and_a_lost_bucket_is_a_warning() {
     fs::create_dir_all(&directory).unwrap();
     assert_contains(&commands.fails(&words("backup create")), "adopt-bucket");
     let health = || commands.run(&words("cluster health"));
-    wait_for("a warning", LIMIT, || health().starts_with("healthy\n  warning: "));
+    wait_for("a warning", || health().starts_with("healthy\n  warning: "));
     assert_contains(&commands.run(&words("backup status")), "problem: ");
 
     assert_contains(&commands.run(&words("backup adopt-bucket --yes")), "forgot backup");
     assert_contains(&commands.run(&words("backup status")), "last backup: none");
     commands.run(&words("backup create"));
-    wait_for("no warning", LIMIT, || health() == "healthy\n");
+    wait_for("no warning", || health() == "healthy\n");
 }
 
 #[test]
@@ -157,7 +154,7 @@ fn changes_need_alter_and_are_audited() {
     admin.run(&["backup", "delete", id, "--yes"]);
     for event in ["started a backup", "started to restore topic", "set the backup schedule", "deleted backup"] {
         let is_event = |line: &str| line.contains("change made") && line.contains(event);
-        wait_for(event, LIMIT, || cluster.node(0).output().lines().any(is_event));
+        wait_for(event, || cluster.node(0).output().lines().any(is_event));
     }
     assert!(!cluster.node(0).output().contains("/backup-jobs/"), "polls fill the audit log");
 }

@@ -4,11 +4,10 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
-use crate::common::{Cluster, Layout, batch, wait_for};
+use crate::common::{Cluster, LIMIT, Layout, batch, wait_for};
 use bytes::Bytes;
 
 const TOPIC: &str = "t";
-const LIMIT: Duration = Duration::from_secs(30);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum total memory growth.
 const GROWTH_BYTES_MAX: u64 = 128 << 20;
@@ -161,7 +160,7 @@ fn partial_requests_do_not_block_other_clients() {
     let grown = cluster.node(0).resident_bytes().saturating_sub(before);
     assert!(grown < GROWTH_BYTES_MAX, "{grown} bytes");
     drop(open);
-    wait_for("the connections are gone", LIMIT, || {
+    wait_for("the connections are gone", || {
         let (_, metrics) = cluster.node(0).get("/metrics").expect("metrics");
         let gone = ["duolog_kafka_connections 0", "duolog_rocketmq_connections 0"];
         gone.iter().all(|gone| metrics.lines().any(|line| line == *gone))
@@ -219,6 +218,6 @@ fn inter_node_port_closes_a_connection_with_an_incomplete_preface() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let mut stream = connect(cluster.node(0).ports.grpc);
     stream.write_all(&HTTP2_PREFACE[..10]).expect("a write");
-    stream.set_read_timeout(Some(2 * LIMIT)).expect("a socket option");
+    stream.set_read_timeout(Some(LIMIT)).expect("a socket option");
     stream.read_to_end(&mut Vec::new()).expect("the node closes the connection");
 }

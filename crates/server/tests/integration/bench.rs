@@ -1,7 +1,6 @@
 //! `duolog bench` against a real node.
 
 use std::process::{Child, Stdio};
-use std::time::Duration;
 
 use serde_json::Value;
 
@@ -90,7 +89,7 @@ fn temporary_topics_are_deleted_after_an_error_and_after_a_signal() {
     assert_eq!(topic_count(node), 0);
 
     let child = spawn(node, "--duration 2m --rate 100");
-    wait_for("the temporary topic", Duration::from_secs(60), || topic_count(node) == 1);
+    wait_for("the temporary topic", || topic_count(node) == 1);
     // SAFETY: kill has no memory effects; the id is our child's, which was not waited for.
     assert_eq!(unsafe { libc::kill(child.id() as libc::pid_t, libc::SIGINT) }, 0);
     let (code, _, errors) = finish(child);
@@ -109,7 +108,7 @@ fn nearly_full_disk_is_rejected_by_default_and_its_errors_are_counted() {
     let node = cluster.node(0);
     node.client().create_topic("mine", &[]);
     std::fs::write(&free_bytes, "900000000").unwrap();
-    wait_for("a read-only node", Duration::from_secs(60), || node.metric("duolog_node_read_only") == 1);
+    wait_for("a read-only node", || node.metric("duolog_node_read_only") == 1);
 
     let (code, _, errors) = finish(spawn(node, "--duration 1h"));
     assert!(code == Some(1) && errors.contains("free disk space"), "{errors}");

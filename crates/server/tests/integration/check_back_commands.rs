@@ -1,11 +1,7 @@
 //! Prepared records in the command line, the admin API and the metrics.
 
-use std::time::Duration;
-
 use crate::cli::Commands;
 use crate::common::{Cluster, Layout, wait_for, wait_for_some};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn operator_finds_and_decides_prepared_records() {
@@ -27,7 +23,7 @@ fn operator_finds_and_decides_prepared_records() {
         let produced = commands.produce(&[topic, "--key", "order-7", "-H", header], "paid\n");
         assert!(produced.status.success(), "{produced:?}");
     }
-    let rows = wait_for_some("the newer record is parked, and listed first", LIMIT, || {
+    let rows = wait_for_some("the newer record is parked, and listed first", || {
         Some(commands.json(&["transaction", "list"])).filter(|rows| rows[0]["state"] == "parked")
     });
     assert_eq!([&rows[0]["kind"], &rows[0]["prepare_id"], &rows[1]["state"]], ["prepared", "try-2", "open"]);
@@ -45,7 +41,7 @@ fn operator_finds_and_decides_prepared_records() {
     commands.fails(&["transaction", "commit", open, "--yes"]);
     assert_eq!(metrics(), [0, 1, 0, 1, 1]);
     commands.run(&["transaction", "commit", parked, "--yes"]);
-    wait_for("the record is visible", LIMIT, || run("consume t --from-beginning --until-end").contains("paid"));
+    wait_for("the record is visible", || run("consume t --from-beginning --until-end").contains("paid"));
     assert_eq!(run("consume slow --from-beginning --until-end"), "");
     assert_eq!(metrics(), [0, 0, 1, 1, 1]);
 }

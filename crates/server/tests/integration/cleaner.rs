@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Output, Stdio};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::TimestampMs;
@@ -12,7 +12,6 @@ use serde_json::Value;
 use crate::common::{Client, Cluster, DATA_GROUP, Layout, command, duolog, wait_for};
 
 const KEPT: &str = "kept";
-const LIMIT: Duration = Duration::from_secs(60);
 /// Three records fill a segment.
 const RECORD_BYTES: u64 = 300_000;
 const RECORDS: u64 = 8;
@@ -57,14 +56,14 @@ fn short_retention_frees_the_disk_beside_kept_and_delayed_records() {
     client.create_topic(KEPT, &[("retention.ms", "-1")]);
     client.create_topic(BRIEF, &[("retention.ms", "100")]);
     client.create_topic(DELAYED, &[("message.type", "DELAY")]);
-    wait_for("the preferred node leads", LIMIT, || client.has_preferred_leader(KEPT));
+    wait_for("the preferred node leads", || client.has_preferred_leader(KEPT));
 
     let now = UNIX_EPOCH.elapsed().expect("a clock after 1970").as_millis() as i64;
     let mut batch = BatchBuilder::new();
     let header = RecordHeader::text("duolog.deliver-at", (now + DELAY_MS).to_string());
     batch.push_with_headers(TimestampMs(now), None, Some(b"due later"), &[header]).expect("a small record");
     let batch = batch.build().expect("a small batch").into_bytes();
-    wait_for("the delayed record is accepted", LIMIT, || {
+    wait_for("the delayed record is accepted", || {
         let send = |mut client: Client| client.produce_records(DELAYED, 0, batch.clone());
         cluster.leader_client(DELAYED).map(send).is_some_and(|sent| sent.expect("a response").error_code == 0)
     });
@@ -76,7 +75,7 @@ fn short_retention_frees_the_disk_beside_kept_and_delayed_records() {
     }
 
     for node in [0, 1, 2].map(|id| cluster.node(id)) {
-        wait_for("9 MB of expired records leave the disk", LIMIT, || {
+        wait_for("9 MB of expired records leave the disk", || {
             node.metric("duolog_broker_group_cleaner_freed_bytes_total{") > 8_000_000 && node.log_bytes() < 3 << 20
         });
         assert!(node.metric("duolog_broker_group_cleaner_copied_bytes_total{") > 0, "the kept records were moved");
@@ -85,7 +84,7 @@ fn short_retention_frees_the_disk_beside_kept_and_delayed_records() {
     (0..3).for_each(|id| cluster.node_mut(id).start());
     cluster.wait_ready();
     assert_eq!(cluster.fetch_all(KEPT), kept);
-    wait_for("the delayed record is delivered", LIMIT, || cluster.fetch_all(DELAYED) == ["due later"]);
+    wait_for("the delayed record is delivered", || cluster.fetch_all(DELAYED) == ["due later"]);
 }
 
 #[test]
@@ -109,7 +108,7 @@ fn sizes_are_reported_and_a_deleted_topic_leaves_its_packs_on_request() {
     assert!(node.log_bytes() > retained, "this node cleans only on request");
     let mut freed = 0;
     // The partition may outlive its topic briefly.
-    wait_for("nothing is live", LIMIT, || {
+    wait_for("nothing is live", || {
         let row = &json(&clean(&cluster, &["--wait", "--output", "json"]))[0];
         assert_eq!(row["done"], true, "{row}");
         freed += row["freed_bytes"].as_u64().expect("a size");
@@ -182,7 +181,7 @@ fn corrupt_and_missing_packs_are_reported_and_repaired_from_peers() {
     assert!(report.contains("are missing") && report.contains("*.pack"), "{report}");
 
     cluster.node_mut(0).start();
-    wait_for("the node repairs both packs", LIMIT, || {
+    wait_for("the node repairs both packs", || {
         let output = cluster.node(0).output();
         output.contains("repaired a corrupt log entry") && output.contains("restored missing log entries")
     });

@@ -4,12 +4,10 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use crate::common::{Cluster, Layout, command, duolog, wait_for};
 use serde_json::{Value, json};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\n[broker]\ngroup_initial_rebalance_delay_ms = 100\n";
 const USAGE: i32 = 64;
 
@@ -268,7 +266,7 @@ fn group_members_share_partitions_and_resume() {
         .map(|_| commands.command(&["consume", "t", "--group", "pair", "--from-beginning"]).spawn().expect("it runs"))
         .collect();
     let printed: Vec<Arc<AtomicUsize>> = members.iter_mut().map(count_lines).collect();
-    wait_for("both members print records", LIMIT, || {
+    wait_for("both members print records", || {
         for partition in ["0", "1"] {
             assert!(commands.produce(&["t", "--partition", partition], "more\n").status.success());
         }
@@ -333,7 +331,7 @@ fn groups_are_listed_described_reset_and_deleted() {
     assert_eq!((offsets("g"), offsets("new")), (vec![(100, 0); 2], vec![(0, 100); 2]));
 
     let mut member = commands.command(&["consume", "t", "--group", "g"]).spawn().expect("it runs");
-    wait_for("the member has its partitions", LIMIT, || {
+    wait_for("the member has its partitions", || {
         let described = commands.json(&["group", "describe", "g"]);
         described["members"][0]["assignment"] == json!({"t": [0, 1]})
     });
@@ -403,17 +401,17 @@ fn health_has_three_exit_codes_with_reasons() {
         (output.status.code(), response)
     };
     let healthy = (Some(0), json!({"status": "healthy", "problems": []}));
-    wait_for("the cluster is healthy", LIMIT, || health() == healthy);
+    wait_for("the cluster is healthy", || health() == healthy);
 
     cluster.node_mut(2).kill();
-    wait_for("one unreachable node degrades the cluster", LIMIT, || {
+    wait_for("one unreachable node degrades the cluster", || {
         let (code, response) = health();
         let names_it = response["problems"][0]["message"].as_str().is_some_and(|reason| reason.contains("node 2"));
         code == Some(1) && response["status"] == "degraded" && names_it
     });
 
     cluster.node_mut(1).kill();
-    wait_for("two unreachable nodes make the cluster unavailable", LIMIT, || {
+    wait_for("two unreachable nodes make the cluster unavailable", || {
         let (code, response) = health();
         code == Some(2) && response["problems"].to_string().contains("no quorum")
     });
@@ -453,14 +451,14 @@ fn durability_shows_modes_guarantees_and_exposure() {
         let output = duolog(&[&["durability", "-b", &commands.http(), "--output", "json"], topics].concat());
         serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
     };
-    wait_for("node 1 leads", LIMIT, || cluster.node(0).client().leader("fast") == Some(1));
+    wait_for("node 1 leads", || cluster.node(0).client().leader("fast") == Some(1));
     let seen = durability(&["safe"]);
     let safe = &seen["topics"][0];
     assert_eq!((&safe["durability"], &safe["partitions_unknown"]), (&json!("sync/sync"), &json!(0)));
     assert_eq!(safe["ack_point"], "committed");
     assert_eq!(safe["exposure"]["power_loss"], json!({"records": 0, "bytes": 0, "age_ms": 0}));
 
-    wait_for("an acknowledged record that only the leader has is shown", LIMIT, || {
+    wait_for("an acknowledged record that only the leader has is shown", || {
         assert!(commands.produce(&["fast"], "exposed\n").status.success());
         let seen = durability(&["fast"]);
         let fast = &seen["topics"][0];
@@ -469,7 +467,7 @@ fn durability_shows_modes_guarantees_and_exposure() {
             && fast["lost_with"] == json!(["node 1", "the power of all machines"])
             && fast["leaders"][0]["node_id"] == 1
     });
-    wait_for("the exposure passes", LIMIT, || durability(&["fast"])["topics"][0]["lost_with"] == json!([]));
+    wait_for("the exposure passes", || durability(&["fast"])["topics"][0]["lost_with"] == json!([]));
 
     let output = duolog(&["durability", "-b", &commands.http(), "nothing"]);
     assert_eq!(output.status.code(), Some(1));

@@ -3,13 +3,11 @@
 use std::fs;
 use std::net::TcpListener;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use crate::common::{Cluster, DATA_GROUP, Layout, wait_for};
 
 const TOPIC: &str = "t";
 const RECORDS: usize = 200;
-const LIMIT: Duration = Duration::from_secs(60);
 const SCRUB: &str = "[log]\nscrub_interval_ms = 200\nscrub_bytes_per_second = 100000000\n";
 
 fn cluster_with_records(nodes: u64) -> Cluster {
@@ -42,7 +40,7 @@ fn inject_corruption(cluster: &Cluster, node: u64, group: usize) {
 fn start_until_logged(cluster: &mut Cluster, node: u64, message: &str) {
     for _ in 0..2 {
         cluster.node_mut(node).start();
-        wait_for("the node repairs itself, or ends", LIMIT, || {
+        wait_for("the node repairs itself, or ends", || {
             cluster.node(node).output().contains(message) || !cluster.node_mut(node).is_running()
         });
         if cluster.node(node).output().contains(message) {
@@ -80,7 +78,7 @@ fn tables_are_copied_from_restarted_lagging_peer() {
     assert!(cluster.node_mut(0).terminate().success());
     cluster.node_mut(0).start();
     cluster.wait_ready();
-    wait_for("the system group's log is purged", LIMIT, || {
+    wait_for("the system group's log is purged", || {
         cluster.node(0).metric("duolog_broker_group_cleaner_freed_bytes_total{broker_group=\"0\"}") > 0
     });
     (0..3).for_each(|node| cluster.node_mut(node).kill());
@@ -103,7 +101,7 @@ fn recovering_node_is_live_but_not_ready() {
     let _silent =
         [1, 2].map(|node| TcpListener::bind(cluster.node(node).grpc_address()).expect("nobody listens there"));
     cluster.node_mut(0).start();
-    wait_for("the node says that it lives, and why it is not ready", LIMIT, || {
+    wait_for("the node says that it lives, and why it is not ready", || {
         // The node may exit once, when it detects the corruption.
         if !cluster.node_mut(0).is_running() {
             cluster.node_mut(0).wait_for_end();

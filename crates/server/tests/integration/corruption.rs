@@ -12,7 +12,6 @@ const RECORD_BYTES: usize = 300_000;
 const STORAGE_ERROR: i16 = 56;
 /// Also returned while the leader has no valid lease.
 const NOT_LEADER: i16 = 6;
-const LIMIT: Duration = Duration::from_secs(30);
 /// The cleaner would rename the corrupt segment.
 const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 0\n[memory]\nlog_tail_bytes = 65536\n";
 const ONE: Layout = Layout { nodes: 1, broker_groups: 2, tables: TABLES };
@@ -35,14 +34,12 @@ fn corrupt_batch_is_reported_and_neither_served_nor_truncated() {
         let text = cluster.node(0).output();
         assert!(text.contains(&format!("{file} is corrupt at byte")), "{text}");
         assert_eq!(fs::read(&corrupt).expect("a segment"), before, "nothing is truncated");
-        wait_for("the corruption is reported", LIMIT, || {
-            cluster.node(0).metric("duolog_broker_group_log_corrupt{") == 1
-        });
+        wait_for("the corruption is reported", || cluster.node(0).metric("duolog_broker_group_log_corrupt{") == 1);
 
         assert!(cluster.node_mut(0).terminate().success());
         cluster.node_mut(0).start();
         cluster.wait_ready();
-        wait_for("the node leads again", LIMIT, || cluster.node(0).client().leader(TOPIC) == Some(0));
+        wait_for("the node leads again", || cluster.node(0).client().leader(TOPIC) == Some(0));
     }
 }
 
@@ -59,13 +56,13 @@ fn corrupt_batch_is_repaired_from_peer() {
     let (cluster, leader) = three_nodes();
     let (file, whole) = inject_corruption(&cluster, leader, &value(2));
     let mut client = cluster.node(leader).client();
-    wait_for("the corrupt record is served", LIMIT, || {
+    wait_for("the corrupt record is served", || {
         let fetched = client.fetch(TOPIC, 2, Duration::ZERO).expect("a response");
         assert!([0, STORAGE_ERROR, NOT_LEADER].contains(&fetched.error_code), "{fetched:?}");
         fetched.values.first().is_some_and(|found| *found == value(2))
     });
     assert!(fs::read(&file).expect("a segment") == whole, "byte for byte");
-    wait_for("the repair is flushed and told", LIMIT, || {
+    wait_for("the repair is flushed and told", || {
         let (_, metrics) = cluster.node(leader).get("/metrics").expect("metrics");
         metrics.contains("duolog_broker_group_repaired_entries_total{broker_group=\"1\"} 1")
             && cluster.node(leader).output().contains("repaired a corrupt log entry")
@@ -78,13 +75,13 @@ fn backup_reads_a_corrupt_batch_from_a_peer() {
     let (cluster, leader) = three_nodes();
     // One of the followers uploads the broker group.
     let followers = Vec::from_iter((0..3).filter(|id| *id != leader));
-    wait_for("the followers have all records", LIMIT, || {
+    wait_for("the followers have all records", || {
         followers.iter().all(|id| cluster.node(*id).state_hashes() == cluster.node(leader).state_hashes())
     });
     let files = Vec::from_iter(followers.iter().map(|id| inject_corruption(&cluster, *id, &value(2))));
     let backup = cluster.node(leader).back_up(&[]);
     assert!(cluster.node(leader).object_with(&backup.prefix, &value(2)).is_some(), "the backup has the intact record");
-    wait_for("its segment is repaired", LIMIT, || {
+    wait_for("its segment is repaired", || {
         files.iter().any(|(file, whole)| fs::read(file).expect("a segment") == *whole)
     });
 }
@@ -101,7 +98,7 @@ fn last_node_backup_omits_corrupt_batches() {
 
     let new = Cluster::restore(ONE, &old.node(0).bucket_dir(), &backup.id);
     let mut client = new.node(0).client();
-    wait_for("the other records are served", LIMIT, || {
+    wait_for("the other records are served", || {
         let mut fetch = |offset| client.fetch(TOPIC, offset, Duration::ZERO).expect("a response");
         fetch(0).values == [value(0), value(1)] && fetch(3).values.first().is_some_and(|found| *found == value(3))
     });

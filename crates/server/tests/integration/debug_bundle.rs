@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::process::{Output, Stdio};
-use std::time::Duration;
 
 use flate2::read::GzDecoder;
 use serde_json::Value;
@@ -73,9 +72,7 @@ fn bundle_has_every_reachable_node_and_no_secret() {
         let output = run(&cluster, ADMIN, &arguments.split(' ').collect::<Vec<_>>(), input);
         assert!(output.status.success(), "{output:?}");
     }
-    wait_for("an audit event", Duration::from_secs(60), || {
-        (0..3).any(|id| cluster.node(id).output().contains("change made"))
-    });
+    wait_for("an audit event", || (0..3).any(|id| cluster.node(id).output().contains("change made")));
 
     let files = bundle(&cluster, ADMIN);
     for (name, text) in &files {

@@ -3,15 +3,12 @@
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Output, Stdio};
-use std::time::Duration;
 
 use duolog_local_cluster::NodeState::{Exited, Ready, Stopped};
 use duolog_local_cluster::{ClusterStatus, NodeState, PortBlock, SecurityFiles, address};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::common::{command, duolog, wait_for, wait_for_some};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// The directory of a cluster, which is stopped on drop.
 struct Dev(PathBuf);
@@ -64,7 +61,7 @@ fn signal(pid: u32, signal: Signal) {
 
 /// Waits until no process has an argument below `dir`.
 fn wait_for_no_process(dir: &Path) {
-    wait_for("all processes exit", LIMIT, || {
+    wait_for("all processes exit", || {
         let processes = std::fs::read_dir("/proc").unwrap().flatten();
         let mut command_lines = processes.flat_map(|entry| std::fs::read_to_string(entry.path().join("cmdline")));
         !command_lines.any(|line| line.contains(dir.to_str().unwrap()))
@@ -85,10 +82,10 @@ fn detached_cluster_restarts_nodes_and_keeps_its_data() {
     let first = dev.succeeds("--detach --free-ports --example-topics");
     dev.succeeds("kill 1");
     signal(first.nodes[2].pid.unwrap(), Signal::KILL);
-    wait_for("both nodes are down", LIMIT, || dev.states()[1..] == [Stopped, Exited]);
+    wait_for("both nodes are down", || dev.states()[1..] == [Stopped, Exited]);
     assert!(dev.succeeds("restart 1").nodes[1].pid.is_some());
     assert_eq!(dev.succeeds("--detach --free-ports").nodes[0].pid, first.nodes[0].pid);
-    wait_for("all nodes are ready", LIMIT, || dev.states() == [Ready; 3]);
+    wait_for("all nodes are ready", || dev.states() == [Ready; 3]);
 
     dev.fails("kill 3", "there is no node 3");
     dev.fails("--detach --free-ports --secure", "dev --nodes 3 --free-ports`: use the same");
@@ -101,7 +98,7 @@ fn detached_cluster_restarts_nodes_and_keeps_its_data() {
     dev.fails("--detach --free-ports --nodes 1", "holds a cluster with --nodes 3");
     let second = dev.succeeds("--detach --free-ports");
     assert!(has_example_topics(&second));
-    let backup: duolog_admin_api::Backup = wait_for_some("a backup", LIMIT, || {
+    let backup: duolog_admin_api::Backup = wait_for_some("a backup", || {
         serde_json::from_slice(
             &duolog(&["backup", "create", "-b", &second.bootstrap_servers, "--output", "json"]).stdout,
         )

@@ -7,7 +7,6 @@ use std::time::Duration;
 use crate::common::{Cluster, DATA_GROUP, Layout, duolog, never_within, wait_for};
 
 const TOPIC: &str = "t";
-const LIMIT: Duration = Duration::from_secs(30);
 const STORAGE_ERROR: i16 = 56;
 const MARK_BYTES: u64 = 1 << 30;
 
@@ -60,7 +59,7 @@ fn nearly_full_node_is_read_only_until_space_is_freed() {
     assert_eq!(produce(&cluster, "before"), 0);
 
     set_free_bytes(&cluster, 0, MARK_BYTES - 1);
-    wait_for("the node is read-only", LIMIT, || says(&cluster, 0, "duolog_node_read_only 1"));
+    wait_for("the node is read-only", || says(&cluster, 0, "duolog_node_read_only 1"));
     assert_eq!(produce(&cluster, "refused"), STORAGE_ERROR);
     assert_eq!(cluster.node(0).client().fetch_all(TOPIC), ["before"]);
     assert!(cluster.node(0).output().contains("the disk is nearly full"), "the operator is told");
@@ -69,7 +68,7 @@ fn nearly_full_node_is_read_only_until_space_is_freed() {
     assert!(code == Some(2) && text.contains("is nearly full: it is the leader and rejects writes"), "{code:?} {text}");
 
     set_free_bytes(&cluster, 0, MARK_BYTES + MARK_BYTES / 4);
-    wait_for("the node takes records again", LIMIT, || says(&cluster, 0, "duolog_node_read_only 0"));
+    wait_for("the node takes records again", || says(&cluster, 0, "duolog_node_read_only 0"));
     assert_eq!(produce(&cluster, "after"), 0);
     assert_eq!(health(&cluster), (Some(0), "healthy\n".to_owned()));
     assert_eq!(cluster.node(0).client().fetch_all(TOPIC), ["before", "after"]);
@@ -90,15 +89,15 @@ fn cleaning_makes_a_read_only_node_writable_again() {
     }
     // The free space is fixed at first, because the cleaner may still shrink the log.
     set_free_bytes(&cluster, 0, 3 << 20);
-    wait_for("the node is read-only", LIMIT, || says(&cluster, 0, "duolog_node_read_only 1"));
+    wait_for("the node is read-only", || says(&cluster, 0, "duolog_node_read_only 1"));
     let disk_bytes = node.log_bytes() + (3 << 20);
     assert_eq!(produce(&cluster, "refused"), STORAGE_ERROR);
 
     let bootstrap = format!("127.0.0.1:{}", node.ports.kafka);
     let altered = duolog(&["topic", "alter", BULKY, "--config", "retention.ms=1", "--bootstrap", &bootstrap]);
     assert!(altered.status.success(), "{altered:?}");
-    wait_for("the read-only node deletes expired records", LIMIT, || node.log_bytes() < 20 * 300_000);
-    wait_for("the node is writable", LIMIT, || {
+    wait_for("the read-only node deletes expired records", || node.log_bytes() < 20 * 300_000);
+    wait_for("the node is writable", || {
         set_free_bytes(&cluster, 0, disk_bytes.saturating_sub(node.log_bytes()));
         says(&cluster, 0, "duolog_node_read_only 0")
     });
@@ -113,15 +112,15 @@ fn full_leader_hands_over_and_full_disks_still_delete() {
     assert_eq!(produce(&cluster, "before"), 0);
     let leader = cluster.node(0).client().leader(TOPIC).expect("a leader");
     set_free_bytes(&cluster, leader, MARK_BYTES / 4);
-    wait_for("the node is unfit", LIMIT, || says(&cluster, leader, "duolog_node_unfit{reason=\"disk\"} 1"));
-    wait_for("another node accepts records", LIMIT, || produce(&cluster, "after") == 0);
+    wait_for("the node is unfit", || says(&cluster, leader, "duolog_node_unfit{reason=\"disk\"} 1"));
+    wait_for("another node accepts records", || produce(&cluster, "after") == 0);
     // The full node lacks that record, and so cannot apply the change itself.
     let bootstrap = format!("127.0.0.1:{}", cluster.node(leader).ports.kafka);
     let altered = duolog(&["topic", "alter", TOPIC, "--config", "retention.ms=1", "--bootstrap", &bootstrap]);
     assert!(altered.status.success(), "{altered:?}");
 
     (0..3).for_each(|id| set_free_bytes(&cluster, id, MARK_BYTES / 4));
-    wait_for("all disks are full", LIMIT, || (0..3).all(|id| cluster.node(id).output().contains("the disk is full")));
+    wait_for("all disks are full", || (0..3).all(|id| cluster.node(id).output().contains("the disk is full")));
     assert_eq!(produce(&cluster, "refused"), STORAGE_ERROR);
     let deleted = duolog(&["topic", "delete", TOPIC, "--yes", "--bootstrap", &bootstrap]);
     assert!(deleted.status.success(), "{deleted:?}");
@@ -135,26 +134,24 @@ fn follower_with_full_disk_lags_and_catches_up() {
     let leader = cluster.node(0).client().leader(TOPIC).expect("a leader");
     let follower = (leader + 1) % 3;
     set_free_bytes(&cluster, follower, 0);
-    wait_for("the follower is out of disk space", LIMIT, || {
-        cluster.node(follower).output().contains("the disk is full")
-    });
+    wait_for("the follower is out of disk space", || cluster.node(follower).output().contains("the disk is full"));
 
     let before = applied(&cluster, follower);
     for value in 1..20 {
         assert_eq!(produce(&cluster, &value.to_string()), 0, "the other two are a quorum");
     }
-    wait_for("the leader has applied them", LIMIT, || applied(&cluster, leader) >= before + 19);
+    wait_for("the leader has applied them", || applied(&cluster, leader) >= before + 19);
     assert!(applied(&cluster, follower) <= before + 1, "the follower took entries: {}", applied(&cluster, follower));
     assert!(cluster.node_mut(follower).is_running());
     let (code, text) = health(&cluster);
     assert!(code == Some(1) && text.contains("is full: it falls behind"), "{code:?} {text}");
-    wait_for("the follower is not in sync", LIMIT, || !cluster.node(follower).is_healthy());
+    wait_for("the follower is not in sync", || !cluster.node(follower).is_healthy());
     let bootstrap = cluster.node(follower).http_address();
     let altered = duolog(&["topic", "alter", TOPIC, "--config", "retention.ms=86400000", "--bootstrap", &bootstrap]);
     assert!(altered.status.success(), "a full node does not block a change: {altered:?}");
 
     set_free_bytes(&cluster, follower, 10 * MARK_BYTES);
-    wait_for("the follower has caught up", LIMIT, || {
+    wait_for("the follower has caught up", || {
         let hashes = [leader, follower].map(|id| cluster.node(id).state_hashes());
         hashes[0].is_some() && hashes[0] == hashes[1]
     });
@@ -173,16 +170,16 @@ fn a_leader_whose_only_follower_is_full_serves_reads_and_acknowledges_nothing() 
     let leader = cluster.node(0).client().leader(ASYNC).expect("a leader");
     let (full, other) = ((leader + 1) % 3, (leader + 2) % 3);
     set_free_bytes(&cluster, full, 0);
-    wait_for("the follower is out of disk space", LIMIT, || says(&cluster, full, "duolog_node_read_only 1"));
+    wait_for("the follower is out of disk space", || says(&cluster, full, "duolog_node_read_only 1"));
     assert_eq!(cluster.produce(ASYNC, "with one follower").error_code, 0);
-    wait_for("the other follower has it", LIMIT, || cluster.fetch_all(ASYNC).len() == 2);
+    wait_for("the other follower has it", || cluster.fetch_all(ASYNC).len() == 2);
 
     cluster.node_mut(other).kill();
     // Wait for the lease to expire.
     std::thread::sleep(SEVERAL_LEASES);
     std::thread::scope(|scope| {
         let producer = scope.spawn(|| {
-            wait_for("the record is taken", LIMIT, || match cluster.produce(ASYNC, "waits").error_code {
+            wait_for("the record is taken", || match cluster.produce(ASYNC, "waits").error_code {
                 0 => true,
                 // A leader that does not count the killed node as having free space rejects immediately.
                 STORAGE_ERROR => false,
@@ -194,7 +191,7 @@ fn a_leader_whose_only_follower_is_full_serves_reads_and_acknowledges_nothing() 
         set_free_bytes(&cluster, full, 10 * MARK_BYTES);
         producer.join().expect("an acknowledgement");
     });
-    wait_for("the follower that was full has it", LIMIT, || cluster.fetch_all(ASYNC).len() == 3);
+    wait_for("the follower that was full has it", || cluster.fetch_all(ASYNC).len() == 3);
 }
 
 fn applied(cluster: &Cluster, id: u64) -> u64 {

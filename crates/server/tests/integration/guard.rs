@@ -30,7 +30,6 @@ const RECORDS: usize = 20;
 const UNFLUSHED_MIN: Duration = Duration::from_millis(500 + 300);
 /// Three maximum election timeouts.
 const NOBODY_LEADS: Duration = Duration::from_millis(3 * 2_500);
-const LEADER_LIMIT: Duration = Duration::from_secs(30);
 
 /// The cleaner would flush the log.
 const TIMES: &str = "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 0\n\
@@ -51,14 +50,14 @@ fn node_after_power_loss_elects_no_leader_missing_its_entries() {
     cluster.node_mut(C).start();
     never_within("C leads alone", NOBODY_LEADS, || leads_after(term, &cluster, &[C]));
     cluster.node_mut(A).start();
-    wait_for("A is guarded", LEADER_LIMIT, || is_guarded(&cluster, A));
+    wait_for("A is guarded", || is_guarded(&cluster, A));
     never_within("A and C have a leader without B", NOBODY_LEADS, || leads_after(term, &cluster, &[A, C]));
     assert!([A, C].iter().all(|id| rejects_produce(&cluster, *id)));
     assert!(is_guarded(&cluster, A), "nothing has freed A");
 
     cluster.node_mut(B).start();
     cluster.wait_ready();
-    wait_for("A has caught up and is free", LEADER_LIMIT, || !is_guarded(&cluster, A));
+    wait_for("A has caught up and is free", || !is_guarded(&cluster, A));
     assert!(self::term(&cluster, A) > term);
     assert_eq!(read(&cluster), expected, "every acknowledged record is there");
 }
@@ -115,7 +114,7 @@ fn start() -> Cluster {
     let configs = [("duolog.replication", "sync"), ("duolog.flush", "async"), ("flush.ms", "60000")];
     let mut client = cluster.node(A).client();
     client.create_topic(TOPIC, &configs);
-    wait_for("A leads", LEADER_LIMIT, || client.leader(TOPIC) == Some(A));
+    wait_for("A leads", || client.leader(TOPIC) == Some(A));
     cluster
 }
 
@@ -174,7 +173,7 @@ fn rejects_produce(cluster: &Cluster, id: u64) -> bool {
 }
 
 fn wait_until_flushed_everywhere(cluster: &Cluster) {
-    wait_for("every replica has flushed and applied everything", LEADER_LIMIT, || {
+    wait_for("every replica has flushed and applied everything", || {
         let replicas = replicas(cluster, A);
         let Some(last) = replicas.first().map(|replica| &replica["last_index"]) else { return false };
         let next = last.as_u64().map(|last| last + 1);

@@ -1,13 +1,10 @@
 //! The log of real nodes: a healthy cluster logs no warning, and each change of health is logged once.
 
-use std::time::Duration;
-
 use duolog_security::tls::{Authority, CertificateFiles, NODE_NAME};
 
 use crate::common::{Cluster, Layout, Node, duolog, wait_for};
 
 const TOPIC: &str = "t";
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// Three nodes with one partition. Node 0 leads both broker groups, and has probed the others.
 fn cluster() -> Cluster {
@@ -26,17 +23,17 @@ fn count(node: &Node, words: &[&str]) -> usize {
 }
 
 fn wait_for_line(node: &Node, words: &[&str]) {
-    wait_for(&format!("node {} logs {words:?}", node.id), LIMIT, || count(node, words) > 0);
+    wait_for(&format!("node {} logs {words:?}", node.id), || count(node, words) > 0);
 }
 
 fn wait_for_metric(node: &Node, prefix: &str, value: u64) {
-    wait_for(&format!("{prefix} of node {} is {value}", node.id), LIMIT, || node.metric(prefix) == value);
+    wait_for(&format!("{prefix} of node {} is {value}", node.id), || node.metric(prefix) == value);
 }
 
 /// Repeats a `duolog cluster` command at node 1 until it has this exit code and prints this text.
 fn wait_for_command(cluster: &Cluster, command: &str, code: i32, text: &str) {
     let line = format!("cluster {command} -b {}", cluster.node(1).http_address());
-    wait_for(&format!("{command} exits with {code} and prints {text:?}"), LIMIT, || {
+    wait_for(&format!("{command} exits with {code} and prints {text:?}"), || {
         let output = duolog(&line.split(' ').collect::<Vec<_>>());
         output.status.code() == Some(code)
             && String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).contains(text)

@@ -2,14 +2,11 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use duolog_admin_api::{Activity, Cluster as View, DurabilityReport, HealthStatus, UserList, segment};
 use serde::de::DeserializeOwned;
 
 use crate::common::{Cluster, Layout, Node, wait_for, wait_for_some};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// The status and the body of the response. `request` is a method and a path below `/api/v1`.
 fn send_as(host: &str, node: &Node, request: &str, body: &str) -> (u16, String) {
@@ -38,7 +35,7 @@ fn any_node_responds_and_says_what_is_unknown() {
     cluster.node(0).client().create_topic("t", &[]);
     let view = |cluster: &Cluster| get::<View>(cluster.node(1), "/cluster");
     let exposure = |cluster: &Cluster| get::<DurabilityReport>(cluster.node(1), "/durability").topics.pop()?.exposure;
-    wait_for("every node reports", LIMIT, || {
+    wait_for("every node reports", || {
         let (view, activity) = (view(&cluster), get::<Activity>(cluster.node(1), "/cluster/activity"));
         let sampled = activity.nodes.iter().filter(|node| node.samples.as_ref().is_some_and(|all| !all.is_empty()));
         view.health.status == HealthStatus::Healthy
@@ -46,20 +43,18 @@ fn any_node_responds_and_says_what_is_unknown() {
             && sampled.count() == 3
             && exposure(&cluster).is_some()
     });
-    wait_for("node 2 is drained", LIMIT, || {
-        send(cluster.node(1), "POST /nodes/2/drain", r#"{"drained":true}"#).0 == 200
-    });
-    wait_for("the view shows it", LIMIT, || view(&cluster).nodes[2].drained == Some(true));
+    wait_for("node 2 is drained", || send(cluster.node(1), "POST /nodes/2/drain", r#"{"drained":true}"#).0 == 200);
+    wait_for("the view shows it", || view(&cluster).nodes[2].drained == Some(true));
 
     cluster.node_mut(0).kill();
-    let degraded = wait_for_some("the others lead", LIMIT, || {
+    let degraded = wait_for_some("the others lead", || {
         Some(view(&cluster)).filter(|view| view.health.status == HealthStatus::Degraded)
     });
     assert!(degraded.health.problems[0].message.starts_with("node 0 "), "{degraded:?}");
     assert_eq!((degraded.nodes[0].reachable, degraded.nodes[0].disk), (false, None));
 
     cluster.node_mut(2).kill();
-    wait_for("the exposure is unknown", LIMIT, || exposure(&cluster).is_none());
+    wait_for("the exposure is unknown", || exposure(&cluster).is_none());
     let lack = "no quorum: nodes 0 and 2 are unreachable";
     let lost = view(&cluster);
     assert!(lost.health.problems[0].message.ends_with(lack), "{lost:?}");

@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,9 +9,7 @@ use duolog_record::{BatchBuilder, Compression};
 use duolog_types::TimestampMs;
 use serde_json::{Value, json};
 
-use crate::common::{Cluster, Layout, wait_for, wait_for_some};
-
-const LIMIT: Duration = Duration::from_secs(60);
+use crate::common::{Cluster, LIMIT, Layout, wait_for, wait_for_some};
 
 /// The API of one node.
 #[derive(Clone, Copy)]
@@ -48,8 +45,7 @@ impl Http {
     /// The body of a success. A request that changed nothing for want of a leader is repeated.
     #[track_caller]
     fn ok(self, request: &str, body: &str) -> Value {
-        let (status, body) =
-            wait_for_some(request, LIMIT, || Some(self.send(request, body)).filter(|sent| sent.0 != 503));
+        let (status, body) = wait_for_some(request, || Some(self.send(request, body)).filter(|sent| sent.0 != 503));
         assert!(status < 300, "{request}: {status} {body}");
         body
     }
@@ -58,7 +54,7 @@ impl Http {
     #[track_caller]
     fn get(self, path: &str) -> Value {
         let is_whole = |body: &Value| body["warnings"].as_array().is_none_or(Vec::is_empty);
-        wait_for_some(path, LIMIT, || Some(self.ok(&format!("GET {path}"), "")).filter(is_whole))
+        wait_for_some(path, || Some(self.ok(&format!("GET {path}"), "")).filter(is_whole))
     }
 
     #[track_caller]
@@ -81,11 +77,11 @@ fn follower_serves_topics_records_and_groups() {
         Http::of(&cluster, 0).ok("POST /topics", r#"{"name": "t", "partitions": 2, "durability": "sync/async"}"#);
     assert_eq!((&created["partitions"], &created["durability"]), (&json!(2), &json!("sync/async")));
     let mut client = cluster.node(0).client();
-    wait_for("the preferred leader", LIMIT, || client.has_preferred_leader("t"));
-    let leader = wait_for_some("a leader", LIMIT, || client.leader("t"));
+    wait_for("the preferred leader", || client.has_preferred_leader("t"));
+    let leader = wait_for_some("a leader", || client.leader("t"));
     let follower = (leader + 1) % 3;
     let http = Http::of(&cluster, follower);
-    wait_for("the follower knows the topic", LIMIT, || http.send("GET /topics/t", "").0 == 200);
+    wait_for("the follower knows the topic", || http.send("GET /topics/t", "").0 == 200);
 
     lists_lite_topics(http);
     produces_and_reads(http);
@@ -108,12 +104,12 @@ fn follower_serves_topics_records_and_groups() {
     assert_eq!((&rest["records"][0]["value"], &rest["records"][0]["truncated"]), (&json!("aa"), &json!(true)));
 
     cluster.node_mut(leader).kill();
-    wait_for("a new leader and a missing replica", LIMIT, || {
+    wait_for("a new leader and a missing replica", || {
         let topic = &http.ok("GET /topics", "")["topics"][0];
         topic["under_replicated_partitions"] == 3 && topic["retained_offsets"] == 14
     });
     cluster.node_mut((leader + 2) % 3).kill();
-    let list = wait_for_some("no leader", LIMIT, || {
+    let list = wait_for_some("no leader", || {
         Some(http.ok("GET /topics", "")).filter(|list| list["topics"][0]["offline_partitions"] == 3)
     });
     for unknown in ["retained_offsets", "retained_bytes", "rates"] {
@@ -123,7 +119,7 @@ fn follower_serves_topics_records_and_groups() {
         assert_ne!(http.ok(path, "")["warnings"], json!([]), "{path}");
     }
     // The outcome is unknown (504) until the node has noticed that its connection to the leader is gone.
-    wait_for("a definite rejection", LIMIT, || http.send("POST /topics/t/records/raw", "lost").0 == 503);
+    wait_for("a definite rejection", || http.send("POST /topics/t/records/raw", "lost").0 == 503);
 }
 
 fn lists_lite_topics(http: Http) {
@@ -136,7 +132,7 @@ fn lists_lite_topics(http: Http) {
         let page = http.get(&format!("/topics/chats/lite-topics?{query}"));
         json!([column(&page["lite_topics"], field), page["next"]])
     };
-    wait_for("the lite topics", LIMIT, || page("group=readers", "lag") == json!([[1, 1, 1, 2], null]));
+    wait_for("the lite topics", || page("group=readers", "lag") == json!([[1, 1, 1, 2], null]));
     assert_eq!(page("limit=2", "name"), json!([["a", "b", "b"], "c"]));
     assert_eq!(page("limit=1&from=c", "name"), json!([["c"], null]));
     http.fails("GET /topics/t/lite-topics", "", 400, "not LITE");
@@ -233,9 +229,7 @@ fn alters_topic(http: Http) {
     http.ok("PATCH /topics/t/configs", r#"{"durability": "sync/sync", "set": {"flush.messages": "1"}}"#);
     // The new mode replaces flush.messages.
     http.ok("PATCH /topics/t/configs", r#"{"durability": "sync/async"}"#);
-    wait_for("the leader has the new partition", LIMIT, || {
-        http.get("/topics/t")["partitions"][2]["high_watermark"] == 0
-    });
+    wait_for("the leader has the new partition", || http.get("/topics/t")["partitions"][2]["high_watermark"] == 0);
     assert_eq!(http.get("/topics/t")["topic"]["durability"], "sync/async");
     http.ok("POST /topics", r#"{"name": "gone"}"#);
     http.ok("DELETE /topics/gone", "");
@@ -255,7 +249,7 @@ fn pages_and_searches_read_a_tiered_topic_from_the_bucket() {
         json!({"partition": time % 6, "timestamp_ms": time, "key": key, "value": value})
     };
     http.ok("POST /topics/t/records", &json!({"records": Vec::from_iter((1..=12).map(record))}).to_string());
-    wait_for("the records leave the disk", LIMIT, || {
+    wait_for("the records leave the disk", || {
         column(&http.get("/topics/t")["partitions"], "local_start_offset") == json!([2, 2, 2, 2, 2, 2])
     });
 
@@ -279,7 +273,7 @@ fn user_reaches_only_what_acls_allow() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables });
     let admin = Http { login: Some("admin:the-first-password"), ..Http::of(&cluster, 0) };
     let shop = Http { login: Some("shop:a-good-password"), ..admin };
-    wait_for("the first user", LIMIT, || admin.send("GET /topics", "").0 == 200);
+    wait_for("the first user", || admin.send("GET /topics", "").0 == 200);
     admin.ok("POST /users/shop", r#"{"password": "a-good-password"}"#);
     for topic in ["orders", "salaries"] {
         admin.ok("POST /topics", &json!({"name": topic, "partitions": 1}).to_string());

@@ -4,11 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 
 use crate::common::{Cluster, Ending, Layout, duolog, produce_until, wait_for};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const ONE: Layout = Layout { nodes: 1, broker_groups: 2, tables: "" };
 
 /// Rewrites the config of a node that is down.
@@ -160,7 +158,7 @@ fn a_node_that_lost_its_disk_refills() {
     let acknowledged = std::thread::scope(|scope| {
         let load = scope.spawn(|| produce_until(cluster_ref, TOPIC, &stop));
         let ending = Ending(&stop);
-        wait_for("the node is ready", LIMIT, || cluster_ref.node(2).is_healthy());
+        wait_for("the node is ready", || cluster_ref.node(2).is_healthy());
         assert_eq!(cluster_ref.node(2).metric("duolog_node_refilling_replicas"), 0);
         drop(ending);
         load.join().expect("the load ends")
@@ -168,7 +166,7 @@ fn a_node_that_lost_its_disk_refills() {
     assert!(acknowledged.len() > 10, "there was hardly any load: {} records", acknowledged.len());
 
     cluster.wait_ready();
-    wait_for("the replicas of all broker groups are equal", LIMIT, || {
+    wait_for("the replicas of all broker groups are equal", || {
         let hashes = [0, 1, 2].map(|id| cluster.node(id).state_hashes());
         hashes.iter().all(|hash| hash.is_some() && *hash == hashes[0])
     });
@@ -196,7 +194,7 @@ fn outlive_the_first_segment(cluster: &Cluster) {
         let leader = cluster.node(0).client().leader(FORGETFUL)?;
         cluster.node(leader).client().produce(FORGETFUL, &value).ok()
     };
-    wait_for("every node deletes the first segment of a log", LIMIT, || {
+    wait_for("every node deletes the first segment of a log", || {
         fill();
         [0, 1, 2].iter().all(|id| {
             let groups = fs::read_dir(cluster.node(*id).data().join("groups")).expect("the broker groups");
@@ -226,7 +224,7 @@ fn a_node_with_an_older_directory_refills_without_a_supervisor() {
     cluster.node_mut(2).start();
     cluster.wait_ready();
     assert!(cluster.node(2).output().contains("set the outdated data aside"));
-    wait_for("the old data is deleted", LIMIT, || !data.join("set-aside").exists());
+    wait_for("the old data is deleted", || !data.join("set-aside").exists());
     cluster.node_mut(1).kill();
     assert_eq!(cluster.fetch_all("t"), ["first"]);
 }
@@ -282,6 +280,6 @@ fn node_waiting_for_peers_is_live_but_not_ready() {
     cluster.node_mut(0).start();
     let health = || cluster.node(0).get("/health");
     let waits = |(status, reason): (u16, String)| status == 503 && reason.contains("waiting to form or join a cluster");
-    wait_for("the node says what it waits for", LIMIT, || health().is_some_and(waits));
+    wait_for("the node says what it waits for", || health().is_some_and(waits));
     assert_eq!(cluster.node(0).get("/live"), Some((200, "alive\n".to_owned())));
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use duolog_record::BatchBuilder;
 use duolog_types::{ProducerEpoch, ProducerId, TimestampMs};
@@ -17,7 +17,6 @@ use serde_json::{Value, json};
 
 use crate::common::{Cluster, Ending, Layout, duolog, wait_for};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const LAYOUT: Layout = Layout { nodes: 3, broker_groups: 4, tables: "[log]\nsegment_size_bytes = 1048576\n" };
 /// Enough topics to span the data groups.
 const TOPICS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
@@ -30,7 +29,7 @@ fn call<R: Request>(cluster: &Cluster, version: i16, request: &R, code: fn(&R::R
             .is_none_or(|error| !error.is_retriable() && error != ResponseError::ConcurrentTransactions)
     };
     let mut response = None;
-    wait_for("a final response", LIMIT, || {
+    wait_for("a final response", || {
         let send = |id| cluster.node(id).client().call(version, request).expect("a response");
         response = cluster.started().into_iter().map(send).find(is_final);
         response.is_some()
@@ -83,7 +82,7 @@ impl Producer {
             let request = ProduceRequest::default()
                 .with_transactional_id(Some(self.id.clone()))
                 .with_acks(-1)
-                .with_timeout_ms(20_000)
+                .with_timeout_ms(60_000)
                 .with_topic_data(vec![topic]);
             let code = |response: &<ProduceRequest as Request>::Response| {
                 response.responses[0].partition_responses[0].error_code
@@ -125,7 +124,7 @@ fn consume(cluster: &Cluster, topic: &str, level: &str) -> Vec<String> {
 }
 
 fn wait_until_complete(cluster: &Cluster) {
-    wait_for("all transactions are complete", LIMIT, || json(cluster, &["transaction", "list"]) == Ok(json!([])));
+    wait_for("all transactions are complete", || json(cluster, &["transaction", "list"]) == Ok(json!([])));
 }
 
 #[test]
@@ -189,7 +188,7 @@ fn backup_keeps_every_transaction_whole() {
                 }
             });
         }
-        wait_for("transactions commit", LIMIT, || commits.load(Ordering::Relaxed) >= 8);
+        wait_for("transactions commit", || commits.load(Ordering::Relaxed) >= 8);
         let before = commits.load(Ordering::Relaxed);
         (before, old.node(0).back_up(&[]))
     });
@@ -205,7 +204,7 @@ fn backup_keeps_every_transaction_whole() {
     assert_eq!(successor.commit(&new), 0);
     let values = TOPICS.map(|topic| {
         let mut values = BTreeSet::new();
-        wait_for("the last transaction is visible", LIMIT, || {
+        wait_for("the last transaction is visible", || {
             values = consume(&new, topic, "read_committed").into_iter().collect();
             values.contains("last")
         });

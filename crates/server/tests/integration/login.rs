@@ -12,9 +12,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
-use crate::common::{Client, Cluster, Layout, text, wait_for};
+use crate::common::{Client, Cluster, LIMIT, Layout, text, wait_for};
 
-const LIMIT: std::time::Duration = std::time::Duration::from_secs(60);
 const TABLES: &str = "[auth]\nauthentication_enabled = true\nauthorization_enabled = true\ninit_user = \"admin\"\n\
                       init_user_password = \"the-first-password\"\nsecrets_key = \"0123456789abcdef0123456789abcdef\"\n";
 const ADMIN: &str = "admin:the-first-password";
@@ -235,7 +234,7 @@ fn tls_listeners_accept_passwords_and_certificates() {
     cluster.node_mut(0).start();
     let status = |port, files: &ClientFiles, login, request| http_on(port, Some(files), login, request, "").0;
     let (nobody, admin, stranger) = (client(None), client(user("admin")), client(user("stranger")));
-    wait_for("the node is ready", LIMIT, || status(ports.http, &nobody, "", "GET /health") == 200);
+    wait_for("the node is ready", || status(ports.http, &nobody, "", "GET /health") == 200);
     // A client that stalls in its handshake delays nobody.
     let _stalled = std::net::TcpStream::connect(("127.0.0.1", ports.http)).unwrap();
     assert_eq!(status(ports.http, &nobody, "", "GET /metrics"), 200);
@@ -256,7 +255,7 @@ fn tls_listeners_accept_passwords_and_certificates() {
         assert!(exchange(ports.kafka, None, &request).is_empty());
     }
     let logged = || cluster.node(0).output().matches("the client sent plaintext").count();
-    wait_for("the log names the cause", LIMIT, || logged() > 0);
+    wait_for("the log names the cause", || logged() > 0);
     assert_eq!(logged(), 1);
 }
 
@@ -278,8 +277,8 @@ fn disabled_user_may_not_administer_while_authorization_is_off() {
     let (node, ann) = (cluster.node(0), ClientFiles { ca: Some(ca), certificate, node_name: None });
     let status = || http_on(by_certificate, Some(&ann), "", "GET /api/v1/cluster", "").0;
     let http = |request, body| http_on(node.ports.http, Some(&ann), "", request, body).0;
-    wait_for("the node serves the user", LIMIT, || http("GET /health", "") == 200 && status() == 200);
+    wait_for("the node serves the user", || http("GET /health", "") == 200 && status() == 200);
     let body = serde_json::json!({ "status": duolog_types::UserStatus::Disabled }).to_string();
     assert_eq!(http("POST /api/v1/users/ann", &body), 204);
-    wait_for("the user is rejected", LIMIT, || status() == 401);
+    wait_for("the user is rejected", || status() == 401);
 }

@@ -1,13 +1,11 @@
 //! `duolog cluster recover` after the permanent loss of a majority, with real processes. Node 0 always survives.
 
 use std::fs;
-use std::time::Duration;
 
 use crate::backup::fails_to_start;
 use crate::common::{Cluster, Layout, duolog, wait_for};
 use crate::membership::{is_rejected, succeeds};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const LAYOUT: Layout = Layout { nodes: 3, broker_groups: 2, tables: "" };
 
 /// Runs a command at node 0. Returns whether it succeeded, and its output.
@@ -21,7 +19,7 @@ fn two_lost_disks_of_three_are_rebuilt_from_a_survivor_that_lags() {
     let mut cluster = Cluster::with_records(LAYOUT, "t", ["kept".to_owned()].into_iter());
     succeeds(&cluster, &["recover"], "nothing to recover");
     is_rejected(&cluster, &["recover", "--lost", "1,2", "--accept-loss", "--yes"], "node 1 responds with its data");
-    wait_for("node 0 has the record", LIMIT, || {
+    wait_for("node 0 has the record", || {
         let hashes = [0, 1, 2].map(|id| cluster.node(id).state_hashes());
         hashes.iter().all(|hash| hash.is_some() && *hash == hashes[0])
     });
@@ -35,7 +33,7 @@ fn two_lost_disks_of_three_are_rebuilt_from_a_survivor_that_lags() {
     fs::remove_dir_all(cluster.node(1).data()).expect("the directory of a node that is down");
     [0, 1].into_iter().for_each(|id| cluster.node_mut(id).start());
 
-    wait_for("both nodes run", LIMIT, || run(&cluster, &["cluster", "recover"]).1.contains("node 1 has an empty disk"));
+    wait_for("both nodes run", || run(&cluster, &["cluster", "recover"]).1.contains("node 1 has an empty disk"));
     succeeds(&cluster, &["recover"], "known partitions: t [0]");
     is_rejected(&cluster, &["recover", "--lost", "1", "--accept-loss", "--yes"], "may have newer data: 2.");
     is_rejected(&cluster, &["recover", "--lost", "1,2", "--accept-loss"], "nothing was changed");
@@ -72,28 +70,28 @@ fn a_dead_data_group_gets_no_partition_and_is_backed_up_in_full_after_its_rebuil
     for (group, nodes) in [("0", "0,1,2"), ("1", "0,1,2"), ("2", "3,4,2")] {
         succeeds(&cluster, &["balancer", "move", "--broker-group", group, "--to", nodes], "");
     }
-    wait_for("the moves end", LIMIT, || cluster.balance().is_some_and(|balance| balance.moves.is_empty()));
+    wait_for("the moves end", || cluster.balance().is_some_and(|balance| balance.moves.is_empty()));
     assert!(cluster.node_mut(2).terminate().success());
     cluster.node(0).client().create_topic("t", &[]);
-    wait_for("node 3 leads the topic", LIMIT, || cluster.node(0).client().leader("t") == Some(3));
+    wait_for("node 3 leads the topic", || cluster.node(0).client().leader("t") == Some(3));
     (0..20).for_each(|_| assert_eq!(cluster.produce("t", "lost").error_code, 0));
     let before = cluster.node(0).back_up(&[]);
     [3, 4].into_iter().for_each(|id| cluster.node_mut(id).kill());
     cluster.node_mut(2).start();
 
-    wait_for("the removal is rejected", LIMIT, || {
+    wait_for("the removal is rejected", || {
         run(&cluster, &["cluster", "remove-node", "--id", "3", "--dry-run"]).1.contains("Start its nodes 3, 4.")
     });
     // A creation succeeds only when all its partitions have a leader.
     let mut attempt = 0;
-    wait_for("a topic avoids the dead group", LIMIT, || {
+    wait_for("a topic avoids the dead group", || {
         attempt += 1;
         run(&cluster, &["topic", "create", &format!("new-{attempt}"), "--partitions", "4", "--timeout", "5"]).0
     });
     succeeds(&cluster, &["recover", "--lost", "3,4", "--accept-loss", "--yes"], "rebuilt broker groups 2.");
     succeeds(&cluster, &["balancer", "resume"], "");
     cluster.wait_balanced(3);
-    wait_for("the preferred node leads", LIMIT, || cluster.node(0).client().has_preferred_leader("t"));
+    wait_for("the preferred node leads", || cluster.node(0).client().has_preferred_leader("t"));
     assert_eq!(cluster.produce("t", "after").error_code, 0);
     let backup = cluster.node(0).back_up(&[]);
     let restored =
@@ -103,7 +101,7 @@ fn a_dead_data_group_gets_no_partition_and_is_backed_up_in_full_after_its_rebuil
     // The last backup before the rebuild has the only copy of the lost records, so it does not expire.
     assert!(run(&cluster, &["backup", "schedule", "--keep-count", "1"]).0);
     cluster.node(0).back_up(&[]);
-    wait_for("a later backup expires", LIMIT, || !run(&cluster, &["backup", "list"]).1.contains(&backup.id));
+    wait_for("a later backup expires", || !run(&cluster, &["backup", "list"]).1.contains(&backup.id));
     let (_, listed) = run(&cluster, &["backup", "list"]);
     assert!(listed.contains(&before.id) && listed.contains("adopted"), "{listed}");
 }

@@ -9,7 +9,6 @@ use duolog_admin_api::Balance;
 use crate::common::{Cluster, Ending, Layout, duolog, never_within, produce_until, wait_for, wait_for_some};
 use crate::monitoring::commit_offset;
 
-const LIMIT: Duration = Duration::from_secs(60);
 const TOPIC: &str = "load";
 const GROUPS: u32 = 3;
 const LAYOUT: Layout = Layout { nodes: 3, broker_groups: GROUPS, tables: "" };
@@ -46,7 +45,7 @@ fn led_by(cluster: &Cluster, node: u64) -> Option<usize> {
 }
 
 fn balance(cluster: &Cluster) -> Balance {
-    wait_for_some("the balancer responds", LIMIT, || cluster.balance())
+    wait_for_some("the balancer responds", || cluster.balance())
 }
 
 /// The nodes of each data group.
@@ -94,7 +93,7 @@ fn a_cluster_grows_is_steered_and_shrinks_under_load() {
     assert!(cluster.node(1).output()[text.len()..].contains(says));
 
     // A client that knows only one node discovers the new node and all data.
-    wait_for("the new node leads what it should", LIMIT, || led_by(&cluster, 3).is_some_and(|groups| groups > 0));
+    wait_for("the new node leads what it should", || led_by(&cluster, 3).is_some_and(|groups| groups > 0));
     let stored = BTreeSet::from_iter(cluster.fetch_all(TOPIC));
     assert_eq!(values.chain(acknowledged).filter(|value| !stored.contains(value)).count(), 0, "records are lost");
     // The HTTP address of a node that is not in the old nodes' configs.
@@ -105,7 +104,7 @@ fn a_cluster_grows_is_steered_and_shrinks_under_load() {
 /// Nothing reaches the new node 3 through a paused balancer, a dry run or a cancelled move. Returns the topic's broker group.
 fn steer(cluster: &Cluster) -> String {
     let before = placements(cluster);
-    wait_for("moves are planned", LIMIT, || metric(cluster, "duolog_balancer_planned_moves") > 0);
+    wait_for("moves are planned", || metric(cluster, "duolog_balancer_planned_moves") > 0);
     is_rejected(cluster, &["add-node", "--id", "3"], "the balancer is paused");
     succeeds(cluster, &["balancer", "status"], "0 moves in progress");
     succeeds(cluster, &["remove-node", "--id", "1", "--dry-run"], "removal");
@@ -116,9 +115,9 @@ fn steer(cluster: &Cluster) -> String {
     succeeds(cluster, &["balancer", "set", "--throttle", "1KiB"], "throttle 1.0 KiB/s");
     let moving = ["balancer", "move", "--broker-group", &host, "--to", "3,0,1", "--stall-limit", "1s"];
     is_rejected(cluster, &moving, "no progress for 1s: 1 move in progress");
-    wait_for("the status shows the move", LIMIT, || command(cluster, &["status"]).1.contains("up, receiving"));
+    wait_for("the status shows the move", || command(cluster, &["status"]).1.contains("up, receiving"));
     succeeds(cluster, &["balancer", "cancel"], "the balancer is paused");
-    wait_for("the move is undone", LIMIT, || balance(cluster).moves.is_empty());
+    wait_for("the move is undone", || balance(cluster).moves.is_empty());
     assert_eq!(placements(cluster), before);
     succeeds(cluster, &["balancer", "set", "--throttle", "0"], "no throttle");
     host
@@ -128,9 +127,9 @@ fn grow(cluster: &Cluster, host: &str) {
     succeeds(cluster, &["balancer", "move", "--broker-group", host, "--to", "3,0,1"], "is on nodes 3,0,1");
     // Node 3 leads the topic, and lacks the data group that coordinates about half of these consumer groups.
     for group in (0..8).map(|number| format!("group-{number}")) {
-        wait_for("an offset commit", LIMIT, || (0..4).any(|id| commit_offset(cluster.node(id), &group, TOPIC) == 0));
+        wait_for("an offset commit", || (0..4).any(|id| commit_offset(cluster.node(id), &group, TOPIC) == 0));
     }
-    wait_for("node 3 reports every lag", LIMIT, || {
+    wait_for("node 3 reports every lag", || {
         cluster.node(3).get("/metrics").is_some_and(|(_, text)| text.matches("duolog_consumer_group_lag{").count() == 8)
     });
     succeeds(cluster, &["balancer", "resume"], "the balancer is active");
@@ -161,13 +160,13 @@ fn a_spare_node_serves_the_admin_api_and_replaces_the_lost_node_of_its_rack() {
     cluster.wait_ready();
     let (lost, spare) = if cluster.wait_balanced(4).placements[1].nodes.contains(&2) { (2, 3) } else { (3, 2) };
     cluster.node(spare).client().create_topic(TOPIC, &[]);
-    wait_for("the preferred node leads", LIMIT, || cluster.node(spare).client().has_preferred_leader(TOPIC));
+    wait_for("the preferred node leads", || cluster.node(spare).client().has_preferred_leader(TOPIC));
     assert_eq!(cluster.produce(TOPIC, "kept").error_code, 0);
 
     let address = cluster.node(spare).http_address();
     for line in ["cluster health", "cluster can-stop --id 0", "cluster clean --wait", "verify"] {
         let arguments: Vec<&str> = line.split(' ').chain(["-b", &address]).collect();
-        wait_for(line, LIMIT, || duolog(&arguments).status.success());
+        wait_for(line, || duolog(&arguments).status.success());
     }
     for (path, text) in
         [("topics/load/records", "kept"), ("durability", r#""replicas":3"#), ("cluster", r#""rack":"c""#)]
@@ -179,9 +178,9 @@ fn a_spare_node_serves_the_admin_api_and_replaces_the_lost_node_of_its_rack() {
 
     succeeds(&cluster, &["balancer", "set", "--replace-after", "5s"], "replaced after 5s");
     cluster.node_mut(lost).kill();
-    wait_for("the spare node has the replica", LIMIT, || placements(&cluster) == [BTreeSet::from([0, 1, spare])]);
+    wait_for("the spare node has the replica", || placements(&cluster) == [BTreeSet::from([0, 1, spare])]);
     succeeds(&cluster, &["remove-node", "--id", &lost.to_string(), "--yes"], "was removed");
-    wait_for("the cluster is healthy", LIMIT, || command(&cluster, &["health"]).0);
+    wait_for("the cluster is healthy", || command(&cluster, &["health"]).0);
     assert_eq!(cluster.fetch_all(TOPIC), ["kept"]);
 }
 
@@ -189,9 +188,9 @@ fn a_spare_node_serves_the_admin_api_and_replaces_the_lost_node_of_its_rack() {
 fn a_drained_node_leads_nothing_and_clients_do_not_notice() {
     let mut cluster = Cluster::start(LAYOUT);
     cluster.node(0).client().create_topic(TOPIC, &[]);
-    wait_for("preferred leaders", LIMIT, || led_by(&cluster, 1) == Some(1));
+    wait_for("preferred leaders", || led_by(&cluster, 1) == Some(1));
     is_rejected(&cluster, &["drain", "--id", "7"], "node 7 is not a member");
-    wait_for("it is drained", LIMIT, || {
+    wait_for("it is drained", || {
         let (done, text) = command(&cluster, &["drain", "--id", "1"]);
         done && text.contains("node 1 is drained: it leads no broker groups")
     });
@@ -204,5 +203,5 @@ fn a_drained_node_leads_nothing_and_clients_do_not_notice() {
     cluster.wait_ready();
     never_within("a restart made it lead", Duration::from_secs(7), || drained(&cluster));
     succeeds(&cluster, &["drain", "--id", "1", "--undo"], "node 1 is no longer drained");
-    wait_for("preferred leaders", LIMIT, || led_by(&cluster, 1) == Some(1));
+    wait_for("preferred leaders", || led_by(&cluster, 1) == Some(1));
 }

@@ -2,13 +2,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use crate::common::{Cluster, Layout, wait_for};
 
 const TOPIC: &str = "t";
 const RECORDS: usize = 8;
-const LIMIT: Duration = Duration::from_secs(60);
 /// Small segments that are never cleaned.
 const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 0\n";
 
@@ -34,7 +32,7 @@ fn names(output: &str, file: &Path) -> bool {
 fn a_deleted_segment_is_reported_and_restored_from_another_node() {
     let mut cluster = cluster_with_segments(3);
     let applied = |cluster: &Cluster, id| cluster.node(id).state_hashes();
-    wait_for("node 0 has caught up", LIMIT, || (1..3).all(|id| applied(&cluster, id) == applied(&cluster, 0)));
+    wait_for("node 0 has caught up", || (1..3).all(|id| applied(&cluster, id) == applied(&cluster, 0)));
     assert!(cluster.node_mut(0).terminate().success());
     let file = oldest_segment(&cluster);
     fs::remove_file(&file).expect("a file");
@@ -42,7 +40,7 @@ fn a_deleted_segment_is_reported_and_restored_from_another_node() {
     assert!(!is_intact && names(&report, &file), "{report}");
 
     cluster.node_mut(0).start();
-    wait_for("the node names the file and then restores its entries", LIMIT, || {
+    wait_for("the node names the file and then restores its entries", || {
         let output = cluster.node(0).output();
         output.rsplit_once("restored missing log entries").is_some_and(|(before, _)| names(before, &file))
     });

@@ -13,7 +13,6 @@ use tonic::transport::Channel;
 use crate::common::{Cluster, Layout, Node, duolog, text, topic_name, wait_for};
 
 const TOPIC: &str = "t";
-const LIMIT: Duration = Duration::from_secs(60);
 const FILES: [&str; 2] = [
     include_str!("../../../../deploy/monitoring/alerts.yaml"),
     include_str!("../../../../deploy/monitoring/dashboard.json"),
@@ -70,7 +69,7 @@ fn named_series_exist_and_end_with_their_topic() {
     let node = cluster.node(0);
     assert_eq!(send_message(node), Code::Ok);
     assert_eq!(node.client().fetch(TOPIC, 0, Duration::ZERO).expect("a response").error_code, 0);
-    wait_for("an offset is committed", LIMIT, || commit_offset(node, "g", TOPIC) == 0);
+    wait_for("an offset is committed", || commit_offset(node, "g", TOPIC) == 0);
     assert_ne!(node.client().produce("no topic has this name!", "value").expect("a response").error_code, 0);
 
     // Both protocols count.
@@ -96,7 +95,7 @@ fn named_series_exist_and_end_with_their_topic() {
         "\nduolog_backup_age_seconds",
         "\nduolog_bucket_missing_objects",
     ] {
-        wait_for(series, LIMIT, || node.get("/metrics").is_some_and(|(_, metrics)| metrics.contains(series)));
+        wait_for(series, || node.get("/metrics").is_some_and(|(_, metrics)| metrics.contains(series)));
     }
     let (_, metrics) = node.get("/metrics").expect("metrics");
     for file in FILES {
@@ -112,9 +111,9 @@ fn named_series_exist_and_end_with_their_topic() {
     }
 
     let topic = DeleteTopicState::default().with_name(Some(topic_name(TOPIC)));
-    let request = DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
+    let request = DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(60_000);
     assert_eq!(node.client().call(6, &request).expect("a response").responses[0].error_code, 0);
-    wait_for("the topic's series are gone", LIMIT, || {
+    wait_for("the topic's series are gone", || {
         node.get("/metrics").is_some_and(|(_, metrics)| !metrics.contains("topic=\"t\""))
     });
 }

@@ -1,7 +1,6 @@
 //! Mutual TLS on the inter-node port.
 
 use std::net::TcpStream;
-use std::time::Duration;
 
 use duolog_replication::testing::{call_method, open_lane};
 use duolog_security::tls::{Authority, CertificateFiles, ClientFiles, Connector, NODE_NAME, NodeFiles};
@@ -12,7 +11,6 @@ use tonic::Code;
 use crate::common::{Cluster, Layout, Node, wait_for};
 use crate::login::http_on;
 
-const LIMIT: Duration = Duration::from_secs(60);
 const LAYOUT: Layout = Layout { nodes: 3, broker_groups: 2, tables: "" };
 const ACLS: &str = "[auth]\nauthentication_enabled = true\nauthorization_enabled = true\n";
 
@@ -69,7 +67,7 @@ fn only_node_certificates_take_part() {
         cluster.node_mut(id).start();
     }
     let (node, as_node) = (cluster.node(0), Connector::for_node(&own.node).unwrap());
-    wait_for("three nodes replicate", LIMIT, || has_replicated(node, &own.node));
+    wait_for("three nodes replicate", || has_replicated(node, &own.node));
 
     let as_user = own.client(Some(&own.user));
     // These two request the node name, as a node does.
@@ -109,7 +107,7 @@ fn only_node_certificates_take_part() {
     assert_eq!(administer(node, &own.node, "POST /api/v1/nodes/1/drain", r#"{"drained":false}"#).0, 200);
     for words in [&["login failed", "requires a node certificate"][..], &["action allowed", "(node)", "drain"]] {
         let is_logged = || node.output().lines().any(|line| words.iter().all(|word| line.contains(word)));
-        wait_for(&format!("the audit log has {words:?}"), LIMIT, is_logged);
+        wait_for(&format!("the audit log has {words:?}"), is_logged);
     }
 }
 
@@ -122,12 +120,12 @@ fn tls_mismatch_is_explained() {
     }
     (0..3).for_each(|id| cluster.node_mut(id).start());
     let reason = format!("{} requires TLS", cluster.node(1).grpc_address());
-    wait_for("/health names the mismatch", LIMIT, || {
+    wait_for("/health names the mismatch", || {
         cluster.node(0).get("/health").is_some_and(|(status, text)| status == 503 && text.contains(&reason))
     });
     for other in [0, 2] {
         let reason = format!("{} does not use TLS, or its certificate", cluster.node(other).grpc_address());
         let is_warning = |line: &str| line.contains("TLS mismatch") && line.contains(&reason);
-        wait_for("the log names the mismatch", LIMIT, || cluster.node(1).output().lines().any(is_warning));
+        wait_for("the log names the mismatch", || cluster.node(1).output().lines().any(is_warning));
     }
 }

@@ -1,12 +1,10 @@
 //! Error messages of the operator commands: each names what was expected, what was found and the remedy.
 
 use std::process::{Command, Output};
-use std::time::Duration;
 
 use crate::cli::Commands;
-use crate::common::{Cluster, Layout, duolog, wait_for, wait_for_some};
+use crate::common::{Cluster, LIMIT, Layout, duolog, wait_for, wait_for_some};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const FAILURE: i32 = 1;
 const USAGE: i32 = 64;
@@ -85,11 +83,11 @@ fn planned_shutdown_completes_long_polls() {
     let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables: "" });
     let mut client = cluster.node(0).client();
     client.create_topic("t", &[]);
-    let leader = wait_for_some("a leader", LIMIT, || client.leader("t"));
+    let leader = wait_for_some("a leader", || client.leader("t"));
     let mut waits = cluster.node(leader).client();
     let waiting = std::thread::spawn(move || waits.fetch("t", 0, 10 * LIMIT));
     let fetches = || cluster.node(leader).metric("duolog_kafka_requests_total{api=\"Fetch\"");
-    wait_for("the fetch arrives", LIMIT, || fetches() > 0);
+    wait_for("the fetch arrives", || fetches() > 0);
     assert!(cluster.node_mut(leader).terminate().success());
     let response = waiting.join().expect("it ends").expect("a response");
     assert_eq!(response.error_code, NOT_LEADER_OR_FOLLOWER);
@@ -108,7 +106,7 @@ fn invalid_or_locked_data_directory_is_rejected() {
     let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 2, tables: "" });
     cluster.node_mut(0).start();
     let has_recovered = |(_, reason): (u16, String)| reason.contains("waiting to form or join a cluster");
-    wait_for("the node runs", LIMIT, || cluster.node(0).get("/health").is_some_and(has_recovered));
+    wait_for("the node runs", || cluster.node(0).get("/health").is_some_and(has_recovered));
     verify(&cluster.node(0).data(), "in use by another process");
     // The node is waiting for its peers, so there are no replicas to compare.
     let http = cluster.node(0).http_address();

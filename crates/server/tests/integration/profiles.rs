@@ -1,14 +1,12 @@
 //! How commands find a cluster and log in to it: addresses, profiles and certificates.
 
 use std::os::unix::fs::PermissionsExt;
-use std::time::Duration;
 
 use duolog_security::tls::{Authority, NODE_NAME};
 use tempfile::TempDir;
 
 use crate::common::{Cluster, Layout, command, wait_for};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const PASSWORD: &str = "the-first-password";
 const AUTH: &str = "[auth]\nauthentication_enabled = true\nauthorization_enabled = true\ninit_user = 'admin'\n\
                     init_user_password = 'the-first-password'\n";
@@ -50,7 +48,7 @@ fn profile_keeps_its_credentials_and_survives_the_loss_of_its_node() {
     );
     let file = std::fs::metadata(user.0.path().join("duolog/profiles.toml")).expect("the file");
     assert_eq!(file.permissions().mode() & 0o777, 0o600);
-    wait_for("the cluster is healthy", LIMIT, || user.run(&[], "cluster health").0 == 0);
+    wait_for("the cluster is healthy", || user.run(&[], "cluster health").0 == 0);
     user.expect("topic create t -p 1", 0, "created topic t");
     assert!(!user.expect("profile show", 0, &http).contains(PASSWORD));
 
@@ -65,11 +63,11 @@ fn profile_keeps_its_credentials_and_survives_the_loss_of_its_node() {
     assert_eq!(user.run(&wrong, &format!("topic list --password {PASSWORD}")).0, 0);
     user.expect("topic list --username ann", 1, "no password was given for user \"ann\"");
     user.expect("user create ann --new-password her-password", 0, "created");
-    wait_for("a denial is an error", LIMIT, || {
+    wait_for("a denial is an error", || {
         let (code, text) = user.run(&[], "cluster health --username ann --password her-password");
         code == 1 && text.contains("lacks DESCRIBE")
     });
-    wait_for("a denial names the permission", LIMIT, || {
+    wait_for("a denial names the permission", || {
         let (_, text) = user.run(&[], "consume t -e --username ann --password her-password");
         text.contains("user \"ann\" lacks READ on topic \"t\"")
     });
@@ -77,7 +75,7 @@ fn profile_keeps_its_credentials_and_survives_the_loss_of_its_node() {
     assert_eq!(user.run(&wrong, "profile set --sasl-mechanism scram-sha-512").0, 0);
 
     cluster.node_mut(0).kill();
-    wait_for("the other nodes respond", LIMIT, || user.run(&[], "cluster health").1.starts_with("degraded"));
+    wait_for("the other nodes respond", || user.run(&[], "cluster health").1.starts_with("degraded"));
     user.expect("consume t -e", 0, "");
 
     // Without the permission, only SCRAM logs in.
@@ -112,7 +110,7 @@ fn node_certificate_replaces_the_login_on_the_http_port() {
     cluster.node(0).configure(&format!("{AUTH}{tls}"));
     cluster.node_mut(0).start();
     let ready = format!("ready --config {}", cluster.node(0).config().display());
-    wait_for("the node is ready", LIMIT, || user.run(&[], &ready).0 == 0);
+    wait_for("the node is ready", || user.run(&[], &ready).0 == 0);
 
     let list = format!("user list -b {}", cluster.node(0).http_address());
     user.expect(&list, 1, "requires TLS; set --tls-ca");

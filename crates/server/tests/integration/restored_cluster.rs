@@ -8,7 +8,6 @@ use crate::cli::Commands;
 use crate::common::{Cluster, Layout, duolog, wait_for};
 use crate::monitoring::commit_offset;
 
-const LIMIT: Duration = Duration::from_secs(60);
 const LAYOUT: Layout = Layout { nodes: 1, broker_groups: 2, tables: "" };
 
 fn words(line: &str) -> Vec<&str> {
@@ -36,7 +35,7 @@ fn nothing_expires_by_time_until_the_operator_resumes() {
         old.node(0).client().create_topic(topic, &[("retention.ms", "1")]);
         assert_eq!(old.produce(topic, "old").error_code, 0);
     }
-    wait_for("an offset is committed", LIMIT, || commit_offset(old.node(0), "g", "kept") == 0);
+    wait_for("an offset is committed", || commit_offset(old.node(0), "g", "kept") == 0);
     // The restore must override the switch of the old cluster.
     Commands::of(&old).run(&words("cluster expiry resume --yes"));
     let backup = old.node(0).back_up(&[]);
@@ -49,7 +48,7 @@ fn nothing_expires_by_time_until_the_operator_resumes() {
     commands.run(&words("topic create small -p 1 -c retention.bytes=1"));
     assert_eq!(["a", "b"].map(|value| new.produce("small", value).error_code), [0, 0]);
     let is_trimmed = |topic| new.node(0).client().fetch(topic, 0, Duration::ZERO).unwrap().error_code == 1;
-    wait_for("a check has applied the size limit", LIMIT, || is_trimmed("small"));
+    wait_for("a check has applied the size limit", || is_trimmed("small"));
 
     let expected = [("records", "kept"), ("records", "lost"), ("offsets", "g")];
     assert_eq!(overdue(), json!(expected.map(|(kind, name)| json!({"kind": kind, "name": name, "count": 1}))));
@@ -58,6 +57,6 @@ fn nothing_expires_by_time_until_the_operator_resumes() {
 
     commands.run(&words("topic alter kept -c retention.ms=-1"));
     commands.run(&words("cluster expiry resume --yes"));
-    wait_for("the rest has expired", LIMIT, || is_trimmed("lost") && overdue() == json!([]));
+    wait_for("the rest has expired", || is_trimmed("lost") && overdue() == json!([]));
     assert_eq!((read("kept").as_str(), new.node(0).metric("duolog_expiry_paused")), ("old\n", 0));
 }

@@ -1,7 +1,5 @@
 //! Share groups in the command line, the admin API and the metrics.
 
-use std::time::Duration;
-
 use kafka_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
 use kafka_protocol::messages::{GroupId, ShareFetchRequest, ShareGroupHeartbeatRequest};
 use serde_json::json;
@@ -9,7 +7,6 @@ use serde_json::json;
 use crate::cli::Commands;
 use crate::common::{Client, Cluster, Layout, text, topic_name, wait_for};
 
-const LIMIT: Duration = Duration::from_secs(60);
 pub const ACCEPT: i8 = 1;
 const REJECT: i8 = 3;
 
@@ -19,7 +16,7 @@ pub fn heartbeat(client: &mut Client, epoch: i32) {
         .with_member_id(text("m"))
         .with_member_epoch(epoch)
         .with_subscribed_topic_names(Some(vec![topic_name("t")]));
-    wait_for("the coordinator responds", LIMIT, || client.call(1, &request).unwrap().error_code == 0);
+    wait_for("the coordinator responds", || client.call(1, &request).unwrap().error_code == 0);
 }
 
 /// Fetches from topic "t" for the share group "workers", without a wait.
@@ -62,7 +59,7 @@ fn share_group_is_shown_reset_and_deleted() {
         let details = commands.json(&["group", "describe", "workers"]);
         json!(["committed", "lag", "in_flight"].map(|field| &details["offsets"][0][field]))
     };
-    wait_for("the rejected record is settled", LIMIT, || progress() == json!([1, 4, 3]));
+    wait_for("the rejected record is settled", || progress() == json!([1, 4, 3]));
     let group = &commands.json(&["group", "list"])[0];
     assert_eq!(
         json!(["protocol", "members", "lag", "in_flight"].map(|field| &group[field])),

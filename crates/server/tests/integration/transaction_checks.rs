@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Cluster, Layout, Node, wait_for};
+use crate::common::{Cluster, LIMIT, Layout, Node, wait_for};
 use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
 use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::telemetry_command::Command;
@@ -20,7 +20,6 @@ use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
 const TOPIC: &str = "transactions";
-const LIMIT: Duration = Duration::from_secs(40);
 
 #[derive(Clone)]
 struct Named(&'static str);
@@ -133,7 +132,7 @@ fn transaction_check_is_relayed_through_producers_node() {
         send_half(cluster.node(0), "01A").await;
         // No producer is connected when the first two checks are due. Each postpones the next one by 10 s.
         let third_check_ms_min = transactions(cluster.node(0)).now_ms + 15_000;
-        wait_for("two checks were due", LIMIT, || {
+        wait_for("two checks were due", || {
             transactions(cluster.node(0)).half_messages.iter().any(|row| row.next_check_ms > Some(third_check_ms_min))
         });
         assert_eq!([0, 1, 2].map(|id| checks(cluster.node(id))), [[0]; 3]);
@@ -142,7 +141,7 @@ fn transaction_check_is_relayed_through_producers_node() {
         let mut producer = Producer::connect(cluster.node(other)).await;
         let check_request = producer.check_request().await;
         assert_eq!(check_request.message.expect("the message").body, "body of 01A");
-        wait_for("the check is counted", LIMIT, || checks(cluster.node(leader)) == [1]);
+        wait_for("the check is counted", || checks(cluster.node(leader)) == [1]);
         assert_eq!(producer.commit(check_request.transaction_id).await, Code::Ok);
 
         // The same when another node leads.
@@ -159,7 +158,7 @@ fn producer_with_several_streams_is_checked_through_the_lowest_node() {
     let cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables: "" });
     let mut kafka = cluster.node(0).client();
     kafka.create_topic(TOPIC, &[("message.type", "TRANSACTION")]);
-    wait_for("another node leads", LIMIT, || kafka.leader(TOPIC).is_some_and(|leader| leader != 0));
+    wait_for("another node leads", || kafka.leader(TOPIC).is_some_and(|leader| leader != 0));
     tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
         let mut lowest = Producer::connect(cluster.node(0)).await;
         let _others = (Producer::connect(cluster.node(1)).await, Producer::connect(cluster.node(2)).await);

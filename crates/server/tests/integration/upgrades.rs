@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use duolog_admin_api::FeatureLevels;
 use duolog_types::FeatureLevel;
 
 use crate::common::{Cluster, Layout, Node, duolog, wait_for, wait_for_some};
 
-const LIMIT: Duration = Duration::from_secs(90);
 const OLD: &str = "";
 const NEW: &str = "[testing]\nrehearsal_level = true";
 const OLD_LEVEL: u8 = FeatureLevel::LATEST.0;
@@ -20,7 +19,7 @@ const TOPIC: &str = "orders";
 /// Repeats a `duolog cluster` command until it prints `expected`, because an election may fail it. Returns whether it succeeded.
 fn prints(cluster: &Cluster, command: &str, expected: &str) -> bool {
     let line = format!("cluster {command} -b {}", cluster.node(0).http_address());
-    wait_for_some(expected, LIMIT, || {
+    wait_for_some(expected, || {
         let output = duolog(&Vec::from_iter(line.split(' ')));
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
             .contains(expected)
@@ -30,7 +29,7 @@ fn prints(cluster: &Cluster, command: &str, expected: &str) -> bool {
 
 /// Waits until the cluster, every data directory and this many broker groups have a level.
 fn wait_for_level(cluster: &Cluster, level: u8, groups: usize) {
-    wait_for_some(&format!("feature level {level}"), LIMIT, || {
+    wait_for_some(&format!("feature level {level}"), || {
         let levels: FeatureLevels = serde_json::from_str(&cluster.node(0).get("/api/v1/cluster/upgrade")?.1).ok()?;
         let is_stored = levels.nodes.iter().all(|node| node.stored_level == Some(level));
         (levels.level == level && levels.is_complete && is_stored && levels.broker_groups.len() == groups).then_some(())
@@ -57,7 +56,7 @@ fn refusal(node: &mut Node, subject: &str) -> Option<i32> {
 
 /// A retry after an election may store the value twice.
 fn produce(cluster: &Cluster, value: &str) {
-    wait_for("an acknowledgement", LIMIT, || cluster.produce(TOPIC, value).error_code == 0);
+    wait_for("an acknowledgement", || cluster.produce(TOPIC, value).error_code == 0);
 }
 
 fn values(cluster: &Cluster) -> Vec<String> {
@@ -91,7 +90,7 @@ fn node_can_be_rolled_back_until_the_level_is_raised() {
     restart(&mut cluster, 2, NEW);
     assert!(prints(&cluster, "upgrade --yes", &format!("the cluster has feature level {NEW_LEVEL}")));
     assert!(!prints(&cluster, &format!("upgrade --yes --level {OLD_LEVEL}"), "cannot return"));
-    wait_for("the metric", LIMIT, || cluster.node(2).metric("duolog_feature_level ") == u64::from(NEW_LEVEL));
+    wait_for("the metric", || cluster.node(2).metric("duolog_feature_level ") == u64::from(NEW_LEVEL));
     produce(&cluster, "after");
 
     let node = cluster.node_mut(2);
@@ -115,7 +114,7 @@ fn added_groups_and_nodes_get_the_level_of_the_cluster() {
     cluster.node(1).configure(NEW);
     cluster.node_mut(1).start();
     assert!(prints(&cluster, "add-node --id 1 --no-wait --output json", "placements"));
-    wait_for("node 0 knows node 1", LIMIT, || cluster.balance().is_some_and(|balance| balance.nodes.len() == 2));
+    wait_for("node 0 knows node 1", || cluster.balance().is_some_and(|balance| balance.nodes.len() == 2));
     wait_for_level(&cluster, NEW_LEVEL, 3);
 }
 

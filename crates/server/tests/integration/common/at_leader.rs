@@ -1,10 +1,7 @@
 //! Client helpers that find a topic's leader and retry when leadership moves.
 
-use std::time::Duration;
-
 use super::{Client, Cluster, Layout, ProduceResult, wait_for, wait_for_some};
 
-const LIMIT: Duration = Duration::from_secs(60);
 /// LEADER_NOT_AVAILABLE and NOT_LEADER_OR_FOLLOWER.
 const MOVED: [i16; 2] = [5, 6];
 
@@ -14,7 +11,7 @@ impl Cluster {
         let cluster = Self::start(layout);
         cluster.node(0).client().create_topic(topic, &[]);
         // A leadership transfer leaves the outcome of a record in flight unknown.
-        wait_for("the preferred node leads", LIMIT, || cluster.node(0).client().has_preferred_leader(topic));
+        wait_for("the preferred node leads", || cluster.node(0).client().has_preferred_leader(topic));
         for value in values {
             assert_eq!(cluster.produce(topic, &value).error_code, 0);
         }
@@ -48,6 +45,6 @@ impl Cluster {
     }
 
     fn at_leader<T>(&self, topic: &str, request: impl Fn(&mut Client) -> Option<T>) -> T {
-        wait_for_some(&format!("the leader of {topic} responds"), LIMIT, || request(&mut self.leader_client(topic)?))
+        wait_for_some(&format!("the leader of {topic} responds"), || request(&mut self.leader_client(topic)?))
     }
 }

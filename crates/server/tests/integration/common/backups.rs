@@ -2,20 +2,17 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use duolog_admin_api::Backup;
 use serde_json::{Value, json};
 
 use super::{Cluster, Layout, Node, duolog, show, wait_for_some};
 
-const LIMIT: Duration = Duration::from_secs(90);
-
 impl Node {
     /// Creates a backup through this node. It retries, because an election fails a backup.
     pub fn back_up(&self, options: &[&str]) -> Backup {
         let address = self.http_address();
-        wait_for_some("a backup", LIMIT, || {
+        wait_for_some("a backup", || {
             let output = duolog(&[&["backup", "create", "-b", &address, "--output", "json"][..], options].concat());
             if !output.status.success() {
                 show(&String::from_utf8_lossy(&output.stderr));

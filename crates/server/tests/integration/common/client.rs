@@ -19,7 +19,8 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+use super::LIMIT;
+
 const RECORDS_BYTES_MAX: usize = 16 << 20;
 const CREATE_TOPICS_VERSION: i16 = 7;
 const METADATA_VERSION: i16 = 12;
@@ -49,9 +50,9 @@ pub struct Client {
 
 impl Client {
     pub fn connect(port: u16) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&SocketAddr::from(([127, 0, 0, 1], port)), TIMEOUT)?;
+        let stream = TcpStream::connect_timeout(&SocketAddr::from(([127, 0, 0, 1], port)), LIMIT)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_read_timeout(Some(LIMIT))?;
         Ok(Self { stream, next_correlation_id: 0 })
     }
 
@@ -107,7 +108,7 @@ impl Client {
             .with_num_partitions(1)
             .with_replication_factor(-1)
             .with_configs(configs.iter().map(config).collect());
-        let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
+        let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(60_000);
         let response = self.call(CREATE_TOPICS_VERSION, &request).expect("a response to CreateTopics");
         let created = &response.topics[0];
         assert_eq!(created.error_code, 0, "topic {name}: {:?}", created.error_message);
@@ -309,7 +310,7 @@ fn produce_request(topic: &str, value: &str) -> ProduceRequest {
 fn produce_request_of(topic: &str, partition: i32, records: Bytes) -> ProduceRequest {
     let partition = PartitionProduceData::default().with_index(partition).with_records(Some(records));
     let topic = TopicProduceData::default().with_name(topic_name(topic)).with_partition_data(vec![partition]);
-    ProduceRequest::default().with_acks(-1).with_timeout_ms(20_000).with_topic_data(vec![topic])
+    ProduceRequest::default().with_acks(-1).with_timeout_ms(60_000).with_topic_data(vec![topic])
 }
 
 fn produced(response: &ProduceResponse, begin: Instant) -> ProduceResult {

@@ -1,15 +1,11 @@
 //! A cluster of real processes in a directory of its own.
 
-use std::time::Duration;
-
 use duolog_admin_api::Balance;
 use duolog_local_cluster::{PortBlock, wait_ready};
 use tempfile::TempDir;
 
 use super::node::Node;
-use super::{show, wait_for_some};
-
-const READY_LIMIT: Duration = Duration::from_secs(60);
+use super::{LIMIT, show, wait_for_some};
 
 /// Settings shared by the nodes of a cluster.
 pub struct Layout {
@@ -62,7 +58,7 @@ impl Cluster {
 
     /// Waits until the cluster has this many members, all of them respond, and no replica needs to move.
     pub fn wait_balanced(&self, nodes: usize) -> Balance {
-        wait_for_some("the balancer comes to rest", READY_LIMIT, || {
+        wait_for_some("the balancer comes to rest", || {
             let balance = self.balance()?;
             let all_respond = balance.nodes.iter().all(|node| node.silent_ms.is_none() && node.stored_bytes.is_some());
             (balance.nodes.len() == nodes && all_respond && balance.is_at_rest()).then_some(balance)
@@ -105,7 +101,7 @@ impl Cluster {
 
     /// Waits until every running node is ready. Fails early if one exits.
     pub fn wait_ready(&mut self) {
-        wait_ready(READY_LIMIT, || Ok(self.nodes.iter_mut().map(|node| node.status()).collect())).unwrap();
+        wait_ready(LIMIT, || Ok(self.nodes.iter_mut().map(|node| node.status()).collect())).unwrap();
     }
 }
 

@@ -2,11 +2,8 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use super::{Cluster, Node, duolog, wait_for};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 impl Node {
     /// The log files of all broker groups, sorted.
@@ -48,7 +45,7 @@ impl Cluster {
     /// Cleans until every node has packed the record of this value. A replica that has not applied it yet needs another request.
     pub fn pack_through(&self, value: &str) {
         let address = self.node(0).http_address();
-        wait_for("every node has packed the record", LIMIT, || {
+        wait_for("every node has packed the record", || {
             duolog(&["cluster", "clean", "--wait", "-b", &address]).status.success()
                 && self.started().iter().all(|id| self.node(*id).pack_with(value).is_some())
         });

@@ -22,31 +22,37 @@ pub use node::{Node, command, duolog};
 /// The only data group of a cluster with two broker groups. Of three nodes, node 1 is its preferred leader.
 pub const DATA_GROUP: usize = 1;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The limit of every wait. It ends a test that hangs, and says nothing about speed.
+pub const LIMIT: Duration = Duration::from_secs(120);
+
+/// Sleeps between two polls. The pause grows, because a poll takes CPU time from the nodes.
+fn pause(started_at: Instant) {
+    sleep((started_at.elapsed() / 4).clamp(Duration::from_millis(20), Duration::from_millis(250)));
+}
 
 /// Polls until the condition holds. Panics on timeout.
-pub fn wait_for(what: &str, limit: Duration, mut holds: impl FnMut() -> bool) {
-    wait_for_some(what, limit, || holds().then_some(()));
+pub fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
+    wait_for_some(what, || holds().then_some(()));
 }
 
 /// Polls until there is a value, and returns it. Panics on timeout.
-pub fn wait_for_some<T>(what: &str, limit: Duration, mut poll: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + limit;
+pub fn wait_for_some<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let started_at = Instant::now();
     loop {
         if let Some(found) = poll() {
             return found;
         }
-        assert!(Instant::now() < end, "not within {limit:?}: {what}");
-        sleep(POLL_INTERVAL);
+        assert!(started_at.elapsed() < LIMIT, "not within {LIMIT:?}: {what}");
+        pause(started_at);
     }
 }
 
 /// Panics as soon as the condition holds within `time`.
 pub fn never_within(what: &str, time: Duration, mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + time;
-    while Instant::now() < end {
+    let started_at = Instant::now();
+    while started_at.elapsed() < time {
         assert!(!holds(), "{what}");
-        sleep(POLL_INTERVAL);
+        pause(started_at);
     }
 }
 

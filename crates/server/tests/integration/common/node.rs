@@ -5,18 +5,16 @@ use std::ops::{Deref, DerefMut};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitStatus};
-use std::time::Duration;
 
 use duolog_local_cluster::{self as local, Config, PortBlock, Ports};
 use rustix::process::{Resource, Rlimit, setrlimit};
 use serde_json::json;
 
+use super::LIMIT;
 use super::client::Client;
 use super::cluster::Layout;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_duolog");
-const HTTP_LIMIT: Duration = Duration::from_secs(5);
-const END_LIMIT: Duration = Duration::from_secs(30);
 
 pub struct Node {
     local: local::Node,
@@ -103,7 +101,7 @@ impl Node {
     }
 
     pub fn wait_for_end(&mut self) -> ExitStatus {
-        self.wait_exit(END_LIMIT).unwrap_or_else(|| panic!("node {} did not exit", self.id))
+        self.wait_exit(LIMIT).unwrap_or_else(|| panic!("node {} did not exit", self.id))
     }
 
     pub fn is_running(&mut self) -> bool {
@@ -115,12 +113,12 @@ impl Node {
     }
 
     pub fn is_healthy(&self) -> bool {
-        self.is_healthy_within(HTTP_LIMIT)
+        self.is_healthy_within(LIMIT)
     }
 
     /// Status and body of a GET; `None` if the node is unreachable.
     pub fn get(&self, path: &str) -> Option<(u16, String)> {
-        self.local.get(path, HTTP_LIMIT).ok().map(|response| (response.status, response.body))
+        self.local.get(path, LIMIT).ok().map(|response| (response.status, response.body))
     }
 
     /// The applied index and the state hash of each of its replicas; `None` unless the node reports them.

@@ -10,7 +10,7 @@ use duolog_types::{ProducerEpoch, ProducerId, TimestampMs};
 use kafka_protocol::messages::share_fetch_request::AcknowledgementBatch;
 use serde_json::{Value, json};
 
-use super::{LIMIT, TABLES};
+use super::TABLES;
 use crate::cli::Commands;
 use crate::common::{Cluster, wait_for, wait_for_some};
 use crate::kafka_transactions::Producer;
@@ -20,7 +20,7 @@ use crate::share_commands::{ACCEPT, heartbeat, share_fetch};
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 const PASSWORD: &str = "golden-password";
 const SECRET: &str = "golden-secret";
-/// Longer than the rest of the writing, and shorter than [`LIMIT`].
+/// Longer than the rest of the writing, and shorter than the limit of a wait.
 const DELAY_MS: u128 = 40_000;
 
 pub fn run(cluster: &Cluster, line: &str) -> String {
@@ -54,7 +54,7 @@ fn produce_once(cluster: &Cluster) -> i64 {
             .ok()
             .filter(|result| result.error_code == 0)
     };
-    wait_for_some("the batch is acknowledged", LIMIT, send).offset
+    wait_for_some("the batch is acknowledged", send).offset
 }
 
 /// Writes the records that end up in packs and tiered objects, and the catalog.
@@ -83,10 +83,10 @@ pub fn write_older(cluster: &Cluster) {
     }
     produce(cluster, "tiered", "a\nb\nc\n");
     produce(cluster, "compacted -K :", "a:old\nb:kept\na:new\n");
-    wait_for("the records are only in the bucket", LIMIT, || {
+    wait_for("the records are only in the bucket", || {
         query(cluster, "topic describe tiered")["partitions"][0]["local_start_offset"] == 3
     });
-    wait_for("compaction", LIMIT, || read(cluster, "compacted", "%v") == "kept;new;");
+    wait_for("compaction", || read(cluster, "compacted", "%v") == "kept;new;");
     cluster.pack_through("key-none");
 }
 
@@ -116,7 +116,7 @@ pub fn write_newer(cluster: &Cluster) {
 pub fn check(cluster: &mut Cluster) {
     check_records(cluster);
     for (group, offset) in [("billing", 2), ("workers", 3)] {
-        wait_for(&format!("group {group} is at offset {offset}"), LIMIT, || {
+        wait_for(&format!("group {group} is at offset {offset}"), || {
             query(cluster, &format!("group describe {group}"))["offsets"][0]["committed"] == json!(offset)
         });
     }
@@ -141,13 +141,13 @@ fn check_pending(cluster: &Cluster) {
     let mut producer = Producer::init(cluster, "bank");
     producer.write(cluster, &["transfers"], "next");
     assert_eq!(producer.commit(cluster), 0);
-    wait_for("the transactions have ended", LIMIT, || read(cluster, "transfers", "%v").ends_with("next;"));
+    wait_for("the transactions have ended", || read(cluster, "transfers", "%v").ends_with("next;"));
     assert_eq!(read(cluster, "transfers", "%o,%v"), "0,committed;6,next;");
 
     assert_eq!(read(cluster, "prepared", "%v"), "");
     produce(cluster, "prepared -H duolog.commit=order-7", "verdict");
-    wait_for("the prepared record is visible", LIMIT, || read(cluster, "prepared", "%v") == "paid;");
-    wait_for("the delayed record is visible", LIMIT, || read(cluster, "delayed", "%v") == "later;");
+    wait_for("the prepared record is visible", || read(cluster, "prepared", "%v") == "paid;");
+    wait_for("the delayed record is visible", || read(cluster, "delayed", "%v") == "later;");
 }
 
 /// Restarts the node with authentication and authorization.
@@ -162,7 +162,5 @@ fn check_logins(cluster: &mut Cluster) {
     assert_eq!(shop.run(&["consume", "t", "--from-beginning", "--max-records", "1"]), "none\n");
     shop.fails(&["consume", "tiered", "--from-beginning", "--max-records", "1"]);
     let mut client = remoting::Client::connect(&cluster.node(0).vip_address(0));
-    wait_for("the signature is accepted", LIMIT, || {
-        client.call(Frame::route("t").signed("shop", SECRET)).code == SUCCESS
-    });
+    wait_for("the signature is accepted", || client.call(Frame::route("t").signed("shop", SECRET)).code == SUCCESS);
 }

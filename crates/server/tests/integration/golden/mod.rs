@@ -13,7 +13,6 @@ mod contents;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
-use std::time::Duration;
 
 use duolog_types::FeatureLevel;
 use flate2::Compression;
@@ -24,7 +23,6 @@ use tempfile::TempDir;
 use crate::common::{Cluster, Layout, duolog};
 use contents::{produce, query, read, run};
 
-const LIMIT: Duration = Duration::from_secs(90);
 /// Nothing expires within 300 years.
 const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\n\
     [auth]\nsecrets_key = 'the key of the golden cluster, which is no secret'\n\

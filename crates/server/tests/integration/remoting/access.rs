@@ -1,6 +1,6 @@
 //! Signatures and ACLs.
 
-use super::client::{Client, Frame, LIMIT, SUCCESS};
+use super::client::{Client, Frame, SUCCESS};
 use crate::cli::Commands;
 use crate::common::{Cluster, Layout, wait_for};
 
@@ -21,7 +21,7 @@ fn start() -> (Cluster, Client) {
     commands(&cluster).run(&["user", "create", "shop", "--secret", SECRET]);
     let mut client = Client::connect(&cluster.node(0).remoting_address(1));
     let send = Frame::send("t", "first").signed("admin", "the-first-secret");
-    wait_for("a send of the super user", LIMIT, || client.call(send.clone()).code == SUCCESS);
+    wait_for("a send of the super user", || client.call(send.clone()).code == SUCCESS);
     (cluster, client)
 }
 
@@ -49,7 +49,7 @@ fn every_request_needs_a_valid_signature() {
 
     commands(&cluster).run(&["user", "alter", "shop", "--status", "disabled"]);
     assert_denied(&client.call(signed), "disabled");
-    wait_for("the audit event", LIMIT, || cluster.node(0).output().contains("login failed"));
+    wait_for("the audit event", || cluster.node(0).output().contains("login failed"));
     assert!(!cluster.node(0).output().contains(SECRET), "a secret was logged");
 }
 
@@ -93,7 +93,7 @@ fn acls_apply_to_the_user_of_each_request() {
     allow_read("--topic", "t");
     assert!(call(Frame::pull("g", "t", 0)).body_contains("first"));
     assert_denied(&call(Frame::send("t", "body")), "WRITE");
-    wait_for("the audit event", LIMIT, || cluster.node(0).output().contains("action denied"));
+    wait_for("the audit event", || cluster.node(0).output().contains("action denied"));
 }
 
 #[test]

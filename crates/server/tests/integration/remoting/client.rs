@@ -2,11 +2,10 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
 
 pub use duolog_rocketmq::testing::{Frame, SUCCESS};
 
-pub const LIMIT: Duration = Duration::from_secs(30);
+use crate::common::LIMIT;
 
 pub struct Client {
     pub socket: TcpStream,

@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 
 use serde_json::json;
 
-use super::client::{Client, Frame, LIMIT, SUCCESS};
+use super::client::{Client, Frame, SUCCESS};
 use super::setup::{broker, send_first, start};
 use crate::cli::Commands;
 use crate::common::{Cluster, Layout, wait_for, wait_for_some};
@@ -54,12 +54,12 @@ fn ports_of_an_added_broker_group_open_once_they_are_free() {
     let address = node.remoting_address(2);
     let occupant = TcpListener::bind(&address).unwrap();
     commands.run(&["cluster", "alter", "--broker-groups", "3", "--yes"]);
-    wait_for("the error", LIMIT, || node.output().contains(&format!("cannot listen on {address}")));
+    wait_for("the error", || node.output().contains(&format!("cannot listen on {address}")));
     send_first(&mut broker(&cluster, 0));
 
     drop(occupant);
     // A connection to the main port proves nothing: a process that another test forks keeps the occupant until its exec.
-    wait_for("the ports", LIMIT, || TcpStream::connect(node.vip_address(2)).is_ok());
+    wait_for("the ports", || TcpStream::connect(node.vip_address(2)).is_ok());
     commands.run(&["topic", "create", "u", "--partitions", "2"]);
     assert_eq!(Client::connect(&node.vip_address(2)).call(Frame::send("u", "added")).code, SUCCESS);
     assert!(Client::connect(&address).call(Frame::pull("g", "u", 0)).body_contains("added"));
@@ -109,13 +109,13 @@ fn one_way_sends_get_no_response_and_outlive_their_connection() {
     };
     let mut client = broker(&cluster, 0);
     client.write(Frame::send("t", "one-way").one_way());
-    wait_for("the one-way send", LIMIT, || is_stored("2"));
+    wait_for("the one-way send", || is_stored("2"));
     assert_eq!(client.call(Frame::route("t")).code, SUCCESS);
     for _ in 0..500 {
         client.write(Frame::send("t", "one-way").one_way());
     }
     drop(client);
-    wait_for("the sends before the close", LIMIT, || is_stored("502"));
+    wait_for("the sends before the close", || is_stored("502"));
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn held_pulls_block_nothing_and_end_with_their_connection() {
     assert_eq!(client.call(Frame::heartbeat("c", "g")).code, SUCCESS);
     assert!(cluster.node(0).metric(POLLS_BYTES) > 0);
     drop(client);
-    wait_for("the end of the pulls", LIMIT, || cluster.node(0).metric(POLLS_BYTES) == 0);
+    wait_for("the end of the pulls", || cluster.node(0).metric(POLLS_BYTES) == 0);
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn shutdown_completes_held_pulls() {
     let mut client = broker(&cluster, 0);
     send_first(&mut client);
     let pull = client.write(Frame::pull("g", "t", 1));
-    wait_for("the pull", LIMIT, || cluster.node(0).metric(POLLS_BYTES) > 0);
+    wait_for("the pull", || cluster.node(0).metric(POLLS_BYTES) > 0);
     assert!(cluster.node_mut(0).terminate().success());
     let response = client.response();
     assert_eq!((response.opaque, response.code), (pull, SERVICE_NOT_AVAILABLE));
@@ -167,7 +167,7 @@ fn every_node_serves_sends_and_pulls() {
     let cluster = start(3);
     for node in 0..3 {
         let (mut client, body) = (broker(&cluster, node), format!("through node {node}"));
-        let sent = wait_for_some("a send", LIMIT, || {
+        let sent = wait_for_some("a send", || {
             Some(client.call(Frame::send("t", &body))).filter(|response| response.code == SUCCESS)
         });
         let address = cluster.node(node).remoting_address(1);

@@ -6,7 +6,7 @@ use duolog_record::{BatchBuilder, Compression};
 use duolog_types::TimestampMs;
 use serde_json::{Value, json};
 
-use super::client::{Client, Frame, LIMIT, SUCCESS};
+use super::client::{Client, Frame, SUCCESS};
 use super::setup::{broker, send_first, start};
 use crate::cli::Commands;
 use crate::common::{Cluster, Layout, wait_for};
@@ -26,7 +26,7 @@ fn start_with_messages() -> (Cluster, Client) {
     for body in ["second", "third"] {
         assert_eq!(client.call(Frame::send("t", body)).code, SUCCESS);
     }
-    wait_for("the first commit", LIMIT, || client.call(commit(0)).code == SUCCESS);
+    wait_for("the first commit", || client.call(commit(0)).code == SUCCESS);
     (cluster, client)
 }
 
@@ -69,7 +69,7 @@ fn new_group_starts_at_zero_in_an_empty_queue() {
     let cluster = start(1);
     let mut client = broker(&cluster, 0);
     let query = Frame::query_offset("g", "t").with("setZeroIfNotFound", true);
-    wait_for("an offset", LIMIT, || client.call(query.clone()).code == SUCCESS);
+    wait_for("an offset", || client.call(query.clone()).code == SUCCESS);
     assert_eq!(client.call(query).fields["offset"], "0");
 }
 
@@ -110,7 +110,7 @@ fn node_that_has_not_caught_up_does_not_confirm_an_unlock() {
     }
     // The other nodes may have created the topic in the meantime.
     cluster.node_mut(0).start();
-    wait_for("the listener", LIMIT, || TcpStream::connect(cluster.node(0).remoting_address(1)).is_ok());
+    wait_for("the listener", || TcpStream::connect(cluster.node(0).remoting_address(1)).is_ok());
     for code in [UNLOCK, LOCK] {
         assert_eq!(broker(&cluster, 0).call(locks(code, "owner", &[0])).code, SERVICE_NOT_AVAILABLE);
     }
@@ -219,6 +219,6 @@ fn oversized_record_is_reported_and_delivered_without_its_body() {
     let large = consumer.call(Frame::pull("g", "t", 4)).messages().remove(0);
     assert_eq!((large.queue_offset, &large.body[..], &*large.properties["__BODY"]), (4, &b" "[..], "oversized"));
     assert!(consumer.call(Frame::pull("g", "t", 5)).body_contains("after"));
-    wait_for("the warning", LIMIT, || cluster.node(0).output().contains(WARNING));
+    wait_for("the warning", || cluster.node(0).output().contains(WARNING));
     assert_eq!(cluster.node(0).output().matches(WARNING).count(), 1);
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::client::{Client, Frame, LIMIT, SUCCESS};
+use super::client::{Client, Frame, SUCCESS};
 use super::setup::send_first;
 use crate::cli::Commands;
 use crate::common::{Cluster, Layout, wait_for};
@@ -49,7 +49,7 @@ fn request_to_one_broker_leaves_the_group_on_the_other() {
     assert_eq!(pulled(brokers), [SUCCESS; 2]);
 
     let commit = || Frame::new(15, &[("consumerGroup", "g"), ("topic", "t"), ("queueId", "0"), ("commitOffset", "1")]);
-    wait_for("the commits", LIMIT, || brokers.iter_mut().all(|broker| broker.call(commit()).code == SUCCESS));
+    wait_for("the commits", || brokers.iter_mut().all(|broker| broker.call(commit()).code == SUCCESS));
     let reset = Frame::new(222, &[("group", "g"), ("topic", "t"), ("timestamp", "0")]);
     assert_eq!(brokers[0].call(reset).code, SUCCESS);
     assert_eq!(committed(brokers, "g"), [Some(0), Some(1)]);

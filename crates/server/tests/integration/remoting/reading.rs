@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::client::{Frame, LIMIT, SUCCESS};
+use super::client::{Frame, SUCCESS};
 use super::setup::{broker, start};
 use crate::common::wait_for;
 
@@ -33,6 +33,6 @@ fn heartbeat_of_the_cpp_client_is_read_and_unreadable_requests_are_reported() {
     }
     assert_eq!(node.metric("duolog_remoting_unreadable_requests_total"), 3);
     broker(&cluster, 0).write(Frame::new(9_998, &[]).one_way());
-    wait_for("the second client's warning", LIMIT, || node.output().contains("code 9998"));
+    wait_for("the second client's warning", || node.output().contains("code 9998"));
     assert_eq!(node.output().matches("cannot read a request").count(), 2);
 }

@@ -1,6 +1,6 @@
 //! The cluster that most tests start with.
 
-use super::client::{Client, Frame, LIMIT, SUCCESS};
+use super::client::{Client, Frame, SUCCESS};
 use crate::cli::Commands;
 use crate::common::{Cluster, Layout, wait_for};
 
@@ -15,7 +15,7 @@ pub fn start_with(nodes: u64, tables: &'static str) -> Cluster {
     Commands::of(&cluster).run(&["topic", "create", "t", "--partitions", "1"]);
     for id in 0..nodes {
         let mut client = broker(&cluster, id);
-        wait_for("the topic on every node", LIMIT, || client.call(Frame::route("t")).code == SUCCESS);
+        wait_for("the topic on every node", || client.call(Frame::route("t")).code == SUCCESS);
     }
     cluster
 }
@@ -26,5 +26,5 @@ pub fn broker(cluster: &Cluster, node: u64) -> Client {
 
 /// Stores the first message, which waits for a leader.
 pub fn send_first(client: &mut Client) {
-    wait_for("the first send", LIMIT, || client.call(Frame::send("t", "first")).code == SUCCESS);
+    wait_for("the first send", || client.call(Frame::send("t", "first")).code == SUCCESS);
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::client::{Client, Frame, LIMIT, SUCCESS};
+use super::client::{Client, Frame, SUCCESS};
 use crate::cli::Commands;
 use crate::common::{Cluster, Layout, wait_for};
 
@@ -32,7 +32,7 @@ fn route(client: &mut Client, topic: &str) -> Value {
 fn topic_request_acts_on_its_broker_only() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 3, tables: "" });
     let [one, two] = &mut [1, 2].map(|group| Client::connect(&cluster.node(0).remoting_address(group)));
-    wait_for("the topic", LIMIT, || two.call(update(1, 1, 6)).code == SUCCESS);
+    wait_for("the topic", || two.call(update(1, 1, 6)).code == SUCCESS);
     assert_eq!(route(one, "t"), json!([["broker-2", 1, 1, 6]]));
     accepted(two, Frame::send("t", "kept"));
     accepted(two, update(1, 1, 4));
@@ -68,12 +68,12 @@ fn topic_request_acts_on_its_broker_only() {
 fn running_group_misses_nothing_in_a_queue_that_is_created_again() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 3, tables: "" });
     let [one, two] = &mut [1, 2].map(|group| Client::connect(&cluster.node(0).remoting_address(group)));
-    wait_for("the topic", LIMIT, || two.call(update(1, 1, 6)).code == SUCCESS);
+    wait_for("the topic", || two.call(update(1, 1, 6)).code == SUCCESS);
     accepted(one, update(1, 1, 6));
     accepted(one, Frame::send("t", "deleted"));
     accepted(one, Frame::new(215, &[("topic", "t")]));
     let commit = Frame::new(15, &[("consumerGroup", "g"), ("topic", "t"), ("queueId", "0"), ("commitOffset", "0")]);
-    wait_for("the commit", LIMIT, || two.call(commit.clone()).code == SUCCESS);
+    wait_for("the commit", || two.call(commit.clone()).code == SUCCESS);
 
     let query = |group: &str| Frame::query_offset(group, "t").with("setZeroIfNotFound", true);
     accepted(one, update(1, 1, 6));

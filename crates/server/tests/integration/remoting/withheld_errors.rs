@@ -3,7 +3,7 @@
 //! A node counts a response after it has queued or withheld it. A response that is not withheld therefore precedes that
 //! of any request that is sent after the count.
 
-use super::client::{Frame, LIMIT, SUCCESS};
+use super::client::{Frame, SUCCESS};
 use super::setup::{broker, start};
 use crate::common::{Cluster, wait_for};
 
@@ -32,11 +32,11 @@ fn error_is_withheld_only_from_the_clients_that_misread_it() {
         assert_eq!(client.call(request.clone()).code, code, "Java 5 gets the error of {request:?}");
         let before = counted(&cluster, code);
         client.write(Frame { sender, ..request });
-        wait_for("the count of the withheld error", LIMIT, || counted(&cluster, code) > before);
+        wait_for("the count of the withheld error", || counted(&cluster, code) > before);
         assert_eq!(client.call(Frame { sender, ..Frame::route("t") }).code, SUCCESS);
     }
     let query = Frame::query_offset("g", "t");
-    wait_for("the coordinator", LIMIT, || client.call(query.clone()).code == QUERY_NOT_FOUND);
+    wait_for("the coordinator", || client.call(query.clone()).code == QUERY_NOT_FOUND);
     assert_eq!(client.call(Frame { sender: JAVA_4, ..query }).code, QUERY_NOT_FOUND);
 }
 
@@ -48,7 +48,7 @@ fn node_without_a_majority_does_not_respond_to_route_requests() {
     for id in [1, 2] {
         cluster.node_mut(id).kill();
     }
-    wait_for("a route request that fails", LIMIT, || {
+    wait_for("a route request that fails", || {
         client.write(Frame::route("t"));
         counted(&cluster, SERVICE_NOT_AVAILABLE) > before
     });
