@@ -1,11 +1,10 @@
 //! Backup of a cluster under load, and restore into a new cluster.
 
 use std::fs;
-use std::sync::atomic::AtomicBool;
 
 use duolog_admin_api::Backup;
 
-use crate::common::{Cluster, Ending, Layout, Node, duolog, produce_until, wait_for};
+use crate::common::{Cluster, Layout, Node, duolog, wait_for};
 
 const TOPIC: &str = "kept";
 const LAYOUT: Layout = Layout { nodes: 3, broker_groups: 2, tables: "[log]\nsegment_size_bytes = 1048576\n" };
@@ -84,15 +83,8 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     ]);
     let before = old.fetch_all(TOPIC);
     assert_eq!(before.len(), 40);
-    let (first, stop) = (old.node(1).back_up(&[]), AtomicBool::new(false));
-    let backup = std::thread::scope(|scope| {
-        let load = scope.spawn(|| produce_until(&old, TOPIC, &stop));
-        let ending = Ending(&stop);
-        let backup = old.node(1).back_up(&[]);
-        drop(ending);
-        assert!(!load.join().expect("the load ends").is_empty());
-        backup
-    });
+    let first = old.node(1).back_up(&[]);
+    let (backup, _) = old.under_load(TOPIC, || old.node(1).back_up(&[]));
     // The second backup does not need the first. The first address is unreachable, so the command tries the next.
     succeeds(&["backup", "delete", &first.id, "--yes", "-b", &format!("127.0.0.1:1,{address}")]);
     is_rejected(

@@ -3,9 +3,8 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::AtomicBool;
 
-use crate::common::{Cluster, Ending, Layout, duolog, produce_until, wait_for};
+use crate::common::{Cluster, Layout, duolog, wait_for};
 
 const ONE: Layout = Layout { nodes: 1, broker_groups: 2, tables: "" };
 
@@ -154,16 +153,10 @@ fn a_node_that_lost_its_disk_refills() {
     cluster.node_mut(2).kill();
     fs::remove_dir_all(cluster.node(2).data()).expect("the directory of a node that is down");
     cluster.node_mut(2).start();
-    let (stop, cluster_ref) = (AtomicBool::new(false), &cluster);
-    let acknowledged = std::thread::scope(|scope| {
-        let load = scope.spawn(|| produce_until(cluster_ref, TOPIC, &stop));
-        let ending = Ending(&stop);
-        wait_for("the node is ready", || cluster_ref.node(2).is_healthy());
-        assert_eq!(cluster_ref.node(2).metric("duolog_node_refilling_replicas"), 0);
-        drop(ending);
-        load.join().expect("the load ends")
+    let ((), acknowledged) = cluster.under_load(TOPIC, || {
+        wait_for("the node is ready", || cluster.node(2).is_healthy());
+        assert_eq!(cluster.node(2).metric("duolog_node_refilling_replicas"), 0);
     });
-    assert!(acknowledged.len() > 10, "there was hardly any load: {} records", acknowledged.len());
 
     cluster.wait_ready();
     wait_for("the replicas of all broker groups are equal", || {

@@ -1,12 +1,11 @@
 //! Growing, steering, draining and shrinking a cluster with the CLI, with real processes under load.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use duolog_admin_api::Balance;
 
-use crate::common::{Cluster, Ending, Layout, duolog, never_within, produce_until, wait_for, wait_for_some};
+use crate::common::{Cluster, Layout, duolog, never_within, wait_for, wait_for_some};
 use crate::monitoring::commit_offset;
 
 const TOPIC: &str = "load";
@@ -71,17 +70,11 @@ fn a_cluster_grows_is_steered_and_shrinks_under_load() {
     cluster.add_joining(3, 0);
     cluster.node_mut(3).start();
     cluster.wait_ready();
-    let (stop, shared) = (AtomicBool::new(false), &cluster);
-    let acknowledged = std::thread::scope(|scope| {
-        let load = scope.spawn(|| produce_until(shared, TOPIC, &stop));
-        let ending = Ending(&stop);
-        let host = steer(shared);
-        grow(shared, &host);
-        shrink(shared);
-        drop(ending);
-        load.join().expect("the load ends")
+    let ((), acknowledged) = cluster.under_load(TOPIC, || {
+        let host = steer(&cluster);
+        grow(&cluster, &host);
+        shrink(&cluster);
     });
-    assert!(acknowledged.len() > 10, "there was hardly any load: {} records", acknowledged.len());
 
     // The removed node has exited, and its data directory cannot rejoin.
     let says = "node 1 was removed from the cluster";

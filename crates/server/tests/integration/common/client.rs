@@ -202,27 +202,19 @@ impl Client {
     /// Pipelines single-record requests with this value until told to stop. Counts the responses.
     pub fn flood(mut self, topic: &str, value: &str, stop: &AtomicBool, response_count: &AtomicUsize) {
         let mut receiver = self.second();
-        let sent = AtomicUsize::new(0);
-        let done = AtomicBool::new(false);
         std::thread::scope(|scope| {
-            scope.spawn(|| {
-                let mut received = 0;
-                while !done.load(Ordering::Acquire) || received < sent.load(Ordering::Acquire) {
-                    if received == sent.load(Ordering::Acquire) {
-                        std::thread::yield_now();
-                        continue;
-                    }
+            let (sent, unanswered) = std::sync::mpsc::channel::<()>();
+            scope.spawn(move || {
+                for () in unanswered {
                     receiver.receive::<ProduceRequest>(PRODUCE_VERSION).expect("a response to Produce");
-                    received += 1;
                     response_count.fetch_add(1, Ordering::Relaxed);
                 }
             });
             let request = produce_request(topic, value);
             while !stop.load(Ordering::Relaxed) {
                 self.send(PRODUCE_VERSION, &request).expect("the connection stays");
-                sent.fetch_add(1, Ordering::Release);
+                sent.send(()).expect("the responses are received");
             }
-            done.store(true, Ordering::Release);
         });
     }
 

@@ -125,7 +125,7 @@ fn held_pulls_block_nothing_and_end_with_their_connection() {
     send_first(&mut client);
     // More than the limit of other requests.
     for _ in 0..5_000 {
-        client.write(Frame::pull("g", "t", 1));
+        client.write(Frame::pull("g", "t", 1).with("suspendTimeoutMillis", 3_600_000));
     }
     assert_eq!(client.call(Frame::heartbeat("c", "g")).code, SUCCESS);
     assert!(cluster.node(0).metric(POLLS_BYTES) > 0);
