@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::common::*;
 use duolog_commit_log::*;
@@ -165,18 +164,15 @@ fn segment_embedded_in_message_is_not_corruption() {
     }
     let copy = other.file(&segment_files(&other).pop().unwrap());
     let disk = SimDisk::new();
-    let (log, _) = open_with(&disk, small_without_timers()).unwrap();
-    append_and_wait(&log, 0..3, 1);
+    let (log, steps) = open_stepped(&disk, small_without_timers());
+    log.append((0..3).map(|index| entry(index, 1, "flushed", FlushPolicy::Now)).collect(), None).unwrap();
+    log.flush_and_wait().unwrap();
     // Large enough that the next entry starts a segment.
     for (index, body) in [(3, vec![1; 5_000]), (4, copy.clone())] {
         log.append(vec![entry(index, 1, body, FlushPolicy::WithinMs(60_000))], None).unwrap();
     }
-    let holder =
-        || segment_files(&disk).into_iter().find(|path| disk.file(path).windows(64).any(|at| *at == copy[..64]));
-    let path = (0..5_000).find_map(|_| {
-        std::thread::sleep(Duration::from_millis(2));
-        holder()
-    });
+    write_all(&steps);
+    let path = segment_files(&disk).into_iter().find(|path| disk.file(path).windows(64).any(|at| *at == copy[..64]));
     disk.kill();
     let path = path.expect("it is written");
     assert_eq!(segment_files(&disk).last(), Some(&path));

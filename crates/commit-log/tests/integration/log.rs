@@ -115,10 +115,7 @@ fn written_does_not_wait_for_in_flight_flush() {
 
 #[test]
 fn replacement_of_flushed_entry_starts_unflushed() {
-    let (sender, receiver) = mpsc::channel();
-    let driver = LogDriver::Steps(Arc::new(move |steps| sender.send(steps).unwrap()));
-    let (log, _) = open_with(&SimDisk::new(), LogOptions { driver, ..quiet() }).unwrap();
-    let steps = receiver.recv().unwrap();
+    let (log, steps) = open_stepped(&SimDisk::new(), quiet());
     let append = |indexes: std::ops::Range<u64>, term| {
         log.append(indexes.map(|index| entry(index, term, "x", FlushPolicy::Now)).collect(), None).unwrap();
     };
@@ -189,7 +186,7 @@ fn thread_panic_fails_log() {
         append_and_wait(&log, 0..3, 1);
         hook.is_armed.store(true, Ordering::SeqCst);
         log.append(vec![entry(3, 1, "x", FlushPolicy::Now)], None).unwrap();
-        let failure = receiver.recv_timeout(Duration::from_secs(30)).expect("the observer is notified");
+        let failure = receiver.recv().expect("the observer is notified");
         assert!(failure.contains("panicked"), "{failure}");
         assert!(log.append(vec![entry(4, 1, "x", FlushPolicy::Now)], None).is_err());
         assert!(log.close().is_err());
@@ -324,10 +321,10 @@ fn repeated_restarts_leave_few_segments() {
     log.flush_and_wait().unwrap();
     for _ in 0..20 {
         disk.kill();
-        let (log, recovered) = open(&disk);
-        assert_eq!((recovered.last, log.vote()), (Some((Term(1), LogIndex(9))), Some("vote".into())));
-        // Stay idle long enough for a mark record.
-        std::thread::sleep(Duration::from_millis(2));
+        let (log, steps) = open_stepped(&disk, LogOptions { idle_mark_after_ms: 0, ..small() });
+        assert_eq!((log.last(), log.vote()), (Some((Term(1), LogIndex(9))), Some("vote".into())));
+        // A mark record is due at once.
+        write_all(&steps);
     }
     assert!(segment_files(&disk).len() <= 3, "{:?}", segment_files(&disk));
     let (log, _) = open(&disk);

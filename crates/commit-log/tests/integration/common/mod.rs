@@ -47,6 +47,19 @@ pub fn open(disk: &SimDisk) -> (CommitLog, Recovered) {
     open_with(disk, small()).expect("the log opens")
 }
 
+/// A log without threads. It writes and flushes only in its steps, and in the calls that wait for a flush.
+pub fn open_stepped(disk: &SimDisk, options: LogOptions) -> (CommitLog, LogSteps) {
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let driver = LogDriver::Steps(Arc::new(move |steps| sender.send(steps).unwrap()));
+    let (log, _) = open_with(disk, LogOptions { driver, ..options }).expect("the log opens");
+    (log, receiver.recv().unwrap())
+}
+
+/// Writes all that is queued, and flushes nothing.
+pub fn write_all(steps: &LogSteps) {
+    while steps.write() == Step::Done {}
+}
+
 pub fn entry(index: u64, term: u64, body: impl Into<Bytes>, flush: FlushPolicy) -> LogEntry {
     LogEntry { index: LogIndex(index), term: Term(term), kind: (index % 7) as u8, flush, body: body.into() }
 }
