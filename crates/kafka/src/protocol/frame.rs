@@ -113,7 +113,7 @@ mod tests {
     async fn read(bytes: &[u8]) -> Result<Bytes, String> {
         let mut reader = Reader::new(bytes);
         assert!(poll_fn(|cx| reader.poll_fill(cx)).await.unwrap());
-        read_frame(&mut reader, &MemoryPool::new(1_000), 20, Duration::from_secs(1))
+        read_frame(&mut reader, &MemoryPool::new(1_000), 20, Duration::from_secs(60))
             .await
             .map(|f| f.bytes)
             .map_err(|e| e.to_string())

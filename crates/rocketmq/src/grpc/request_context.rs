@@ -204,8 +204,8 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn earlier_client_deadline_wins() {
+    #[tokio::test(start_paused = true)]
+    async fn earlier_client_deadline_wins() {
         let mut metadata = MetadataMap::new();
         metadata.insert(TIMEOUT, "2S".parse().unwrap());
         let context = RequestContext::of(metadata);
