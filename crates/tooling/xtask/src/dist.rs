@@ -107,19 +107,14 @@ fn add_crate_licences(to: &Path) -> Result<()> {
     output(command.arg(to.join("crates.txt"))).map(drop)
 }
 
-/// Compiles cargo-about into the cache, once.
 fn cargo_about() -> Result<PathBuf> {
-    let prefix = build::cache_dir()?.join(format!("cargo-about-{CARGO_ABOUT_VERSION}"));
-    let program = prefix.join("bin/cargo-about");
-    if !program.exists() {
-        let mut command = build::cargo_command(&["install", "cargo-about", "--version", CARGO_ABOUT_VERSION]);
-        command.env_remove("CARGO_TARGET_DIR").args(["--locked", "--features=cli", "--debug", "--root"]).arg(&prefix);
-        // Only the comparison of texts is worth optimizing.
-        let profile =
-            ["debug=false", "debug-assertions=false", "package.spdx.opt-level=2", "package.regex-automata.opt-level=1"];
-        output(command.args(profile.map(|key| format!("--config=profile.dev.{key}"))))?;
-    }
-    Ok(program)
+    // Only the comparison of texts is worth optimizing.
+    let options = [
+        "--features=cli",
+        "--config=profile.dev.package.spdx.opt-level=2",
+        "--config=profile.dev.package.regex-automata.opt-level=1",
+    ];
+    tools::compile("cargo-about", CARGO_ABOUT_VERSION, &options)
 }
 
 /// Copies the licences of a library that micromamba has installed.

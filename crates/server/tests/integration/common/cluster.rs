@@ -17,6 +17,8 @@ pub struct Layout {
 
 pub struct Cluster {
     nodes: Vec<Node>,
+    /// The members may still call their ports, so no other test may get them.
+    former: Vec<Node>,
     layout: Layout,
     dir: TempDir,
 }
@@ -25,7 +27,7 @@ impl Cluster {
     /// Nodes 0.. of the layout, all of them down.
     pub fn down(layout: Layout) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let mut cluster = Self { nodes: Vec::new(), layout, dir };
+        let mut cluster = Self { nodes: Vec::new(), former: Vec::new(), layout, dir };
         cluster.create(&Vec::from_iter(0..cluster.layout.nodes), &[]);
         cluster
     }
@@ -70,7 +72,7 @@ impl Cluster {
         for id in ids {
             assert!(self.node_mut(*id).terminate().success());
         }
-        self.nodes.retain(|node| !ids.contains(&node.id));
+        self.former.extend(self.nodes.extract_if(.., |node| ids.contains(&node.id)));
         self.create(ids, &Vec::from_iter(self.nodes.iter().map(|node| node.id)));
     }
 

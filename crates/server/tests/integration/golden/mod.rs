@@ -12,7 +12,6 @@ mod contents;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Once;
 
 use duolog_types::FeatureLevel;
 use flate2::Compression;
@@ -87,13 +86,15 @@ fn backup_ids(bucket: &Path) -> [String; 2] {
 
 /// Each level with its unpacked archive.
 fn levels() -> impl Iterator<Item = (u8, TempDir)> {
-    static WRITTEN: Once = Once::new();
     let (highest, path) = (FeatureLevel::LATEST.0, |level| PathBuf::from(format!("tests/golden/level-{level}.tar.gz")));
-    WRITTEN.call_once(|| {
-        if std::env::var_os("WRITE_GOLDEN").is_some() && !path(highest).exists() {
+    if std::env::var_os("WRITE_GOLDEN").is_some() {
+        // The first test writes the archive, and the others wait for it.
+        let directory = fs::File::open("tests/golden").unwrap();
+        directory.lock().unwrap();
+        if !path(highest).exists() {
             fs::write(path(highest), write_archive()).unwrap();
         }
-    });
+    }
     (1..=highest).map(move |level| {
         println!("level {level}");
         let archive =

@@ -94,8 +94,15 @@ pub fn cargo_output(arguments: &[&str]) -> Result<String> {
 }
 
 pub fn cargo_command(arguments: &[&str]) -> Command {
-    let mut command = command(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.args(arguments).current_dir(root()).env("CARGO_TARGET_DIR", target_dir());
+    let mut command = build_command(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.args(arguments);
+    command
+}
+
+/// The command of cargo, or of a program that runs it, in the repository.
+pub fn build_command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = command(program);
+    command.current_dir(root()).env("CARGO_TARGET_DIR", target_dir());
     if env::var_os("MALLOC_CONF").is_none() {
         // With huge pages in its allocator (jemalloc), rustc needs about 7 % less CPU.
         command.env("MALLOC_CONF", "thp:always,metadata_thp:always");

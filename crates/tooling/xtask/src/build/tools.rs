@@ -43,6 +43,19 @@ pub fn program(name: &str, version: &str) -> Result<PathBuf> {
         .with_context(|| format!("{name} is missing: install version {version}, or micromamba, which downloads it"))
 }
 
+/// Compiles the program of a crate into the cache, once and without optimization. `options` are those of `cargo install`.
+pub fn compile(name: &str, version: &str, options: &[&str]) -> Result<PathBuf> {
+    let prefix = super::cache_dir()?.join(format!("{name}-{version}-compiled"));
+    let program = prefix.join("bin").join(name);
+    if !program.exists() {
+        eprintln!("compiling {name} {version} into {}", prefix.display());
+        let mut command = super::cargo_command(&["install", name, "--version", version, "--locked", "--debug"]);
+        command.args(["--config=profile.dev.debug=false", "--config=profile.dev.debug-assertions=false"]);
+        super::output(command.env_remove("CARGO_TARGET_DIR").args(options).arg("--root").arg(&prefix))?;
+    }
+    Ok(program)
+}
+
 /// Installs a package of conda-forge into `prefix`, if micromamba is installed. Returns whether the package is there.
 ///
 /// After an interruption, micromamba reuses the files that it has downloaded.
