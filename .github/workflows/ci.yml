@@ -17,6 +17,11 @@ jobs:
       - uses: actions/checkout@v5
         with: { persist-credentials: false }
       - uses: ./.github/actions/setup
+      # The compiled dependencies, and the programs and the RocksDB that xtask downloads.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          cache-directories: ~/.cache/duolog
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: .ci/run
   site:
     runs-on: ubuntu-24.04
