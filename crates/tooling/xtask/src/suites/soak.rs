@@ -5,7 +5,8 @@ use clap::Parser;
 
 use crate::Options;
 
-const STEPS: [&[&str]; 3] = [
+const STEPS: [&[&str]; 4] = [
+    &["test", "--package", "bench"],
     &["sim", "--release", "--known", "--seeds", "300"],
     &["chaos", "--release", "--duration", "5m"],
     &["fuzz", "--seconds", "60"],

@@ -44,10 +44,11 @@ pub fn run(options: &Options) -> Result<()> {
     build::run(command.arg("--").args(options.rest.iter().filter(|argument| !is_uncaptured(argument))))
 }
 
-/// The options of cargo that select the packages in these directories, or all packages.
+/// The options of cargo that select the packages in these directories, or the default ones.
 fn selection(dirs: &[String]) -> Result<Vec<String>> {
     if dirs.is_empty() {
-        return Ok(vec!["--workspace".to_owned()]);
+        // `soak` tests the benchmark driver.
+        return Ok(vec!["--workspace".to_owned(), "--exclude=duolog-bench".to_owned()]);
     }
     let metadata = metadata::load_members()?;
     let mut options = vec![format!("--package={}", build::FEATURES_PACKAGE)];
