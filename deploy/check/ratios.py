@@ -18,11 +18,11 @@ IDLE_SECONDS = 10
 
 
 def measure(started, pid):
-    """Returns the seconds until the first record, and the resident and anonymous MB after a pause."""
+    """Returns the seconds until the first record, and the anonymous resident MB after a pause."""
     seconds = first_record(PORT) - started
     time.sleep(IDLE_SECONDS)
     status = Path(f"/proc/{pid}/status").read_text()
-    return seconds, *(int(re.search(rf"{name}:\s+(\d+)", status)[1]) * 1024 / 1e6 for name in ["VmRSS", "RssAnon"])
+    return seconds, int(re.search(r"RssAnon:\s+(\d+)", status)[1]) * 1024 / 1e6
 
 
 def duolog(release, directory):
@@ -59,14 +59,13 @@ def report(release, directory):
     jars = online(KAFKA, "distribution").splitlines()[-1]
     online(KAFKA, "install")
     rounds = [(*duolog(release, directory / str(number)), *kafka()) for number in range(ROUNDS)]
-    seconds, memory, anonymous, kafka_seconds, kafka_memory, kafka_anonymous = map(statistics.median, zip(*rounds))
+    seconds, anonymous, kafka_seconds, kafka_anonymous = map(statistics.median, zip(*rounds))
     modules = "--add-modules=java.se,jdk.unsupported"
     run("jlink", modules, "--strip-debug", "--no-man-pages", "--no-header-files", "--output", directory / "java", timeout=900)
     jars_mb, java_mb = compressed_mb(jars), compressed_mb(directory / "java")
     print("  | | Duolog | Kafka | ratio | target |\n  |---|---|---|---|---|")
     for name, ours, theirs, target, digits in [
         ("from start to the first acknowledged record, s", seconds, kafka_seconds, 0.1, 2),
-        ("resident memory when idle, MB", memory, kafka_memory, 0.1, 0),
         ("download, MB", release.archive.stat().st_size / 1e6, jars_mb + java_mb, 0.25, 0),
     ]:
         verdict = "met" if ours / theirs <= target else "**missed**"

@@ -42,7 +42,7 @@ pub struct Options {
 
 /// Writes the archive and its checksum to `dist/`. Prints and returns the archive's path.
 pub fn archive(options: &Options) -> Result<PathBuf> {
-    tools::ensure(&[tools::PATCHELF, tools::VALGRIND])?;
+    tools::ensure(&[tools::PATCHELF])?;
     let name = format!("duolog-{}-linux-{}", env!("CARGO_PKG_VERSION"), env::consts::ARCH);
     let dist = build::root().join("dist");
     let (prefix, archive) = (dist.join(&name), format!("{name}.tar.gz"));
@@ -57,8 +57,6 @@ pub fn archive(options: &Options) -> Result<PathBuf> {
         // It writes the console's licences.
         build::console::bundle()?;
     }
-    // `.cargo/link-dist.sh` links it statically.
-    add_licences(&build::rocksdb::download_dir()?.join("lib/librocksdb.a"), &prefix.join(DOC_DIR).join("licences"))?;
     add_crate_licences(&prefix.join(DOC_DIR).join("licences"))?;
     for program in PROGRAMS {
         verify(&prefix.join("bin").join(program), &prefix)?;

@@ -30,8 +30,6 @@ pub const NODE: Tool = Tool { name: "Node.js 18 or newer", packages: ["nodejs"; 
 pub const NPM: Tool = Tool { name: "npm", packages: ["npm"; 3], is_installed: || is_on_path("npm") };
 pub const PATCHELF: Tool =
     Tool { name: "patchelf", packages: ["patchelf"; 3], is_installed: || is_on_path("patchelf") };
-pub const VALGRIND: Tool =
-    Tool { name: "valgrind", packages: ["valgrind"; 3], is_installed: || is_on_path("valgrind") };
 
 /// The program of the conda-forge package `name` in this version, or else the one on the PATH.
 pub fn program(name: &str, version: &str) -> Result<PathBuf> {

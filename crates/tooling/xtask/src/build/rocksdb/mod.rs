@@ -47,7 +47,7 @@ fn unset_inherited_library_dir() {
 }
 
 /// Where conda-forge's package is, if it was downloaded.
-pub fn download_dir() -> Result<PathBuf> {
+fn download_dir() -> Result<PathBuf> {
     Ok(build::cache_dir()?.join(format!("rocksdb-{}", version()?)))
 }
 
