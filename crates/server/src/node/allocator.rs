@@ -24,8 +24,7 @@ struct Counting<A>(A);
 
 fn count() {
     let uncounted = (UNCOUNTED.get() + 1) % COUNT_STEP;
-    // Unlike `set`, this is inlined at level "s".
-    UNCOUNTED.with(|cell| cell.set(uncounted));
+    UNCOUNTED.set(uncounted);
     if uncounted == 0 {
         TOTAL.fetch_add(u64::from(COUNT_STEP), Ordering::Relaxed);
     }
