@@ -9,10 +9,9 @@
 //! its range that is live. So files may overlap, as they do after a crash or a snapshot, and any of them can serve a read. The log
 //! does not know which batches are live. Its caller does.
 
-use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use duolog_types::LogIndex;
 use parking_lot::Mutex;
@@ -22,6 +21,7 @@ use crate::error::LogError;
 use crate::files::archive::{self, Archive};
 use crate::files::pack::{self, Pack};
 use crate::files::segment::parse_range_name;
+use crate::loaded::LoadedFiles;
 use crate::report::{SegmentInfo, SegmentRole};
 
 #[derive(Default)]
@@ -30,11 +30,9 @@ pub(crate) struct ColdFiles {
     pub(crate) files: Vec<Arc<ColdFile>>,
     /// Rises with each new file. A reader that has missed a batch retries if it rose meanwhile.
     pub(crate) generation: u64,
-    pub(crate) loaded: Arc<Mutex<Loaded>>,
+    /// Their sizes are bytes in memory.
+    pub(crate) loaded: Arc<Mutex<LoadedFiles<ColdFile>>>,
 }
-
-/// The loaded files and their bytes in memory, most recently used last.
-type Loaded = VecDeque<(Weak<ColdFile>, usize)>;
 
 pub(crate) struct ColdFile {
     pub(crate) path: PathBuf,

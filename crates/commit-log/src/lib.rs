@@ -19,6 +19,7 @@ mod disk;
 mod entry;
 mod error;
 mod files;
+mod loaded;
 mod log;
 mod recovery;
 mod report;

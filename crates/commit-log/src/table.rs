@@ -5,8 +5,7 @@
 //! writer starts a new segment at a gap. Only a segment that recovery wrote may hold several runs, each with its own
 //! slot.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use duolog_types::{LogIndex, Term};
 use parking_lot::Mutex;
@@ -16,20 +15,19 @@ use crate::error::LogError;
 use crate::files::format::{Invalid, record_bytes};
 use crate::files::index_file::{Row, SegmentSummary};
 use crate::files::segment::{Rows, Segment, corrupt};
+use crate::loaded::LoadedFiles;
 use crate::report::{SegmentInfo, SegmentRole};
 
 /// The maximum number of files that stay open with their rows loaded.
 const LOADED_FILES_MAX: usize = 32;
 /// Rows of all loaded files together, 24 bytes each: a segment of small entries has millions.
 const LOADED_ROWS_MAX: u64 = 4 << 20;
-/// This many files always stay loaded, so that a few readers of old entries do not evict each other's rows.
-const LOADED_FILES_MIN: usize = 4;
 
 #[derive(Default)]
 pub(crate) struct SegmentTable {
     slots: Vec<Slot>,
-    /// The loaded files and their row counts, most recently used last.
-    loaded: Mutex<VecDeque<(Weak<Segment>, u64)>>,
+    /// The loaded files and their row counts.
+    loaded: Mutex<LoadedFiles<Segment>>,
 }
 
 pub(crate) struct Slot {
@@ -200,19 +198,8 @@ impl SegmentTable {
     /// Records a use of a file's rows, and evicts the least recently used files beyond the limits.
     pub(crate) fn loaded(&self, segment: &Arc<Segment>, rows: u64) {
         let mut loaded = self.loaded.lock();
-        if let Some(at) = loaded.iter().rposition(|(known, _)| known.as_ptr() == Arc::as_ptr(segment)) {
-            let used = loaded.remove(at);
-            loaded.extend(used);
-            return;
-        }
-        loaded.push_back((Arc::downgrade(segment), rows));
-        let mut all: u64 = loaded.iter().map(|(_, rows)| rows).sum();
-        while loaded.len() > LOADED_FILES_MAX || (loaded.len() > LOADED_FILES_MIN && all > LOADED_ROWS_MAX) {
-            let Some((oldest, rows)) = loaded.pop_front() else { return };
-            all -= rows;
-            if let Some(oldest) = oldest.upgrade() {
-                oldest.unload();
-            }
+        for oldest in loaded.touch(segment, rows, LOADED_FILES_MAX, LOADED_ROWS_MAX) {
+            oldest.unload();
         }
     }
 
@@ -283,6 +270,7 @@ impl Slot {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::loaded::LOADED_FILES_MIN;
 
     #[test]
     fn old_file_rows_are_evicted_for_new_ones() {

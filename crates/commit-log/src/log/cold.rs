@@ -20,9 +20,7 @@ use crate::report::{SegmentInfo, SegmentRole};
 
 /// Limits of the files that stay open with their indexes in memory.
 const LOADED_FILES_MAX: usize = 64;
-const LOADED_BYTES_MAX: usize = 64 << 20;
-/// This many files always stay loaded, so that a few readers do not evict each other's files.
-const LOADED_FILES_MIN: usize = 4;
+const LOADED_BYTES_MAX: u64 = 64 << 20;
 
 impl CommitLog {
     /// Opens a cold file unless it is open, and closes the least recently used ones beyond the limits.
@@ -40,18 +38,7 @@ impl CommitLog {
             Content::Pack(pack) => pack.memory_bytes(),
         };
         let loaded = self.shared().cold.read().loaded.clone();
-        let mut evicted = Vec::new();
-        {
-            let mut loaded = loaded.lock();
-            loaded.retain(|(known, _)| known.strong_count() > 0 && known.as_ptr() != Arc::as_ptr(file));
-            loaded.push_back((Arc::downgrade(file), bytes));
-            while loaded.len() > LOADED_FILES_MAX
-                || loaded.len() > LOADED_FILES_MIN
-                    && loaded.iter().map(|(_, bytes)| bytes).sum::<usize>() > LOADED_BYTES_MAX
-            {
-                evicted.extend(loaded.pop_front().and_then(|(oldest, _)| oldest.upgrade()));
-            }
-        }
+        let evicted = loaded.lock().touch(file, bytes as u64, LOADED_FILES_MAX, LOADED_BYTES_MAX);
         for oldest in evicted {
             *oldest.content.lock() = None;
         }
