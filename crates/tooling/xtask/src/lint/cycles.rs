@@ -67,7 +67,8 @@ mod tests {
             ("mod tests {\n    use super::super::folder;\n}", 1),
             ("mod tests {\n    use super::folder;\n}", 0),
             ("use super::{Defined, peer};", 0),
-            ("/// See [`super::folder`].", 0),
+            ("/// See [`super::folder`].\nstruct S;", 0),
+            ("fn f() { assert!(super::folder::g()); }", 1),
         ] {
             let sources = [
                 ("mod", "pub use folder::ReExported;\npub struct Defined;"),

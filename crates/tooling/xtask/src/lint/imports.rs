@@ -1,7 +1,10 @@
-//! The imports among the modules of a crate, read from formatted source text. Names that a glob imports are not followed.
+//! The imports among the modules of a crate. Names that a glob imports are not followed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+
+use syn::UseTree;
+use syn::visit_mut::{self, VisitMut};
 
 use super::sources::Source;
 
@@ -18,12 +21,16 @@ pub struct Module<'a> {
 pub struct Modules<'a>(pub BTreeMap<ItemPath<'a>, Module<'a>>);
 
 impl<'a> Modules<'a> {
+    /// # Panics
+    /// A file has a syntax error. The check of the format reports that first.
     pub fn parse(sources: &'a [Source]) -> Self {
         let mut modules = BTreeMap::new();
         for Source { path: file, text } in sources {
             let Some(path) = module_path(file) else { continue };
-            let imports = imports(&path, text);
-            modules.entry(path).or_insert(Module { file, imports: BTreeSet::new() }).imports.extend(imports);
+            let mut syntax = syn::parse_file(text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+            let mut collector = Collector { scope: path.clone(), imports: Vec::new() };
+            collector.visit_file_mut(&mut syntax);
+            modules.entry(path).or_insert(Module { file, imports: BTreeSet::new() }).imports.extend(collector.imports);
         }
         Self(modules)
     }
@@ -50,55 +57,71 @@ fn module_path(file: &Path) -> Option<ItemPath<'_>> {
     Some([directory].into_iter().chain(segments).collect())
 }
 
-fn imports<'a>(module: &[&'a str], text: &'a str) -> Vec<ItemPath<'a>> {
-    let mut scope = module.to_vec();
-    let mut paths = Vec::new();
-    let mut rest = text;
-    for line in text.split_inclusive('\n') {
-        match line.split_whitespace().collect::<Vec<_>>()[..] {
-            [first, ..] if first.starts_with("//") => {}
-            [.., "mod", name, "{"] => scope.push(name),
-            ["}"] if line.starts_with('}') => scope.truncate(module.len()),
-            _ => {
-                for start in path_starts(line) {
-                    expand(scope.clone(), &rest[start..], &mut paths);
-                }
-            }
-        }
-        rest = &rest[line.len()..];
-    }
-    paths
+/// Collects the imports of a file. It changes nothing, but the derive macros already compile syn's mutable visitor.
+struct Collector<'a> {
+    /// The module of the visited item.
+    scope: ItemPath<'a>,
+    imports: Vec<ItemPath<'a>>,
 }
 
-fn path_starts(line: &str) -> Vec<usize> {
-    if let Some((visibility, tree)) = line.split_once("use ")
-        && (visibility.is_empty() || visibility.starts_with("pub"))
-    {
-        return vec![line.len() - tree.len()];
+impl<'a> Collector<'a> {
+    fn add_tree(&mut self, prefix: ItemPath<'a>, tree: &UseTree) {
+        match tree {
+            UseTree::Path(path) => self.add_tree(join(prefix, path.ident.to_string()), &path.tree),
+            UseTree::Name(name) => self.imports.push(join(prefix, name.ident.to_string())),
+            UseTree::Rename(rename) => self.imports.push(join(prefix, rename.ident.to_string())),
+            UseTree::Glob(_) => self.imports.push(prefix),
+            UseTree::Group(group) => group.items.iter().for_each(|tree| self.add_tree(prefix.clone(), tree)),
+        }
     }
-    let starts = line.match_indices("crate::").chain(line.match_indices("super::")).map(|(start, _)| start);
-    starts.filter(|&start| !line[..start].ends_with("::")).collect()
+
+    fn add_path(&mut self, segments: Vec<String>) {
+        if segments.len() > 1 && matches!(segments[0].as_str(), "crate" | "super") {
+            self.imports.push(segments.into_iter().fold(self.scope.clone(), join));
+        }
+    }
+
+    /// syn does not parse the arguments of macros and attributes.
+    fn add_tokens(&mut self, tokens: &str) {
+        for word in tokens.replace(" :: ", "::").split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':') {
+            self.add_path(word.split_terminator("::").map(str::to_owned).collect());
+        }
+    }
 }
 
-/// Adds each path of the tree at the start of `text`, such as `a::{b, c::d}`, and returns the text after the tree.
-fn expand<'a>(mut path: ItemPath<'a>, text: &'a str, paths: &mut Vec<ItemPath<'a>>) -> &'a str {
-    let mut text = text.trim_start();
-    if text.starts_with('{') {
-        while let Some(branch) = text.strip_prefix(['{', ',']) {
-            text = expand(path.clone(), branch, paths).trim_start_matches(|c| c != ',' && c != '}');
-        }
-        return text.strip_prefix('}').unwrap_or(text);
+impl VisitMut for Collector<'_> {
+    fn visit_item_mod_mut(&mut self, item: &mut syn::ItemMod) {
+        self.scope = join(self.scope.clone(), item.ident.to_string());
+        visit_mut::visit_item_mod_mut(self, item);
+        self.scope.pop();
     }
-    let rest = text.trim_start_matches(|c: char| c.is_alphanumeric() || c == '_');
-    match &text[..text.len() - rest.len()] {
+
+    fn visit_item_use_mut(&mut self, item: &mut syn::ItemUse) {
+        self.add_tree(self.scope.clone(), &item.tree);
+    }
+
+    fn visit_path_mut(&mut self, path: &mut syn::Path) {
+        self.add_path(path.segments.iter().map(|segment| segment.ident.to_string()).collect());
+        visit_mut::visit_path_mut(self, path);
+    }
+
+    fn visit_macro_mut(&mut self, call: &mut syn::Macro) {
+        self.add_tokens(&call.tokens.to_string());
+        visit_mut::visit_macro_mut(self, call);
+    }
+
+    fn visit_meta_list_mut(&mut self, list: &mut syn::MetaList) {
+        self.add_tokens(&list.tokens.to_string());
+    }
+}
+
+fn join(mut path: ItemPath<'_>, segment: String) -> ItemPath<'_> {
+    match segment.as_str() {
         "crate" => path.truncate(1),
         "super" => path.truncate(path.len().saturating_sub(1)),
-        "self" | "" => {}
-        segment => path.push(segment),
+        "self" => {}
+        // The lint needs the names until it ends.
+        _ => path.push(segment.leak()),
     }
-    if let Some(rest) = rest.strip_prefix("::") {
-        return expand(path, rest, paths);
-    }
-    paths.push(path);
-    rest
+    path
 }
