@@ -17,7 +17,7 @@ mod supervisor;
 
 pub use config::Config;
 pub use directory::user_dir;
-pub use node::{HttpResponse, Node, isolate, stop_all};
+pub use node::{Node, isolate, stop_all};
 pub use port_block::PortBlock;
 pub use ports::{PortChoice, Ports, address, address_list};
 pub use security::{SUPER_USER, SecurityFiles, client_command};

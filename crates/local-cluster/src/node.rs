@@ -8,6 +8,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use duolog_http_client::{Request, Response, header};
 use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal};
 
@@ -17,7 +18,7 @@ use crate::status::{NodeState, NodeStatus};
 
 const HEALTH_LIMIT: Duration = Duration::from_secs(1);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
-const RESPONSE_BYTES_MAX: u64 = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// A node that is running, paused or down. Dropping it kills the process and keeps the files.
 pub struct Node {
@@ -36,11 +37,6 @@ enum Process {
     Started { child: Child, is_paused: bool },
     /// It has exited, and its owner has not waited for that.
     Exited(ExitStatus),
-}
-
-pub struct HttpResponse {
-    pub status: u16,
-    pub body: String,
 }
 
 impl Node {
@@ -169,12 +165,19 @@ impl Node {
     ///
     /// # Errors
     /// The node is unreachable, or the response is not HTTP, is too large, or is incomplete after `limit`.
-    pub fn get(&self, path: &str, limit: Duration) -> Result<HttpResponse> {
-        let config = ureq::Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
-        let agent = config.timeout_global(Some(limit)).build().new_agent();
-        let mut response = agent.get(format!("http://{}{path}", address(self.ports.http))).call()?;
-        let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).lossy_utf8(true).read_to_string()?;
-        Ok(HttpResponse { status: response.status().as_u16(), body })
+    pub fn get(&self, path: &str, limit: Duration) -> Result<Response> {
+        let address = address(self.ports.http);
+        let request = Request::get(path).header(header::HOST, address.to_string()).body(String::new())?;
+        let send = move || -> Result<Response> {
+            let exchange = async move {
+                let connection = tokio::net::TcpStream::connect(address).await?;
+                duolog_http_client::send(Box::new(connection), request, RESPONSE_BYTES_MAX).await
+            };
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            Ok(runtime.block_on(async move { tokio::time::timeout(limit, exchange).await })??)
+        };
+        // The caller's thread may already run a runtime.
+        std::thread::spawn(send).join().expect("a request does not panic")
     }
 
     /// Whether `GET /health` returns 200 within `limit`, without TLS.

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use duolog_admin_api::{Cluster, Error, ErrorCode, HealthStatus, PREFIX};
-use hyper::Method;
+use duolog_http_client::{Method, Response};
 use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::http::{HttpError, Response, exchange};
+use super::http::{HttpError, exchange};
 use super::{Address, Security};
 
 const BACKOFF: Duration = Duration::from_millis(250);

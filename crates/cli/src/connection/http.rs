@@ -5,24 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use duolog_http_client::{Method, Request, Response, header};
 use duolog_kafka_client::{Address, CleartextError, Login, Security};
 use duolog_security::tls::{ClientFiles, Connector};
-use http_body_util::{BodyExt, Limited};
-use hyper::{Method, Request, header};
-use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, timeout_at};
-use tokio_util::task::AbortOnDropHandle;
 
 /// After this time for connecting, another node is tried.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
-
-/// An HTTP response.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Response {
-    pub(super) status: u16,
-    pub(super) body: String,
-}
 
 /// A request without a response.
 #[derive(Debug, thiserror::Error)]
@@ -71,19 +61,11 @@ pub(super) async fn exchange(
         Ok(Err(error)) => return Err(not_sent(error.to_string())),
         Err(_) => return Err(not_sent("timed out".to_owned())),
     };
-    let round_trip = async {
-        let closed = |error| format!("no HTTP response ({error})");
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(closed)?;
-        let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        let response = sender.send_request(request).await.map_err(closed)?;
-        let status = response.status().as_u16();
-        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| format!("the response is incomplete ({error})"))?;
-        Ok(Response { status, body: String::from_utf8_lossy(&body.to_bytes()).into_owned() })
+    let round_trip = duolog_http_client::send(Box::new(stream), request, RESPONSE_BYTES_MAX);
+    let result = match timeout_at(begin + limit, round_trip).await {
+        Ok(result) => result.map_err(|error| error.to_string()),
+        Err(_) => Err(format!("no response within {:.0} s", limit.as_secs_f64())),
     };
-    let result = timeout_at(begin + limit, round_trip).await;
-    let result = result.unwrap_or_else(|_| Err(format!("no response within {:.0} s", limit.as_secs_f64())));
     result.map_err(|reason| HttpError::NoResponse { address: address.clone(), reason })
 }
 

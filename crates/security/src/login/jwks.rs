@@ -1,5 +1,6 @@
 //! The cached public keys of a token issuer (RFC 7517). The first token loads them.
 
+use std::error::Error;
 use std::fmt;
 use std::fs::File;
 use std::io::Read;
@@ -8,15 +9,17 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+use duolog_http_client::{Connection, Request, Uri, header};
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header};
 use parking_lot::Mutex;
 use serde_json::Value;
-use tokio::time::Instant;
-use ureq::http::Uri;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
 
 use super::LoginError;
+use crate::tls::{ClientFiles, Connector};
 
 /// Older keys are loaded again, so that a withdrawn key stops working.
 const AGE_MAX: Duration = Duration::from_secs(300);
@@ -123,15 +126,20 @@ impl Jwks {
     }
 }
 
-/// Keys of other types or uses are skipped.
-fn load(JwksUrl(url): &JwksUrl) -> Result<Vec<(Jwk, DecodingKey)>, Box<dyn std::error::Error>> {
-    let source: Box<dyn Read> = match url.strip_prefix(FILE) {
-        Some(path) => Box::new(File::open(path)?),
-        None => Box::new(agent().get(url).call()?.into_body().into_reader()),
+/// Blocks. Keys of other types or uses are skipped.
+fn load(JwksUrl(url): &JwksUrl) -> Result<Vec<(Jwk, DecodingKey)>, Box<dyn Error>> {
+    let text = match url.strip_prefix(FILE) {
+        Some(path) => std::io::read_to_string(File::open(path)?.take(BYTES_MAX))?,
+        None => {
+            let (url, runtime) =
+                (url.parse::<Uri>()?, tokio::runtime::Builder::new_current_thread().enable_all().build()?);
+            let text = runtime.block_on(async { timeout(TIMEOUT, download(url)).await });
+            // A name lookup may outlast the timeout.
+            runtime.shutdown_background();
+            text??
+        }
     };
-    let mut bytes = Vec::new();
-    source.take(BYTES_MAX).read_to_end(&mut bytes)?;
-    let set: Value = serde_json::from_slice(&bytes)?;
+    let set: Value = serde_json::from_str(&text)?;
     let usable =
         set["keys"].as_array().ok_or("expected a JSON object with an array \"keys\"")?.iter().filter_map(|key| {
             let jwk: Jwk = serde_json::from_value(key.clone()).ok()?;
@@ -141,24 +149,32 @@ fn load(JwksUrl(url): &JwksUrl) -> Result<Vec<(Jwk, DecodingKey)>, Box<dyn std::
     Ok(usable.collect())
 }
 
-/// An HTTP client that trusts the CAs of the operating system.
-fn agent() -> ureq::Agent {
-    let roots = rustls_native_certs::load_native_certs().certs;
-    let roots: Vec<_> = roots.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
-    let tls = TlsConfig::builder().root_certs(RootCerts::new_with_certs(&roots));
-    let tls = tls.unversioned_rustls_crypto_provider(crate::tls::provider()).build();
-    ureq::Agent::config_builder()
-        .tls_config(tls)
-        .proxy(None)
-        .max_redirects(0)
-        .timeout_global(Some(TIMEOUT))
-        .build()
-        .into()
+/// Trusts the CAs of the operating system.
+async fn download(url: Uri) -> Result<String, Box<dyn Error>> {
+    let (authority, is_tls) = (url.authority().ok_or("the URL has no host")?, url.scheme_str() == Some("https"));
+    let (login, address) = authority.as_str().rsplit_once('@').unwrap_or(("", authority.as_str()));
+    let target = url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
+    let mut request = Request::get(target).header(header::HOST, address).header(header::USER_AGENT, "duolog");
+    if !login.is_empty() {
+        request = request.header(header::AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(login)));
+    }
+    let (host, port) = (authority.host(), url.port_u16().unwrap_or(if is_tls { 443 } else { 80 }));
+    let tcp = TcpStream::connect(format!("{host}:{port}")).await?;
+    let connection: Box<dyn Connection> = match is_tls {
+        true => Box::new(Connector::for_client(&ClientFiles::default(), false)?.connect(host, tcp).await?),
+        false => Box::new(tcp),
+    };
+    let response = duolog_http_client::send(connection, request.body(String::new())?, BYTES_MAX as usize).await?;
+    match response.status {
+        200 => Ok(response.body),
+        status => Err(format!("the response has status {status}").into()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use jsonwebtoken::Algorithm;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
 
@@ -169,6 +185,29 @@ mod tests {
         }
         for url in ["", "keys.json", "file://keys.json", "http://idp.example/k", "http://localhost.example/k"] {
             url.parse::<JwksUrl>().unwrap_err();
+        }
+    }
+
+    #[tokio::test]
+    async fn download_sends_the_whole_url_and_needs_status_200() {
+        for (status, expected) in [(200, Some("{}")), (302, None)] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            let serve = async {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                let mut head = String::new();
+                while !head.ends_with("\r\n\r\n") {
+                    head.push(char::from(stream.read_u8().await.unwrap()));
+                }
+                stream.write_all(format!("HTTP/1.1 {status} x\r\n\r\n{{}}").as_bytes()).await.unwrap();
+                head
+            };
+            let url: Uri = format!("http://a:b@{address}/keys?c=d").parse().unwrap();
+            let (body, head) = tokio::join!(download(url), serve);
+            assert_eq!(body.ok().as_deref(), expected);
+            for part in ["GET /keys?c=d HTTP", &format!("host: {address}"), "Basic YTpi"] {
+                assert!(head.contains(part), "{head}");
+            }
         }
     }
 
