@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_rate_limiter::RateLimiter;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::client::Client;
 use crate::error::{BucketError, ErrorKind};
@@ -39,7 +40,7 @@ pub struct Bucket {
     store: Arc<dyn Store>,
     stats: Arc<Mutex<Stats>>,
     upload_bytes_per_second: u64,
-    next_upload: Arc<Mutex<Option<Instant>>>,
+    uploads: Arc<RateLimiter>,
 }
 
 /// The requests of this process. Each attempt counts.
@@ -73,7 +74,7 @@ impl Bucket {
     /// A bucket on any store. It starts no thread.
     #[must_use]
     pub fn new(url: String, store: Arc<dyn Store>) -> Self {
-        Self { url: url.into(), store, stats: Arc::default(), upload_bytes_per_second: 0, next_upload: Arc::default() }
+        Self { url: url.into(), store, stats: Arc::default(), upload_bytes_per_second: 0, uploads: Arc::default() }
     }
 
     /// Opens a bucket without sending a request. `options` override the cloud's environment variables.
@@ -191,16 +192,9 @@ impl Bucket {
         Ok(found)
     }
 
-    /// Waits until the upload limit has paid for the earlier uploads, and charges this one.
+    /// Waits until the upload limit has paid for the earlier uploads and this one.
     pub(crate) async fn pace_upload(&self, size_bytes: u64) {
-        let Some(cost_us) = (size_bytes * 1_000_000).checked_div(self.upload_bytes_per_second) else { return };
-        let start = {
-            let (mut next, now) = (self.next_upload.lock(), Instant::now());
-            let start = next.map_or(now, |next| next.max(now));
-            *next = Some(start + Duration::from_micros(cost_us));
-            start
-        };
-        sleep_until(start).await;
+        self.uploads.wait(size_bytes, || self.upload_bytes_per_second).await;
     }
 
     pub(crate) fn corrupt(&self, key: &str, evidence: &str) -> BucketError {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_leader::compaction::{Compaction, Plan};
+use duolog_rate_limiter::RateLimiter;
 use duolog_record::RecordBatch;
 use duolog_replication::DiskState;
 use duolog_state::command::{Command, Rewrite};
@@ -98,13 +99,13 @@ async fn compact(
     let Some(now) = replica.clock().confirmed() else { return Ok(()) };
     let plan = disk_read::cold(|| Plan::of(&*replica.tables(), partition, stable_end, now)).await?;
     let Some(plan) = plan.filter(|_| may_rewrite()) else { return Ok(()) };
+    let limiter = RateLimiter::default();
     let mut compaction = Compaction::new(plan, term.number, KEY_MAP_BYTES, RandomState::new());
     let read = |batch: &reader::Batch| -> Result<RecordBatch, Stopped> {
         Ok(read::read(replica, read::BatchRef::of_row(partition, batch))?)
     };
     let counts = &replica.counters.compaction;
     while may_rewrite() && replica.served_term(Instant::now()).await?.number == term.number {
-        let started_at = Instant::now();
         let Some(now) = replica.clock().confirmed() else { break };
         let step = disk_read::cold(|| compaction.step(&*replica.tables(), now, read)).await?;
         counts.read_bytes.inc_by(step.read_bytes);
@@ -115,10 +116,7 @@ async fn compact(
             counts.removed_bytes.inc_by(step.removed_bytes);
             counts.passes.inc_by(u64::from(completes_pass));
         }
-        tokio::time::sleep_until(
-            started_at + Duration::from_secs_f64(step.read_bytes as f64 / bytes_per_second as f64),
-        )
-        .await;
+        limiter.wait(step.read_bytes, || bytes_per_second).await;
         if step.is_last {
             break;
         }

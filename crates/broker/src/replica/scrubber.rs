@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_rate_limiter::RateLimiter;
 use duolog_state::{StateError, TableId};
 use tokio::time::sleep;
 
@@ -34,14 +35,14 @@ pub(crate) async fn verify(replica: Arc<Replica>) {
 }
 
 async fn pass(replica: &Replica) -> Result<(), StateError> {
+    let limiter = RateLimiter::default();
     for table in TableId::ALL {
         let mut from = Some(Vec::new());
         while let Some(row) = from {
             // If a snapshot has replaced the tables, the pass continues on the new ones.
             let (bytes, next) = replica.tables().verify(table, &row, CHUNK_BYTES)?;
             from = next;
-            sleep(Duration::from_secs_f64(bytes as f64 / replica.group().scrub_options().bytes_per_second as f64))
-                .await;
+            limiter.wait(bytes as u64, || replica.group().scrub_options().bytes_per_second).await;
         }
     }
     Ok(())

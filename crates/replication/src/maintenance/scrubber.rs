@@ -132,12 +132,8 @@ impl Scrubber {
             }
             range.start = next;
             // The size of a corrupt entry is unknown.
-            sleep(self.time_for(if corrupt.is_some() { CHUNK_BYTES } else { bytes })).await;
+            self.scrub.pace(if corrupt.is_some() { CHUNK_BYTES } else { bytes }).await;
         }
-    }
-
-    fn time_for(&self, bytes: u64) -> Duration {
-        Duration::from_secs_f64(bytes as f64 / self.scrub.options().bytes_per_second as f64)
     }
 
     /// Verifies a pack at the configured rate. The repair verifies it again, because the cleaner may have replaced it.
@@ -157,7 +153,7 @@ impl Scrubber {
             let Some(bytes) = verified.transpose().map_err(io::Error::other)? else { return Ok(()) };
             if is_paced {
                 self.scrub.counts.verified_bytes.fetch_add(bytes, Ordering::Relaxed);
-                sleep(self.time_for(bytes)).await;
+                self.scrub.pace(bytes).await;
             }
         }
     }

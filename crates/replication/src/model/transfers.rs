@@ -10,81 +10,26 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
+use duolog_rate_limiter::RateLimiter;
 use duolog_types::BrokerGroupId;
 use duolog_types::topology::{ReplicaId, Topology};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
 
 use crate::model::type_config::StoredMembership;
 
-/// A waiting copy checks the rate and the membership this often.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Unused time counts up to this limit, so that reading and sending do not lower the rate.
-const BURST: Duration = Duration::from_millis(20);
-
-/// Limits the rate at which a node sends backlogs, over all its broker groups. Copies are served in the order of their charges.
+/// Limits the rate at which a node sends backlogs, over all its broker groups.
 #[derive(Default)]
 pub(crate) struct Throttle {
     /// Set before the first Raft core runs.
     pub(crate) topology: OnceLock<watch::Receiver<Arc<Topology>>>,
-    bucket: Mutex<Bucket>,
+    limiter: RateLimiter,
 }
 
 impl Throttle {
     fn topology(&self) -> Arc<Topology> {
         self.topology.get().map(|topology| topology.borrow().clone()).unwrap_or_default()
-    }
-
-    /// Waits until `bytes` may be sent, or until the throttle no longer `applies`.
-    async fn wait(&self, bytes: usize, applies: impl Fn() -> bool) {
-        let rate = || self.topology().balancer.throttle_bytes_per_second as f64;
-        let (mut unpaid_bytes, mut needed_bytes) = (bytes, 0.0);
-        while applies() && rate() > 0.0 {
-            let delay = self.bucket.lock().delay(needed_bytes, rate(), Instant::now());
-            match delay {
-                Some(delay) => sleep(delay.clamp(Duration::from_millis(1), RECHECK_INTERVAL)).await,
-                None if unpaid_bytes == 0 => return,
-                None => {
-                    // A copy pays in parts, so a cancelled one leaves no debt to the others.
-                    let part = unpaid_bytes.min((rate() * RECHECK_INTERVAL.as_secs_f64()).ceil() as usize);
-                    unpaid_bytes -= part;
-                    needed_bytes = self.bucket.lock().charge(part, rate(), Instant::now());
-                }
-            }
-        }
-    }
-}
-
-/// A token bucket as two running totals. Rates are in bytes per second, and 0 is unlimited.
-#[derive(Default)]
-struct Bucket {
-    charged_bytes: f64,
-    allowed_bytes: f64,
-    refilled_at: Option<Instant>,
-}
-
-impl Bucket {
-    /// Returns the total that must be allowed before these bytes are sent.
-    fn charge(&mut self, bytes: usize, rate: f64, now: Instant) -> f64 {
-        self.refill(rate, now);
-        self.charged_bytes += bytes as f64;
-        self.charged_bytes
-    }
-
-    /// The time until this total is allowed; `None` if it is.
-    fn delay(&mut self, needed_bytes: f64, rate: f64, now: Instant) -> Option<Duration> {
-        self.refill(rate, now);
-        let missing_bytes = needed_bytes - self.allowed_bytes;
-        (missing_bytes > 0.0).then(|| Duration::from_secs_f64(missing_bytes / rate))
-    }
-
-    fn refill(&mut self, rate: f64, now: Instant) {
-        let elapsed = now - self.refilled_at.replace(now).unwrap_or(now);
-        let added = if rate > 0.0 { rate * elapsed.as_secs_f64() } else { f64::INFINITY };
-        self.allowed_bytes = (self.allowed_bytes + added).min(self.charged_bytes + rate * BURST.as_secs_f64());
     }
 }
 
@@ -173,13 +118,20 @@ impl Pacer {
         let Some(end) = self.transfers.backlog_end(self.target) else { return };
         let bytes: usize = parts.into_iter().filter(|(index, _)| *index < end).map(|(_, bytes)| bytes).sum();
         if bytes > 0 {
-            self.transfers.throttle.wait(bytes, || self.transfers.backlog_end(self.target).is_some()).await;
+            let throttle = &self.transfers.throttle;
+            let rate = || match self.transfers.backlog_end(self.target) {
+                Some(_) => throttle.topology().balancer.throttle_bytes_per_second,
+                None => 0,
+            };
+            throttle.limiter.wait(bytes as u64, rate).await;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use duolog_types::NodeId;
     use duolog_types::topology::{Member, MoveReason};
     use futures_util::FutureExt;
@@ -236,19 +188,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn copies_share_the_rate_in_order() {
-        let (mut bucket, start) = (Bucket::default(), Instant::now());
-        let at = |seconds| start + Duration::from_secs(seconds);
-        bucket.charge(0, 1_000.0, start);
-        let copies = [10_020, 10_000].map(|bytes| bucket.charge(bytes, 1_000.0, at(60)));
-        let mut seconds = |rate, now| copies.map(|copy| bucket.delay(copy, rate, now).map(|delay| delay.as_secs()));
-        assert_eq!(seconds(1_000.0, at(60)), [Some(10), Some(20)], "an idle minute counts as one burst");
-        assert_eq!(seconds(1_000.0, at(70)), [None, Some(10)]);
-        assert_eq!(seconds(2_000.0, at(70)), [None, Some(5)]);
-        assert_eq!(seconds(0.0, at(70)), [None, None]);
-    }
-
     #[tokio::test]
     async fn only_the_backlog_of_a_data_group_is_throttled() {
         let leader = Leader::new();
@@ -278,10 +217,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cancelled_copy_stays_throttled_and_leaves_no_debt() {
+    async fn a_cancelled_copy_stays_throttled() {
         let leader = Leader::new();
         leader.change(|topology| topology.set_target(BrokerGroupId(1), &[NodeId(0)], MoveReason::Cancellation));
         assert_eq!(leader.send(1, 0).now_or_never(), None);
-        assert!(leader.groups[1].throttle.bucket.lock().charged_bytes <= 1.0);
     }
 }

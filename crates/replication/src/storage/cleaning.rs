@@ -1,11 +1,10 @@
 //! The log cleaner's options and status, and the handle through which others control it (`maintenance/cleaner`).
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use duolog_rate_limiter::RateLimiter;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Notify, watch};
-use tokio::time::sleep;
 
 use crate::model::disk_space::{DiskMonitor, DiskState};
 
@@ -70,12 +69,13 @@ pub(crate) struct Cleaner {
     pub(crate) request: Notify,
     /// Why live batches that were missing at startup are not restored yet.
     pub(crate) missing: parking_lot::Mutex<Option<String>>,
+    limiter: RateLimiter,
 }
 
 impl Cleaner {
     pub(crate) fn new(options: CleanerOptions, disk_monitor: Arc<DiskMonitor>, turn: Arc<Mutex<()>>) -> Self {
-        let (files, status, request, missing) = Default::default();
-        Self { options, disk_monitor, turn, files, status, request, missing }
+        let (files, status, request, missing, limiter) = Default::default();
+        Self { options, disk_monitor, turn, files, status, request, missing, limiter }
     }
 
     /// Requests a full cleaning, and returns the number of the request.
@@ -91,8 +91,6 @@ impl Cleaner {
 
     /// Waits for as long as `bytes` take at the configured rate.
     pub(crate) async fn pace(&self, bytes: u64) {
-        if self.options.bytes_per_second > 0 {
-            sleep(Duration::from_secs_f64(bytes as f64 / self.options.bytes_per_second as f64)).await;
-        }
+        self.limiter.wait(bytes, || self.options.bytes_per_second).await;
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use duolog_rate_limiter::RateLimiter;
 use duolog_types::LogIndex;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -53,6 +54,7 @@ pub(crate) struct Scrub {
     options: ScrubOptions,
     /// The replicas of the node, which share the read rate.
     pub(crate) replica_count: AtomicU64,
+    limiter: RateLimiter,
     suspects: mpsc::UnboundedSender<Suspect>,
     pub(crate) queue: Mutex<Option<mpsc::UnboundedReceiver<Suspect>>>,
     pub(crate) counts: ScrubCounts,
@@ -94,6 +96,7 @@ impl Scrub {
         Self {
             options,
             replica_count: AtomicU64::new(1),
+            limiter: RateLimiter::default(),
             suspects,
             queue: Mutex::new(Some(queue)),
             counts,
@@ -106,6 +109,11 @@ impl Scrub {
     pub(crate) fn options(&self) -> ScrubOptions {
         let bytes_per_second = self.options.bytes_per_second.div_ceil(self.replica_count.load(Ordering::Relaxed));
         ScrubOptions { bytes_per_second, ..self.options }
+    }
+
+    /// Waits for as long as `bytes` take at this replica's share of the read rate.
+    pub(crate) async fn pace(&self, bytes: u64) {
+        self.limiter.wait(bytes, || self.options().bytes_per_second).await;
     }
 
     /// Describes the first corruption that is not repaired yet.
