@@ -163,7 +163,7 @@ fn follower_with_full_disk_lags_and_catches_up() {
 #[test]
 fn a_leader_whose_only_follower_is_full_serves_reads_and_acknowledges_nothing() {
     const ASYNC: &str = "async";
-    const SEVERAL_LEASES: Duration = Duration::from_secs(3);
+    const SEVERAL_LEASES: Duration = Duration::from_secs(4);
     let mut cluster = start(3);
     cluster.node(0).client().create_topic(ASYNC, &[("duolog.replication", "async")]);
     assert_eq!(cluster.produce(ASYNC, "before").error_code, 0);

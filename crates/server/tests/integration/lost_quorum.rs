@@ -43,6 +43,7 @@ fn two_lost_disks_of_three_are_rebuilt_from_a_survivor_that_lags() {
     assert!(epoch(&cluster) > old_epoch + 1_000);
     assert_eq!(cluster.fetch_all("t"), ["kept"]);
 
+    wait_for("the new replicas are in sync", || run(&cluster, &["cluster", "health"]).0);
     succeeds(&cluster, &["health"], "only 2 of 3 replicas");
 
     fails_to_start(cluster.node_mut(2), "node 2 was declared lost");

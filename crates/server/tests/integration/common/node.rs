@@ -29,7 +29,7 @@ impl Node {
     pub fn new(dir: &Path, layout: &Layout, id: u64, port_block: PortBlock, members: &[(u64, Ports)]) -> Self {
         let local = local::Node::create(Path::new(BINARY), dir, id, port_block.ports()).expect("a directory");
         let mut base = Config::new("test", &local, members);
-        // An election leaves the outcome of the requests in flight unknown, so only the test may cause one.
+        // A pause beyond the election timeout leaves the outcome of the requests in flight unknown.
         base.set_slow_elections();
         base.merge(json!({
             "broker_groups": layout.broker_groups,
