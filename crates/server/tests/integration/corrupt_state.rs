@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::common::{Cluster, DATA_GROUP, Layout, wait_for};
 
@@ -11,15 +12,16 @@ const RECORDS: usize = 200;
 const SCRUB: &str = "[log]\nscrub_interval_ms = 200\nscrub_bytes_per_second = 100000000\n";
 
 fn cluster_with_records(nodes: u64) -> Cluster {
-    with_records(Layout { nodes, broker_groups: 2, tables: SCRUB })
-}
-
-fn with_records(layout: Layout) -> Cluster {
-    Cluster::with_records(layout, TOPIC, (0..RECORDS).map(|number| format!("record {number}")))
+    let cluster = Cluster::with_records(Layout { nodes, broker_groups: 2, tables: SCRUB }, TOPIC, std::iter::empty());
+    // The first record waits for the leader, and the others are pipelined.
+    assert_eq!(cluster.produce(TOPIC, "0").error_code, 0);
+    let produced = cluster.leader_client(TOPIC).expect("a leader").produce_steadily(TOPIC, 1..RECORDS, Duration::ZERO);
+    assert!(produced.iter().all(|produced| produced.error_code == 0), "{produced:?}");
+    cluster
 }
 
 fn assert_intact(cluster: &Cluster) {
-    assert_eq!(cluster.fetch_all(TOPIC), (0..RECORDS).map(|number| format!("record {number}")).collect::<Vec<_>>());
+    assert_eq!(cluster.fetch_all(TOPIC), (0..RECORDS).map(|number| number.to_string()).collect::<Vec<_>>());
 }
 
 /// Flips a bit at the start of each table file of a broker group on a stopped node.
@@ -72,7 +74,7 @@ fn corrupt_tables_are_copied_from_peer() {
 /// The other node has flushed no tables, and cannot learn what is committed without this one's vote.
 #[test]
 fn tables_are_copied_from_restarted_lagging_peer() {
-    let mut cluster = with_records(Layout { nodes: 3, broker_groups: 2, tables: SCRUB });
+    let mut cluster = cluster_with_records(3);
     // Each start seals a segment, and the system group's segments are not needed.
     cluster.node(0).configure(&format!("{SCRUB}cleaner_interval_ms = 200\n"));
     assert!(cluster.node_mut(0).terminate().success());
