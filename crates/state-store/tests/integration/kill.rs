@@ -4,13 +4,14 @@
 //! Method: a child process applies a sample log with tiny write buffers, so that memtables are flushed all the time. It
 //! is killed with SIGKILL after a while; the parent opens the directory, compares, and starts the next child on it.
 
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use duolog_state::conformance::SampleLog;
-use duolog_state::{AppliedEntry, Machine, MemoryTables, state_hash};
+use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, state_hash};
 use duolog_state_store::{RocksTables, StoreBudget};
+use duolog_types::{LogIndex, Term};
 use tempfile::TempDir;
 
 const SEED: u64 = 77;
@@ -27,26 +28,46 @@ fn next_index(machine: &Machine<RocksTables>) -> usize {
     machine.applied().map_or(0, |applied| applied.index.0 as usize + 1)
 }
 
-/// The child process, which prints one line per run forever.
+fn write_entry(to: &mut impl Write, entry: &AppliedEntry) -> io::Result<()> {
+    let header = [entry.index.0, entry.term.0, u64::from(entry.kind.to_byte()), entry.body.len() as u64];
+    to.write_all(header.map(u64::to_be_bytes).as_flattened())?;
+    to.write_all(&entry.body)
+}
+
+fn read_entry(from: &mut impl Read) -> AppliedEntry {
+    let mut header = [[0_u8; 8]; 4];
+    from.read_exact(header.as_flattened_mut()).unwrap();
+    let [index, term, kind, length] = header.map(u64::from_be_bytes);
+    let mut body = vec![0_u8; length as usize];
+    from.read_exact(&mut body).unwrap();
+    let kind = EntryKind::from_byte(kind as u8).unwrap();
+    AppliedEntry { index: LogIndex(index), term: Term(term), kind, body: body.into() }
+}
+
+/// The child process, which applies its input and prints one line per run forever.
 fn run_child(directory: &Path) -> ! {
     let mut machine = open(directory);
-    let mut log = SampleLog::new(SEED).skip(next_index(&machine));
+    let mut input = io::stdin().lock();
     loop {
-        let run: Vec<AppliedEntry> = log.by_ref().take(5).collect();
+        let run: Vec<AppliedEntry> = (0..5).map(|_| read_entry(&mut input)).collect();
         machine.apply(&run).unwrap();
         println!("applied {}", next_index(&machine));
     }
 }
 
-/// Lets a child apply `runs` runs more, then kills it.
-fn kill_after(directory: &Path, runs: usize) {
+/// Lets a child apply `runs` runs of the rest of `log`, then kills it.
+fn kill_after(directory: &Path, mut log: SampleLog, runs: usize) {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["kill::a_kill_leaves_the_state_of_one_applied_index", "--exact", "--nocapture"])
         .env(DIRECTORY, directory)
+        .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
+    let mut input = child.stdin.take().unwrap();
+    // The thread ends with the pipe.
+    std::thread::spawn(move || log.try_for_each(|entry| write_entry(&mut input, &entry)));
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let applied = lines.map_while(Result::ok).filter(|line| line.contains("applied ")).take(runs).count();
     child.kill().unwrap();
@@ -64,7 +85,7 @@ fn a_kill_leaves_the_state_of_one_applied_index() {
     let (mut positions, mut log) = (Vec::new(), SampleLog::new(SEED));
     let mut replay = Machine::open(MemoryTables::new()).unwrap();
     for kill in 0..KILLS {
-        kill_after(directory.path(), 97 + 61 * (kill % 7));
+        kill_after(directory.path(), log.clone(), 97 + 61 * (kill % 7));
         let machine = open(directory.path());
         let next = next_index(&machine);
         while replay.applied().map_or(0, |applied| applied.index.0 as usize + 1) < next {
