@@ -101,18 +101,6 @@ fn receive(node: &Node, count: usize) -> Vec<DeliveredMessage> {
     received
 }
 
-fn dead_letter(node: &Node, message: &DeliveredMessage) {
-    until("the message is dead-lettered", || {
-        match node.runtime.block_on(node.broker.pop().dead_letter(consumer(), message.receipt)) {
-            Ok(()) => true,
-            // Loading the run and writing to the dead-letter topic have fixed deadlines. Clients retry too.
-            Err(BrokerError::Storage(StorageError::Loading(_))) => false,
-            Err(BrokerError::RequestTimedOut(_)) => false,
-            Err(error) => panic!("offset {}: {error:?}", message.record.offset.0),
-        }
-    });
-}
-
 /// Three runs and a local batch. Each batch has two records, whose tag and key are their timestamp.
 const TIMES: [i64; 14] = [90, 10, 30, 20, 40, 80, 50, 80, 60, 80, 20, 30, 80, 70];
 
@@ -208,7 +196,7 @@ fn pop_starts_redelivers_in_order_and_dead_letters_from_the_bucket() {
         while next < released_end {
             for message in receive(&node, 1) {
                 assert_eq!((message.record.offset.0, message.attempt), (next, if next < released_end { 2 } else { 1 }));
-                dead_letter(&node, &message);
+                node.runtime.block_on(node.broker.pop().dead_letter(consumer(), message.receipt)).unwrap();
                 next += 1;
             }
         }

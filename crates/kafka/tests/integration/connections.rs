@@ -305,23 +305,10 @@ async fn idle_connections_are_closed_and_waiting_ones_are_not() {
     let broker = Rc::new(TestNode::start().with_topic("t", 1));
     let config = KafkaConfig { idle_timeout_ms: 30, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
-    // On a busy machine, a connection may become idle before its first request is read.
-    let start_poll = async {
-        loop {
-            let mut client = server.client().await;
-            client.send(12, &long_poll(0, 600_000)).await;
-            tokio::select! {
-                () = eventually("the request is read", || server.requests(ApiKey::Fetch) > 0) => {}
-                _ = client.is_closed() => {}
-            }
-            if server.requests(ApiKey::Fetch) > 0 {
-                break client;
-            }
-        }
-    };
-    let mut waiting = timeout(Duration::from_secs(30), start_poll).await.expect("the poll waits");
+    let mut waiting = server.client().await;
+    waiting.send(12, &long_poll(0, 600_000)).await;
     assert!(server.client().await.is_closed().await);
-    broker.produce("t", 0, batch("r"));
+    server.client().await.call(9, produce(-1, 0, "r")).await;
     waiting.receive_as::<FetchRequest>(12).await;
     server.stop().await;
 }

@@ -1,10 +1,8 @@
 //! Racks, follower fetching and reassignments, on four nodes of which three have the partitions.
 
 use std::rc::Rc;
-use std::time::{Duration, Instant};
 
 use duolog_simulator::scenario;
-use duolog_test_broker::TIMEOUT;
 use duolog_test_broker::admin::{Drain, TopologyChange, TransferToPreferred};
 use duolog_types::{BrokerGroupId, NodeId};
 use kafka_protocol::ResponseError;
@@ -85,16 +83,13 @@ async fn consumer_is_directed_to_a_follower_in_its_rack_and_back() {
 
     let nearby = || leader.metadata().nodes_in_rack("r1", duolog_types::DEFAULT_LISTENER);
     eventually("the leader has probed the follower", || nearby() == [NodeId(1)]).await;
-    for request in [request("r1", 0), request("r1", 1).with_max_wait_ms(0)] {
-        let fetched = fetch_until(&mut at_leader, request, |data| data.preferred_read_replica.0 >= 0).await;
-        assert_eq!((fetched.preferred_read_replica.0, values(&fetched.records).len()), (1, 0));
+    for (rack, offset, preferred, records) in
+        [("", 0, -1, 1), ("r0", 0, -1, 1), ("r3", 0, -1, 1), ("r1", 0, 1, 0), ("r1", 1, 1, 0)]
+    {
+        let fetched = fetch(&mut at_leader, request(rack, offset)).await;
+        assert_eq!((fetched.preferred_read_replica.0, values(&fetched.records).len()), (preferred, records), "{rack}");
     }
-    for rack in ["", "r0", "r3"] {
-        let fetched = fetch(&mut at_leader, request(rack, 0)).await;
-        assert_eq!((fetched.preferred_read_replica.0, values(&fetched.records).len()), (-1, 1), "{rack}");
-    }
-    let served = fetch_until(&mut at_follower, request("r1", 0), |data| !values(&data.records).is_empty()).await;
-    assert_eq!(values(&served.records), ["a"]);
+    assert_eq!(values(&fetch(&mut at_follower, request("r1", 0)).await.records), ["a"]);
 
     // Only the leader rejects a position.
     for offset in [-1, 9] {

@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 use tokio::time::{Duration, Instant};
 
 use crate::support::names::{name, text};
-use crate::support::{Client, TestNode, TestServer, batch, eventually, share};
+use crate::support::{Client, TestNode, TestServer, batch, share};
 
 async fn alter(client: &mut Client, parts: &[(&str, Option<&str>)], key: &str, value: f64) -> i16 {
     let entity = parts.iter().map(|&(entity_type, name)| {
@@ -101,8 +101,7 @@ async fn produce_over_its_quota_is_stored_and_pauses_the_connection() {
         }
         client.receive_as::<ApiVersionsRequest>(3).await;
         assert!(started_at.elapsed() >= Duration::from_millis(100), "version {version}, acks {acks}");
-        // With acks=0, no response confirms the append.
-        eventually("the batch is appended", || broker.log_end("t", 0) == 1).await;
+        assert_eq!(broker.log_end("t", 0), 1);
         server.stop().await;
     }
 }

@@ -29,7 +29,7 @@ fn placed(nodes: &Nodes) -> BTreeSet<u64> {
 
 /// Four nodes. Node 2 leads the data group, of which node 4 has no replica.
 fn with_spare_node() -> Nodes {
-    let mut nodes = Nodes::start_with(Settings { broker_groups: 2, ..Settings::patient() });
+    let mut nodes = Nodes::start_with(Settings { broker_groups: 2, ..Settings::default() });
     nodes.add_node(4);
     nodes.until_led_by(&[1, 2]);
     nodes
@@ -62,7 +62,7 @@ fn silent_node_is_replaced_and_deletes_its_replica_when_it_returns() {
 
 #[scenario]
 fn removal_without_electable_quorum_is_rejected() {
-    let mut nodes = Nodes::led_by(1, Settings::patient());
+    let mut nodes = Nodes::led_by(1, Settings::default());
     nodes.kill(3);
     nodes.until("it is silent", || nodes.node(1).balance()?.nodes[&NodeId(3)].silent_ms);
     let reply = nodes.change_topology(removal(2, true));
@@ -73,7 +73,7 @@ fn removal_without_electable_quorum_is_rejected() {
 
 #[scenario]
 fn only_voter_is_replaced_by_another_node() {
-    let mut nodes = Nodes::not_started(Settings { broker_groups: 2, ..Settings::patient() });
+    let mut nodes = Nodes::not_started(Settings { broker_groups: 2, ..Settings::default() });
     nodes.listed = vec![1];
     nodes.start_node(1);
     nodes.until_formed();
@@ -154,7 +154,7 @@ fn raft_must_14_a_mark_of_another_term_never_counts() {
 
 #[scenario]
 fn raft_must_14_received_resets_each_term() {
-    let nodes = Nodes::led_by(1, Settings::patient());
+    let nodes = Nodes::led_by(1, Settings::default());
     // A long tail that only the leader has.
     nodes.links.isolate(1);
     let (last, _) = nodes.append_all(1, (0..50).map(|number| format!("lost {number}")));

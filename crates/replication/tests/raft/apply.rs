@@ -10,7 +10,7 @@ use crate::common::{GROUP, Nodes, Settings};
 
 #[scenario]
 fn raft_must_09_apply_waits_for_the_local_flush() {
-    let nodes = Nodes::start_with(Settings::patient());
+    let nodes = Nodes::start();
     let leader = nodes.leader();
     nodes.write_everywhere("before");
     nodes.timing(leader).hold(DiskOperation::Flush);
@@ -43,7 +43,7 @@ fn raft_must_09_apply_waits_for_the_local_flush() {
 /// An earlier flush of the same indexes does not count.
 #[scenario]
 fn raft_must_09_apply_waits_for_flush_of_replaced_tail() {
-    let nodes = Nodes::start_with(Settings::patient());
+    let nodes = Nodes::start();
     let old = nodes.leader();
     let group = nodes.group(old);
     nodes.write_everywhere("before");
@@ -125,7 +125,7 @@ fn a_restart_after_a_crash_does_not_apply_the_whole_log() {
 /// The entries fill several segments.
 #[scenario]
 fn only_followers_evict_large_entries_from_the_page_cache() {
-    let nodes = Nodes::led_by(1, Settings::patient());
+    let nodes = Nodes::led_by(1, Settings::default());
     for _ in 0..12 {
         nodes.outcome(nodes.propose(1, body("large", 200_000), FlushPolicy::Now)).unwrap();
     }

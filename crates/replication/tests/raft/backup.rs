@@ -71,7 +71,7 @@ fn packs_are_reused_by_any_replica_unless_they_are_missing_or_half_dead() {
 
 #[scenario]
 fn frequent_backups_merge_their_small_packs() {
-    let (nodes, mut series) = (Nodes::led_by(1, Settings::patient()), Series::default());
+    let (nodes, mut series) = (Nodes::led_by(1, Settings::default()), Series::default());
     for round in 0..12 {
         nodes.write_everywhere(&format!("round {round}"));
         assert!(series.back_up(&nodes).packs.len() <= 9);

@@ -12,7 +12,7 @@ use crate::common::{GROUP, Nodes, Settings};
 
 #[scenario]
 fn planned_shutdown_transfers_leadership_without_guard() {
-    let mut nodes = Nodes::start_with(Settings::patient());
+    let mut nodes = Nodes::start();
     nodes.write_everywhere("before");
     let leader = nodes.leader();
     let term = nodes.term(leader);
@@ -25,7 +25,7 @@ fn planned_shutdown_transfers_leadership_without_guard() {
     nodes.stop(leader);
     let took = nodes.runtime.block_on(elected).unwrap().duration_since(started_at);
     // Leadership was transferred without an election timeout.
-    let times = Settings::patient().times;
+    let times = Settings::default().times;
     let earliest = Duration::from_millis(times.election_timeout_max_ms + times.election_timeout_min_ms);
     assert!(took < earliest, "the next leader came after {took:?}");
     assert_eq!(nodes.term(nodes.leader()), term + 1, "one election");
@@ -79,7 +79,7 @@ fn a_node_leads_nothing_before_it_has_caught_up_in_all_groups() {
 
 /// Nodes with a non-preferred leader, and a flush delay too long to persist a vote in time.
 fn led_by_another() -> (Nodes, Duration) {
-    let settings = Settings::patient();
+    let settings = Settings::default();
     let flush_delay = Duration::from_millis(settings.times.election_timeout_max_ms);
     let nodes = Nodes::led_by(2, settings);
     (nodes, flush_delay)

@@ -85,7 +85,7 @@ fn register(nodes: &Nodes, id: u64) -> mpsc::UnboundedReceiver<Received> {
 
 /// Three nodes that all know the members, and the calls that node 2 receives.
 fn start() -> (Nodes, mpsc::UnboundedReceiver<Received>) {
-    let nodes = Nodes::led_by(1, Settings::patient());
+    let nodes = Nodes::led_by(1, Settings::default());
     let calls = register(&nodes, CALLED.0);
     (nodes, calls)
 }

@@ -12,7 +12,7 @@ const ROUNDS: u64 = 2;
 
 #[scenario]
 fn raft_must_03_isolated_node_does_not_raise_term() {
-    let nodes = Nodes::start_with(Settings::patient());
+    let nodes = Nodes::start();
     let leader = nodes.leader();
     let (cut_off, other) = (nodes.others(leader)[0], nodes.others(leader)[1]);
     nodes.write_everywhere("before");
@@ -34,7 +34,7 @@ fn raft_must_03_isolated_node_does_not_raise_term() {
 /// Responses take longer than the heartbeat interval.
 #[scenario]
 fn idle_leader_survives_high_latency() {
-    let settings = Settings::patient();
+    let settings = Settings::default();
     let (interval_ms, lease_ms) = (settings.times.heartbeat_interval_ms, settings.times.election_timeout_max_ms);
     let mut nodes = Nodes::not_started(settings);
     nodes.links.delay(Duration::from_millis(interval_ms));
@@ -49,7 +49,7 @@ fn idle_leader_survives_high_latency() {
 
 #[scenario]
 fn raft_must_03_node_without_heartbeats_does_not_disrupt_leader() {
-    let nodes = Nodes::start_with(Settings::patient());
+    let nodes = Nodes::start();
     let leader = nodes.leader();
     let (deaf, other) = (nodes.others(leader)[0], nodes.others(leader)[1]);
     nodes.write_everywhere("before");
@@ -61,7 +61,7 @@ fn raft_must_03_node_without_heartbeats_does_not_disrupt_leader() {
     let attempts = || nodes.links.rejected_count(leader, deaf);
     nodes.until_true("it hears nothing", || attempts() >= 10);
     // Wait until it has requested votes: a lease plus an election timeout.
-    let deadline = Instant::now() + Duration::from_millis(6_000);
+    let deadline = Instant::now() + 3 * nodes.lease();
     while Instant::now() < deadline {
         nodes.write("load");
     }

@@ -13,7 +13,7 @@ fn reasons(nodes: &Nodes, id: u64) -> Vec<UnfitReason> {
 
 #[scenario]
 fn leadership_moves_to_a_fit_node_and_returns() {
-    let nodes = Nodes::led_by(1, with_mark(Settings::patient()));
+    let nodes = Nodes::led_by(1, with_mark(Settings::default()));
     leave_free(&nodes, &[2, 1], MARK_BYTES - 1);
     assert_eq!([1, 2, 3].map(|id| reasons(&nodes, id)), [vec![Disk], vec![Disk], vec![]]);
     nodes.until_led_by(&[3]);
@@ -23,7 +23,7 @@ fn leadership_moves_to_a_fit_node_and_returns() {
 
 #[scenario]
 fn unfit_nodes_keep_their_leader() {
-    let nodes = Nodes::led_by(2, with_mark(Settings::patient()));
+    let nodes = Nodes::led_by(2, with_mark(Settings::default()));
     leave_free(&nodes, &[1, 3, 2], MARK_BYTES - 1);
     let elections = nodes.elections();
     nodes.until_true("the balancer has decided", balancer_has_decided(nodes.node(2)));
@@ -41,7 +41,7 @@ fn unfit_nodes_elect_a_leader() {
 
 #[scenario]
 fn a_fit_node_wins_the_election() {
-    let mut nodes = Nodes::led_by(1, with_mark(Settings::patient()));
+    let mut nodes = Nodes::led_by(1, with_mark(Settings::default()));
     leave_free(&nodes, &[2], MARK_BYTES - 1);
     nodes.kill(1);
     assert_eq!(nodes.successor_of(1), 3);

@@ -30,7 +30,7 @@ fn write_records(nodes: &Nodes, text: &str) {
 
 #[scenario]
 fn records_in_the_log_do_not_block_a_deletion_on_full_disks() {
-    let nodes = Nodes::led_by(1, with_mark(Settings::patient()));
+    let nodes = Nodes::led_by(1, with_mark(Settings::default()));
     leave_free(&nodes, &[2, 3, 1], MARK_BYTES / 4);
     drop(nodes.append(1, body("records", RECORDS_BYTES), FlushPolicy::Now));
     nodes.write_everywhere("deletion");
@@ -38,7 +38,7 @@ fn records_in_the_log_do_not_block_a_deletion_on_full_disks() {
 
 #[scenario]
 fn full_follower_gets_a_deletion_without_the_deleted_records() {
-    let settings = Settings { times: Settings::patient().times, ..Settings::small_segments() };
+    let settings = Settings::small_segments();
     let nodes = Nodes::led_by(1, with_mark(settings));
     leave_free(&nodes, &[3], 3 * RECORDS_BYTES as u64);
     nodes.write_everywhere("small");
@@ -65,7 +65,7 @@ fn nodes_start_and_commit_without_a_free_byte() {
 
 #[scenario]
 fn survivor_is_backed_up_without_room_for_its_records() {
-    let mut nodes = Nodes::led_by(1, with_mark(Settings::patient()));
+    let mut nodes = Nodes::led_by(1, with_mark(Settings::default()));
     write_records(&nodes, "records");
     [2, 3].into_iter().for_each(|id| nodes.kill(id));
     leave_free(&nodes, &[1], RECORDS_BYTES as u64 / 2);

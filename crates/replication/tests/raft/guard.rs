@@ -9,7 +9,7 @@ use duolog_types::{FlushPolicy, NodeId};
 
 use crate::common::nodes::PORT;
 use crate::common::nodes::{admin_request, body};
-use crate::common::{GROUP, Nodes, Settings};
+use crate::common::{GROUP, Nodes};
 
 const LATER: FlushPolicy = FlushPolicy::WithinMs(1_000);
 /// Enough pages that a power loss always loses some.
@@ -103,7 +103,7 @@ fn release_two_of_three(wait: Duration) {
 
 #[scenario]
 fn a_guarded_node_is_released_under_load() {
-    let mut nodes = Nodes::start_with(Settings::patient());
+    let mut nodes = Nodes::start();
     nodes.make_leader(1);
     let leader = nodes.leader();
     let (index, _response) = nodes.append(leader, body("exposes", 0), LATER);
@@ -138,28 +138,19 @@ fn kill_9_on_the_same_boot_needs_no_guard() {
 
 #[scenario]
 fn raft_must_13_restarted_node_rejects_votes_for_one_election_timeout() {
-    let mut nodes = Nodes::start_with(Settings::patient());
-    let lease = std::time::Duration::from_millis(Settings::patient().times.election_timeout_max_ms);
+    let mut nodes = Nodes::start();
+    let lease = nodes.lease();
     let leader = nodes.leader();
     nodes.write_everywhere("before");
     let (candidate, restarted) = (nodes.others(leader)[0], nodes.others(leader)[1]);
     nodes.kill(restarted);
     nodes.kill(leader);
-    let mut started = std::time::Instant::now();
+    let started = std::time::Instant::now();
     nodes.start_node(restarted);
     let term = nodes.term(candidate) + 1;
     for ballot in [Ballot::PreVote, Ballot::Vote] {
-        let response = loop {
-            let response =
-                nodes.runtime.block_on(request_vote(nodes.node(candidate), GROUP, NodeId(restarted), term, ballot));
-            if started.elapsed() < lease {
-                break response;
-            }
-            // The machine was too slow for this request.
-            nodes.kill(restarted);
-            started = std::time::Instant::now();
-            nodes.start_node(restarted);
-        };
+        let response =
+            nodes.runtime.block_on(request_vote(nodes.node(candidate), GROUP, NodeId(restarted), term, ballot));
         let rejected = response.expect_err("a lease from before the restart may be valid");
         assert!(rejected.contains("has just started"), "{ballot:?}: {rejected}");
     }
@@ -171,7 +162,7 @@ fn raft_must_13_restarted_node_rejects_votes_for_one_election_timeout() {
 /// The Raft core and the log watcher both see the error, in either order, and the process exits on the first report.
 #[scenario]
 fn io_error_is_recorded_before_node_exits() {
-    let mut nodes = Nodes::start_with(Settings::patient());
+    let mut nodes = Nodes::start();
     nodes.write_everywhere("before");
     let failed = nodes.others(nodes.leader())[0];
     let fatal = nodes.node(failed).fatal();

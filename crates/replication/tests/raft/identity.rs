@@ -32,7 +32,7 @@ fn until_announced(nodes: &Nodes, id: u64) {
 
 #[scenario]
 fn rpc_with_wrong_identity_is_rejected() {
-    let nodes = Nodes::led_by(1, Settings::patient());
+    let nodes = Nodes::led_by(1, Settings::default());
     let term = nodes.term(1);
     let wrong: [(&str, &str, &str); 6] = [
         ("duolog-cluster", "another", "belongs to cluster"),
@@ -55,7 +55,7 @@ fn rpc_with_wrong_identity_is_rejected() {
 
 #[scenario]
 fn raft_must_14_wiped_node_votes_only_as_a_new_replica_that_has_caught_up() {
-    let mut nodes = Nodes::led_by(1, Settings::patient());
+    let mut nodes = Nodes::led_by(1, Settings::default());
     let (old_replica, old) = (nodes.group(3).replica_id(), nodes.node(3).own_member().incarnation);
     // Node 3 acknowledges an entry that only the leader has afterwards.
     nodes.kill(2);
@@ -106,7 +106,7 @@ fn wiped_node_waits_for_a_leader_so_that_its_directory_can_return() {
 
 #[scenario]
 fn without_auto_join_an_operator_admits_a_running_node() {
-    let mut nodes = Nodes::led_by(1, Settings::patient());
+    let mut nodes = Nodes::led_by(1, Settings::default());
     let add = |nodes: &Nodes| admin_request(nodes, 2, &AddNode(NodeId(4)));
     assert!(matches!(add(&nodes), Err(AdminError::Rejected(reason)) if reason.contains("has not contacted")));
     (nodes.listed, nodes.join) = (Vec::new(), vec![1]);

@@ -11,7 +11,7 @@ use duolog_simulator::{DiskOperation, scenario};
 use duolog_types::FlushPolicy;
 
 use crate::common::nodes::body;
-use crate::common::{GROUP, Nodes, Settings};
+use crate::common::{GROUP, Nodes};
 
 /// Kills a leader that never wrote an entry that its followers committed. Returns its id, the term and the committed
 /// index.
@@ -33,7 +33,7 @@ fn kill_a_leader_without_its_log(nodes: &mut Nodes) -> (u64, u64, u64) {
 
 #[scenario]
 fn raft_must_01_with_leader_restore_replicas_diverge() {
-    let mut nodes = Nodes::start_with(Settings::patient());
+    let mut nodes = Nodes::start();
     nodes.hooks.configure = Some(|config| config.enable_leader_restore = Some(true));
     nodes.hooks.skip_config_check = true;
     let (leader, term, index) = kill_a_leader_without_its_log(&mut nodes);
@@ -58,7 +58,7 @@ fn raft_must_01_with_leader_restore_replicas_diverge() {
 
 #[scenario]
 fn raft_must_01_a_restarted_leader_does_not_lead_its_old_term() {
-    let mut nodes = Nodes::start_with(Settings::patient());
+    let mut nodes = Nodes::start();
     let (leader, term, index) = kill_a_leader_without_its_log(&mut nodes);
     nodes.start_node(leader);
     let elections = nodes.elections();

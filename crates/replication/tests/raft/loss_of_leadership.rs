@@ -8,7 +8,7 @@ use duolog_state::EntryKind;
 use duolog_types::{FlushPolicy, Term};
 
 use crate::common::nodes::{TIMEOUT, body};
-use crate::common::{GROUP, Nodes, Settings};
+use crate::common::{GROUP, Nodes};
 
 fn proposal(text: &str) -> Proposal {
     Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body: body(text, 0) }
@@ -25,7 +25,7 @@ fn depose(nodes: &Nodes) -> (u64, u64, Vec<crate::common::nodes::ProposalReceive
 
 #[scenario]
 fn raft_must_10_on_loss_of_leadership_waiting_proposals_are_unknown() {
-    let nodes = Nodes::start_with(Settings::patient());
+    let nodes = Nodes::start();
     nodes.write_everywhere("before");
     let (old, new, waiting) = depose(&nodes);
     let lease = nodes.group(old);
@@ -54,7 +54,7 @@ fn raft_must_10_on_loss_of_leadership_waiting_proposals_are_unknown() {
 /// This holds regardless of the command's outcome in the earlier term.
 #[scenario]
 fn command_of_isolated_leader_is_retried_on_next_leader() {
-    let nodes = Nodes::start_with(Settings::patient());
+    let nodes = Nodes::start();
     nodes.write_everywhere("before");
     let old = nodes.leader();
     let before = nodes.group(old).log().last();
@@ -86,7 +86,7 @@ fn raft_must_10_a_proposal_at_a_new_leader_is_retried_until_it_is_confirmed() {
 
 #[scenario]
 fn raft_must_12_proposal_of_stale_term_is_rejected() {
-    let nodes = Nodes::start_with(Settings::patient());
+    let nodes = Nodes::start();
     nodes.make_leader(1);
     let ended = Term(nodes.term(1));
     nodes.make_leader(2);

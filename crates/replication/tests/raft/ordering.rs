@@ -9,7 +9,7 @@ use duolog_simulator::{DiskOperation, scenario};
 use duolog_types::{FlushPolicy, LogIndex, Term};
 
 use crate::common::nodes::body;
-use crate::common::{GROUP, Nodes, Settings};
+use crate::common::{GROUP, Nodes};
 
 struct NoObserver;
 
@@ -34,7 +34,7 @@ fn vote_term(recovered: &Recovered) -> u64 {
 
 #[scenario]
 fn raft_must_02_nothing_commits_before_a_quorum_has_flushed_it() {
-    let nodes = Nodes::start_with(Settings::patient());
+    let nodes = Nodes::start();
     let leader = nodes.leader();
     nodes.write("before");
     // The watermarks may be published just after the response.

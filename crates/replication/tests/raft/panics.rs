@@ -3,9 +3,9 @@
 use duolog_simulator::scenario;
 use duolog_types::{BrokerGroupId, FlushPolicy};
 
+use crate::common::Nodes;
 use crate::common::nodes::body;
 use crate::common::state::{PANIC, PANIC_APPLIED};
-use crate::common::{Nodes, Settings};
 
 #[scenario]
 fn raft_core_panic_stops_node() {
@@ -34,7 +34,7 @@ fn task_panic_stops_node() {
 
 /// No proposal follows the panic, so no later request would reveal the dead thread.
 fn ends_its_node(text: &str) {
-    let nodes = Nodes::start_with(Settings::patient());
+    let nodes = Nodes::start();
     let leader = nodes.leader();
     let fatal = nodes.node(leader).fatal();
     drop(nodes.propose(leader, body(text, 0), FlushPolicy::Now));

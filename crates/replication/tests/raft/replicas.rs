@@ -41,14 +41,10 @@ fn has_files(nodes: &Nodes, id: u64) -> bool {
 
 #[scenario]
 fn first_leaders_are_the_preferred_ones() {
-    let is_won_in_first_term = |_| {
-        let nodes = Nodes::start_with(Settings { broker_groups: 4, ..Settings::patient() });
-        nodes.until_led_by(&[1, 2, 3, 1]);
-        let terms = nodes.node(1).groups().skip(1).map(|group| group.current_leadership().term.0);
-        terms.max() == Some(1)
-    };
-    // On a busy machine, a vote can time out.
-    assert!((0..3).any(is_won_in_first_term));
+    let nodes = Nodes::start_with(Settings { broker_groups: 4, ..Settings::default() });
+    nodes.until_led_by(&[1, 2, 3, 1]);
+    let terms = nodes.node(1).groups().skip(1).map(|group| group.current_leadership().term.0);
+    assert_eq!(terms.max(), Some(1));
 }
 
 #[scenario]

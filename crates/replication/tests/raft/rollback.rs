@@ -84,7 +84,7 @@ fn directory_that_returns_after_a_refill_is_rejected() {
 
 #[scenario]
 fn leader_reveals_a_copy_of_the_current_generation() {
-    let mut nodes = Nodes::led_by(1, Settings::patient());
+    let mut nodes = Nodes::led_by(1, Settings::default());
     let disk = nodes.copy_volume(3).disk;
     // The commit then needs the flush of node 3.
     nodes.kill(2);

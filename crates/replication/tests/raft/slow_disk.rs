@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use duolog_simulator::{DiskOperation, scenario};
+use duolog_simulator::{DiskOperation, assert_elapsed, scenario};
 use duolog_types::{FlushPolicy, LogIndex};
 
 use crate::common::nodes::{TIMEOUT, body};
@@ -13,7 +13,7 @@ const LATER: FlushPolicy = FlushPolicy::WithinMs(1_000);
 
 #[scenario]
 fn raft_must_11_received_marks_come_before_the_flush_and_are_not_limited_in_number() {
-    let nodes = Nodes::start_with(Settings::patient());
+    let nodes = Nodes::start();
     let leader = nodes.leader();
     nodes.write_everywhere("before");
     let term = nodes.term(leader);
@@ -25,7 +25,7 @@ fn raft_must_11_received_marks_come_before_the_flush_and_are_not_limited_in_numb
     let mut responses = Vec::new();
     // Sequential writes, one request each. They far exceed openraft's 64 unacknowledged requests and the election
     // timeout.
-    while rounds < 400 || started.elapsed() < Duration::from_millis(6_000) {
+    while rounds < 400 || started.elapsed() < 3 * nodes.lease() {
         let (index, response) = nodes.append(leader, body("record", 100), LATER);
         nodes.until_received(leader, LogIndex(index.0 + 1));
         responses.push(response);
@@ -42,7 +42,7 @@ fn raft_must_11_received_marks_come_before_the_flush_and_are_not_limited_in_numb
 
 #[scenario]
 fn a_follower_with_a_stalled_disk_still_reports_what_it_has_received() {
-    let nodes = Nodes::led_by(1, Settings::patient());
+    let nodes = Nodes::led_by(1, Settings::default());
     nodes.write_everywhere("before");
     nodes.timing(2).hold(DiskOperation::Flush);
     let (index, response) = nodes.append(1, body(ACKED_WHEN_COMMITTED, 100), FlushPolicy::Now);
@@ -60,7 +60,7 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
     const RECORDS_PER_TICK: u64 = 30;
     const TICK: Duration = Duration::from_millis(10);
     // With 1 MiB segments, each of which is also flushed concurrently.
-    let nodes = Nodes::start_with(Settings::patient());
+    let nodes = Nodes::start();
     // Use the preferred leader, so that leadership does not move under load.
     nodes.make_leader(1);
     nodes.write_everywhere("before");
@@ -69,13 +69,12 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
         nodes.timing(id).slow_down(Duration::from_millis(300));
     }
     let group = nodes.group(1);
+    let first = group.watermarks().borrow().received_next;
     let payload = body("record", 1_024);
     let term = group.leadership().borrow().term;
     let responses = nodes.runtime.block_on(async {
         let started = Instant::now();
         let mut tick = tokio::time::interval(TICK);
-        // Do not catch up after a machine stall, so that the load stays steady.
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut responses = Vec::new();
         while started.elapsed() < LOAD_TIME {
             tick.tick().await;
@@ -87,6 +86,10 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
                 };
                 responses.push(group.propose_as(term, proposal).await.unwrap());
             }
+            // A quorum has the records in its page cache long before any flush ends.
+            let (sent_at, next) = (Instant::now(), first + responses.len() as u64);
+            group.watermarks().wait_for(|marks| marks.received_next >= next).await.unwrap();
+            assert_elapsed(sent_at, Duration::ZERO);
         }
         responses
     });

@@ -6,7 +6,7 @@ use duolog_broker::api::handles::write_deferred;
 use duolog_replication::testing::{Ballot, request_vote};
 use duolog_rocketmq::RocketmqConfig;
 use duolog_rocketmq::proto::*;
-use duolog_simulator::scenario;
+use duolog_simulator::{assert_elapsed, scenario};
 use duolog_test_broker::{DATA_GROUP, eventually};
 use duolog_types::{NodeId, TopicPartition, partition_of_key};
 
@@ -138,7 +138,7 @@ async fn push_consumer_gets_failed_message_after_backoff() {
         let changed = client.change_invisible_duration(request).await.unwrap().into_inner();
         assert_eq!(code(&changed.status), Code::Ok);
         assert_eq!(attempts(&receive_all(&mut client, poll).await.1), [4], "{topic}");
-        assert!(failed_at.elapsed() >= Duration::from_millis(490), "{topic}: {:?}", failed_at.elapsed());
+        assert_elapsed(failed_at, Duration::from_millis(500));
     }
 }
 
@@ -185,7 +185,7 @@ async fn request_without_leader_ends_before_deadline() {
     let started_at = Instant::now();
     let recalled = client.recall_message(RecallMessageRequest { topic: resource("t"), recall_handle }).await;
     assert_eq!(code(&recalled.unwrap().into_inner().status), Code::HaNotAvailable);
-    assert!((100..10_000).contains(&started_at.elapsed().as_millis()), "{:?}", started_at.elapsed());
+    assert!((300..=600).contains(&started_at.elapsed().as_millis()), "{:?}", started_at.elapsed());
 }
 
 #[scenario]
@@ -206,7 +206,7 @@ async fn request_for_known_topic_without_leader_is_retried_until_deadline() {
     let send_time = started_at.elapsed();
     assert_eq!(receive(&mut client, "t", -1, "node-0").await.0, Code::HaNotAvailable);
     for time in [send_time, started_at.elapsed() - send_time] {
-        assert!((300..10_000).contains(&time.as_millis()), "{time:?}");
+        assert!((300..=600).contains(&time.as_millis()), "{time:?}");
     }
     assert_eq!(follower.metrics.forwarded(), 0);
 }

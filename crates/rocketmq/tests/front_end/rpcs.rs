@@ -9,7 +9,7 @@ use crate::support::{
 use duolog_broker::api::GroupId;
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::*;
-use duolog_simulator::scenario;
+use duolog_simulator::{assert_elapsed, scenario};
 use duolog_test_broker::{TIMEOUT, batch, eventually, topic_ref};
 use duolog_types::{Offset, TopicPartition, partition_of_key};
 use tonic::IntoRequest;
@@ -356,16 +356,18 @@ async fn half_and_delayed_messages_have_handles() {
 #[scenario]
 async fn long_poll_waits_and_reports_no_message() {
     let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
-    let (status, messages) = receive(&mut client, receive_request("t", -1, 50)).await;
+    let started_at = Instant::now();
+    let (status, messages) = receive(&mut client, receive_request("t", -1, 5_000)).await;
+    assert_elapsed(started_at, Duration::from_secs(5));
     assert_eq!((status.code(), messages.len()), (Code::MessageNotFound, 0));
     let (mut producer, request) = (client.clone(), receive_request("t", -1, WAIT_MS));
-    let started_at = Instant::now();
     let waiting = tokio::spawn(async move { receive(&mut client, request).await });
     eventually("the poll waits", || node.requests("ReceiveMessage") == 2).await;
+    let sent_at = Instant::now();
     send(&mut producer, vec![message("t", "01A", 0)]).await;
     let (status, messages) = waiting.await.unwrap();
     assert_eq!((status.code(), messages.len()), (Code::Ok, 1));
-    assert!(started_at.elapsed() < Duration::from_millis(WAIT_MS), "it did not wait for the end");
+    assert_elapsed(sent_at, Duration::ZERO);
     node.stop().await;
 }
 

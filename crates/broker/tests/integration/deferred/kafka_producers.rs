@@ -43,21 +43,16 @@ fn each_record_is_visible_once_at_its_delivery_time() {
     let (late, soon) = (after(4_000), after(2_000));
     let sent = records(0, &[("late", Some(late.0)), ("at once", None), ("soon", Some(soon.0)), ("past", Some(5))]);
     assert_eq!(produce(&node, &sent).unwrap().base_offset, Offset(-4), "no client counts up to an offset of a record");
-    // On a slow machine, more than `count` records may be due already.
-    let wait_visible = |count: usize| {
-        let (visible, seen_at) = (values(&node, count), now());
-        let due_count = 2 + usize::from(seen_at >= soon) + usize::from(seen_at >= late);
-        assert!(visible.len() <= due_count, "only {due_count} records are due: {visible:?}");
-        assert_eq!(visible, ["at once", "past", "soon", "late"][..visible.len()]);
-    };
-    wait_visible(2);
+    assert_eq!(values(&node, 2), ["at once", "past"]);
     // A retry after a lost response.
     for _ in 0..3 {
         let again = produce(&node, &sent);
         assert_eq!(again.unwrap().base_offset, Offset(-4));
     }
-    wait_visible(3);
-    wait_visible(4);
+    assert_eq!(values(&node, 3), ["at once", "past", "soon"]);
+    assert!(now() >= soon);
+    assert_eq!(values(&node, 4), ["at once", "past", "soon", "late"]);
+    assert!(now() >= late);
     let node = node.restart_small();
     produce(&node, &sent).unwrap();
     // The producer continues as after any batch.
@@ -72,11 +67,8 @@ fn retried_part_of_split_batch_is_deduplicated() {
     let node = Node::start_with_topic(&[("message.type", "MIXED")]);
     let time = after(500).0;
     let all: Vec<String> = (0..40).map(|number| format!("value {number}")).collect();
-    let mut all: Vec<(&str, Option<i64>)> = all.iter().map(|value| (value.as_str(), Some(time))).collect();
+    let all: Vec<(&str, Option<i64>)> = all.iter().map(|value| (value.as_str(), Some(time))).collect();
     produce(&node, &records(0, &all[..25])).unwrap();
-    // If the remaining records were due on arrival, they could overtake the first ones.
-    let later = after(500).0;
-    all[25..].iter_mut().for_each(|record| record.1 = Some(later));
     // As if the first attempt had failed midway, beyond the per-record deduplication window.
     produce(&node, &records(0, &all)).unwrap();
     let expected: Vec<&str> = all.iter().map(|(value, _)| *value).collect();

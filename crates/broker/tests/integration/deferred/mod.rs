@@ -6,6 +6,8 @@ mod kafka_producers;
 pub mod node;
 mod search;
 
+use std::time::{Duration, Instant};
+
 use std::ops::Range;
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{DeferredHandle, Delivery, Resolution, STORE_TIME_HEADER};
 use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 use duolog_record::{BatchBuilder, RecordHeader};
-use duolog_simulator::{directory_bucket, scenario};
+use duolog_simulator::{assert_elapsed, directory_bucket, scenario};
 use duolog_types::{BrokerGroupId, LogIndex, Offset};
 use node::*;
 
@@ -41,13 +43,10 @@ fn delayed_message_is_visible_only_when_due() {
     let past = node.send_message("past", Delivery::At(after(-5)));
     assert_eq!((past.offset, past.handle), (Some(Offset(1)), None), "a due message is visible at once");
     assert_eq!(node.seen(), seen(&["plain", "past"]));
-    let deliver_at = after(2_000);
-    node.hide("delayed", Delivery::At(deliver_at));
-    while node.fetch(2, 5_000).is_empty() {
-        assert!(now().0 < deliver_at.0 + 20_000, "it was never delivered");
-    }
-    let late_ms = now().0 - deliver_at.0;
-    assert!(late_ms >= 0, "{} ms too early", -late_ms);
+    let started_at = Instant::now();
+    node.hide("delayed", Delivery::At(after(2_000)));
+    assert_eq!(node.fetch(2, 5_000).len(), 1);
+    assert_elapsed(started_at, Duration::from_secs(2));
     assert_eq!(node.seen(), seen(&["plain", "past", "delayed"]));
     // It follows earlier visible records and is timed by when it became visible.
     node.send_message("next", Delivery::Now);
@@ -258,15 +257,12 @@ fn log_retains_deferred_batches_only_while_referenced() {
     assert_first(end, "kept");
 }
 
-/// Lateness is left to the benchmarks, because the test machine may be busy.
 #[scenario]
-fn thousand_delayed_messages_per_second_are_never_early() {
+fn thousand_delayed_messages_per_second_are_on_time() {
     let node = Node::start_with_topic(&[]);
-    let mut begin = after(3_000).0;
+    let begin = after(3_000).0;
     let count = 2_000;
     for chunk in (0..count).collect::<Vec<i64>>().chunks(200) {
-        // On a slow machine, postpone the remaining messages so that they are not yet due when they are sent.
-        begin = begin.max(after(1_000).0 - chunk[0]);
         let delayed = |number: &i64| {
             let time = begin + number;
             (time.to_string(), Delivery::At(duolog_types::TimestampMs(time)))
@@ -281,7 +277,6 @@ fn thousand_delayed_messages_per_second_are_never_early() {
         late_ms.extend(records.iter().map(|record| seen_at - value(record).parse::<i64>().unwrap()));
     }
     late_ms.sort_unstable();
-    let at = |percent: usize| late_ms[(late_ms.len() - 1) * percent / 100];
-    println!("late by {} ms (p50), {} ms (p99), {} ms at most", at(50), at(99), at(100));
-    assert!(at(0) >= 0, "{} ms too early", -at(0));
+    let (earliest, latest) = (late_ms[0], late_ms[late_ms.len() - 1]);
+    assert!(0 <= earliest && latest <= 20, "{earliest} to {latest} ms late");
 }

@@ -20,7 +20,7 @@ use duolog_broker::api::messages::{ConnectionId, DeliveredMessage, Receive};
 use duolog_broker::api::properties::derived_id;
 use duolog_broker::api::{GroupId, OffsetQuery, TopicRef};
 use duolog_record::BatchBuilder;
-use duolog_simulator::{pass, scenario};
+use duolog_simulator::{assert_elapsed, pass, scenario};
 use duolog_types::TimestampMs;
 use futures_util::FutureExt;
 use node::{HOUR_MS, consumer, request, topic, values};
@@ -35,21 +35,16 @@ fn message_is_invisible_until_timeout_or_ack_across_restart() {
     node.send_each(&["a", "b", "c"]);
     let first = node.receive(1, HOUR_MS);
     assert_eq!(values(&first), ["a"]);
-    let short = node.receive(1, 300);
+    let started_at = Instant::now();
+    let short = node.receive(1, 3_000);
     assert_eq!((values(&short), short[0].attempt), (vec!["b"], 1));
 
     let node = node.restart();
-    let started_at = Instant::now();
-    let again = node.receive_with(|request| request.wait_max = Duration::from_secs(5)).unwrap();
-    // c was never delivered; b is redelivered once its invisible time ends, which may be only now.
-    assert!(values(&again).contains(&"c"), "{again:?}");
-    let mut seen = values(&again).len();
-    while seen < 2 {
-        assert!(started_at.elapsed() < TIMEOUT);
-        let late = node.receive_with(|request| request.wait_max = Duration::from_secs(5)).unwrap();
-        assert!(late.iter().all(|message| (message.record.value.as_deref(), message.attempt) == (Some(b"b"), 2)));
-        seen += late.len();
-    }
+    let poll = || node.receive_with(|request| request.wait_max = Duration::from_secs(5)).unwrap();
+    assert_eq!(values(&poll()), ["c"]);
+    let again = poll();
+    assert_eq!((values(&again), again[0].attempt), (vec!["b"], 2));
+    assert_elapsed(started_at, Duration::from_secs(3));
     assert!(is_bad_receipt(node.acknowledge(short[0].receipt)), "it was delivered again since");
     node.acknowledge(first[0].receipt).unwrap();
     assert_eq!(node.acknowledge(first[0].receipt), Ok(()), "RocketMQ 5.5.0 accepts a repetition");

@@ -50,10 +50,12 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
+        // With real threads, a lease must outlast the pauses of a busy machine.
+        let (election_timeout_min_ms, election_timeout_max_ms) = if is_virtual() { (250, 400) } else { (2_000, 2_500) };
         Self {
             broker_groups: 1,
             auto_join: false,
-            times: RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 250, election_timeout_max_ms: 400 },
+            times: RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms, election_timeout_max_ms },
             log: LogOptions {
                 segment_size_bytes: 1 << 20,
                 allocation_step_bytes: 1 << 20,
@@ -68,16 +70,9 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Long election timeouts, for steps that must complete before an election.
-    pub fn patient() -> Self {
-        let times =
-            RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 2_000, election_timeout_max_ms: 2_500 };
-        Self { times, ..Self::default() }
-    }
-
     /// A log of many files.
     pub fn small_segments() -> Self {
-        let mut settings = Self::patient();
+        let mut settings = Self::default();
         settings.log.segment_size_bytes = 64 << 10;
         settings.log.allocation_step_bytes = 64 << 10;
         settings.log.tail_cache_bytes = 32 << 10;
@@ -485,6 +480,11 @@ impl Nodes {
             let deadline = Instant::now() + Duration::from_secs(1);
             self.until_true("the transfer", || self.leader_of(GROUP) == Some(id) || Instant::now() > deadline);
         }
+    }
+
+    /// The longest lease of a leader, which is also the longest election timeout.
+    pub fn lease(&self) -> Duration {
+        Duration::from_millis(self.settings.times.election_timeout_max_ms)
     }
 
     /// The term of a leader.
