@@ -35,19 +35,6 @@ async fn fetch(client: &mut Client, request: FetchRequest) -> PartitionData {
     client.call(16, request).await.responses.remove(0).partitions.remove(0)
 }
 
-/// Repeats a fetch until its response is accepted. A late heartbeat keeps consumers from a follower until the next one.
-async fn fetch_until(client: &mut Client, request: FetchRequest, accept: fn(&PartitionData) -> bool) -> PartitionData {
-    let started_at = Instant::now();
-    loop {
-        let fetched = fetch(client, request.clone()).await;
-        if accept(&fetched) {
-            return fetched;
-        }
-        assert!(started_at.elapsed() < TIMEOUT, "{fetched:?}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
-
 #[scenario]
 async fn consumer_is_directed_to_a_follower_in_its_rack_and_back() {
     let [leader, follower, _other, stranger] = start().await;
