@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_broker::BrokerError;
 use duolog_broker::api::lite::{LITE_TOPIC_HEADER, LightPull, LightQueue, LiteAction, LiteSync};
 use duolog_broker::api::messages::{DeliveredMessage, Filter, Pull, Receive};
 use duolog_broker::api::search::{Criterion, Search};
 use duolog_broker::api::share::AcknowledgeType;
 use duolog_broker::api::{EpochCheck, ItemResult, OffsetQuery};
-use duolog_broker::{BrokerError, StorageError};
 use duolog_bucket::{Bucket, BucketError, Store};
 use duolog_record::{BatchBuilder, RecordBatch, RecordHeader};
 use duolog_simulator::{directory_bucket, scenario};

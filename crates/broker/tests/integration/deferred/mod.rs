@@ -9,7 +9,6 @@ mod search;
 use std::time::{Duration, Instant};
 
 use std::ops::Range;
-use std::time::Duration;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{DeferredHandle, Delivery, Resolution, STORE_TIME_HEADER};
@@ -43,8 +42,8 @@ fn delayed_message_is_visible_only_when_due() {
     let past = node.send_message("past", Delivery::At(after(-5)));
     assert_eq!((past.offset, past.handle), (Some(Offset(1)), None), "a due message is visible at once");
     assert_eq!(node.seen(), seen(&["plain", "past"]));
-    let started_at = Instant::now();
-    node.hide("delayed", Delivery::At(after(2_000)));
+    let (started_at, deliver_at) = (Instant::now(), after(2_000));
+    node.hide("delayed", Delivery::At(deliver_at));
     assert_eq!(node.fetch(2, 5_000).len(), 1);
     assert_elapsed(started_at, Duration::from_secs(2));
     assert_eq!(node.seen(), seen(&["plain", "past", "delayed"]));
