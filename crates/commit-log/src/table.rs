@@ -1,9 +1,8 @@
 //! The segment table, which maps log indexes to files.
 //!
-//! Slots are in write order. Their live ranges are disjoint and ascending: a truncation shortens the ranges of all
-//! slots, so an index is live in the newest segment that wrote it. A slot is one run of indexes without a gap. The
-//! writer starts a new segment at a gap. Only a segment that recovery wrote may hold several runs, each with its own
-//! slot.
+//! Spans are in write order. Their live ranges are disjoint and ascending: a truncation shortens the ranges of all
+//! spans, so an index is live in the newest segment that wrote it. A span is a range of indexes without a gap. The
+//! writer starts a new segment at a gap. Only a segment that recovery wrote may hold several spans.
 
 use std::sync::Arc;
 
@@ -25,23 +24,23 @@ const LOADED_ROWS_MAX: u64 = 4 << 20;
 
 #[derive(Default)]
 pub(crate) struct SegmentTable {
-    slots: Vec<Slot>,
+    spans: Vec<Span>,
     /// The loaded files and their row counts.
     loaded: Mutex<LoadedFiles<Segment>>,
 }
 
-pub(crate) struct Slot {
+pub(crate) struct Span {
     pub(crate) segment: Arc<Segment>,
     /// Live range, end exclusive.
     pub(crate) first: LogIndex,
     pub(crate) end: LogIndex,
     /// Bytes up to the end of the last record; 0 while the segment is active.
     pub(crate) sealed_bytes: u64,
-    rows: SlotRows,
+    rows: SpanRows,
     cut_from: Option<LogIndex>,
 }
 
-enum SlotRows {
+enum SpanRows {
     /// Being written.
     Active(Vec<Row>),
     /// Sealed; the sidecar is not written yet.
@@ -80,8 +79,8 @@ impl EntryLocation {
 impl SegmentTable {
     /// Appends a new active segment.
     pub(crate) fn begin(&mut self, segment: Arc<Segment>, next: LogIndex) {
-        let rows = SlotRows::Active(Vec::new());
-        self.slots.push(Slot { segment, first: next, end: next, sealed_bytes: 0, rows, cut_from: None });
+        let rows = SpanRows::Active(Vec::new());
+        self.spans.push(Span { segment, first: next, end: next, sealed_bytes: 0, rows, cut_from: None });
     }
 
     /// Adds a sealed segment from its sidecar.
@@ -89,110 +88,110 @@ impl SegmentTable {
         if let Some(cut) = summary.cut_from {
             self.cut(cut);
         }
-        self.slots.push(Slot {
+        self.spans.push(Span {
             segment,
             first: summary.first,
             end: LogIndex(summary.first.0 + summary.count),
             sealed_bytes: summary.end_bytes,
-            rows: SlotRows::Indexed(summary.count),
+            rows: SpanRows::Indexed(summary.count),
             cut_from: summary.cut_from,
         });
     }
 
     /// Adds a written entry to the active segment.
     pub(crate) fn push(&mut self, index: LogIndex, row: Row) {
-        let slot = self.slots.last_mut().expect("there is an active segment");
-        let SlotRows::Active(rows) = &mut slot.rows else { panic!("the last segment is sealed") };
+        let span = self.spans.last_mut().expect("there is an active segment");
+        let SpanRows::Active(rows) = &mut span.rows else { panic!("the last segment is sealed") };
         if rows.is_empty() {
-            slot.first = index;
-            slot.end = index;
+            span.first = index;
+            span.end = index;
         }
-        if index != slot.end {
+        if index != span.end {
             return self.push_leap(index, row);
         }
         rows.push(row);
-        slot.end = LogIndex(index.0 + 1);
+        span.end = LogIndex(index.0 + 1);
     }
 
-    /// Begins another run in the active segment.
+    /// Begins another span in the active segment.
     fn push_leap(&mut self, index: LogIndex, row: Row) {
-        let slot = self.slots.last_mut().expect("there is an active segment");
-        assert!(index > slot.end, "expected log index {} or above, found {index}", slot.end);
-        let SlotRows::Active(rows) = &mut slot.rows else { panic!("the last segment is sealed") };
-        slot.rows = SlotRows::Kept(Arc::new(std::mem::take(rows)));
-        let segment = slot.segment.clone();
+        let span = self.spans.last_mut().expect("there is an active segment");
+        assert!(index > span.end, "expected log index {} or above, found {index}", span.end);
+        let SpanRows::Active(rows) = &mut span.rows else { panic!("the last segment is sealed") };
+        span.rows = SpanRows::Kept(Arc::new(std::mem::take(rows)));
+        let segment = span.segment.clone();
         self.begin(segment, index);
         self.push(index, row);
     }
 
     /// Removes every entry from `from` on, in every segment.
     pub(crate) fn cut(&mut self, from: LogIndex) {
-        for slot in &mut self.slots {
-            slot.first = slot.first.min(from);
-            slot.end = slot.end.min(from);
-            if let SlotRows::Active(rows) = &mut slot.rows {
-                rows.truncate(usize::try_from(slot.end.0 - slot.first.0).expect("rows are in memory"));
+        for span in &mut self.spans {
+            span.first = span.first.min(from);
+            span.end = span.end.min(from);
+            if let SpanRows::Active(rows) = &mut span.rows {
+                rows.truncate(usize::try_from(span.end.0 - span.first.0).expect("rows are in memory"));
                 if rows.is_empty() {
-                    slot.cut_from = Some(slot.cut_from.map_or(from, |cut| cut.min(from)));
+                    span.cut_from = Some(span.cut_from.map_or(from, |cut| cut.min(from)));
                 }
             }
         }
     }
 
     /// Seals the active segment and returns its sidecar contents as of now. A later truncation is a record of a later
-    /// segment and may be lost independently. `None` for a segment of several runs, which is scanned at each start.
+    /// segment and may be lost independently. `None` for a segment of several spans, which is scanned at each start.
     pub(crate) fn seal(&mut self, end_bytes: u64, last_crc: u32) -> Option<(SegmentSummary, Rows)> {
-        let runs = self.slots.iter().filter(|slot| Some(slot.segment.sequence) == self.last_sequence()).count();
-        let slot = self.slots.last_mut().expect("there is an active segment");
-        let SlotRows::Active(rows) = &mut slot.rows else { panic!("the last segment is sealed already") };
+        let spans = self.spans.iter().filter(|span| Some(span.segment.sequence) == self.last_sequence()).count();
+        let span = self.spans.last_mut().expect("there is an active segment");
+        let SpanRows::Active(rows) = &mut span.rows else { panic!("the last segment is sealed already") };
         let rows = Arc::new(std::mem::take(rows));
         let summary = SegmentSummary {
-            salt: slot.segment.salt,
-            sequence: slot.segment.sequence,
+            salt: span.segment.salt,
+            sequence: span.segment.sequence,
             end_bytes,
             last_crc,
-            first: slot.first,
+            first: span.first,
             count: rows.len() as u64,
-            cut_from: slot.cut_from,
+            cut_from: span.cut_from,
         };
-        slot.rows = SlotRows::Kept(rows.clone());
-        slot.sealed_bytes = end_bytes;
-        (runs == 1).then_some((summary, rows))
+        span.rows = SpanRows::Kept(rows.clone());
+        span.sealed_bytes = end_bytes;
+        (spans == 1).then_some((summary, rows))
     }
 
     fn last_sequence(&self) -> Option<u64> {
-        self.slots.last().map(|slot| slot.segment.sequence)
+        self.spans.last().map(|span| span.segment.sequence)
     }
 
     /// Records that a sealed segment has its sidecar, so that its rows can be evicted.
     pub(crate) fn indexed(&mut self, sequence: u64) {
-        let Some(slot) = self.slots.iter_mut().find(|slot| slot.segment.sequence == sequence) else { return };
-        if let SlotRows::Kept(rows) = &slot.rows {
-            slot.segment.remember_rows(rows.clone());
+        let Some(span) = self.spans.iter_mut().find(|span| span.segment.sequence == sequence) else { return };
+        if let SpanRows::Kept(rows) = &span.rows {
+            span.segment.remember_rows(rows.clone());
             let count = rows.len() as u64;
-            let segment = slot.segment.clone();
-            slot.rows = SlotRows::Indexed(count);
+            let segment = span.segment.clone();
+            span.rows = SpanRows::Indexed(count);
             self.loaded(&segment, count);
         }
     }
 
     pub(crate) fn find(&self, index: LogIndex) -> Option<EntryLocation> {
-        let after = self.slots.partition_point(|slot| slot.first <= index);
-        // Skip empty slots between an entry's slot and the next one.
-        let slot = self.slots[..after].iter().rev().find(|slot| slot.first < slot.end)?;
-        if index >= slot.end {
+        let after = self.spans.partition_point(|span| span.first <= index);
+        // Skip empty spans between an entry's span and the next one.
+        let span = self.spans[..after].iter().rev().find(|span| span.first < span.end)?;
+        if index >= span.end {
             return None;
         }
-        let number = usize::try_from(index.0 - slot.first.0).expect("rows are in memory");
-        let row = match &slot.rows {
-            SlotRows::Active(rows) => FoundRow::Loaded(rows[number]),
-            SlotRows::Kept(rows) => FoundRow::Loaded(rows[number]),
-            SlotRows::Indexed(count) => {
-                self.loaded(&slot.segment, *count);
+        let number = usize::try_from(index.0 - span.first.0).expect("rows are in memory");
+        let row = match &span.rows {
+            SpanRows::Active(rows) => FoundRow::Loaded(rows[number]),
+            SpanRows::Kept(rows) => FoundRow::Loaded(rows[number]),
+            SpanRows::Indexed(count) => {
+                self.loaded(&span.segment, *count);
                 FoundRow::ToLoad { number, count: *count }
             }
         };
-        Some(EntryLocation { segment: slot.segment.clone(), row })
+        Some(EntryLocation { segment: span.segment.clone(), row })
     }
 
     /// Records a use of a file's rows, and evicts the least recently used files beyond the limits.
@@ -205,32 +204,32 @@ impl SegmentTable {
 
     /// The first live index.
     pub(crate) fn first(&self) -> Option<LogIndex> {
-        self.slots.iter().find(|slot| slot.first < slot.end).map(|slot| slot.first)
+        self.spans.iter().find(|span| span.first < span.end).map(|span| span.first)
     }
 
     /// The index after the last live one.
     pub(crate) fn end(&self) -> Option<LogIndex> {
-        self.slots.iter().rev().find(|slot| slot.first < slot.end).map(|slot| slot.end)
+        self.spans.iter().rev().find(|span| span.first < span.end).map(|span| span.end)
     }
 
     pub(crate) fn term_of(&self, disk: &dyn Disk, index: LogIndex) -> Result<Option<Term>, LogError> {
         self.find(index).map(|found| Ok(found.row(disk)?.term)).transpose()
     }
 
-    pub(crate) fn slots(&self) -> &[Slot] {
-        &self.slots
+    pub(crate) fn spans(&self) -> &[Span] {
+        &self.spans
     }
 
     /// Sequence number of the oldest segment that is not sealed or not entirely below `index`.
     pub(crate) fn first_kept(&self, index: LogIndex) -> u64 {
-        self.slots.iter().find(|slot| !slot.is_below(index)).map_or(0, |slot| slot.segment.sequence)
+        self.spans.iter().find(|span| !span.is_below(index)).map_or(0, |span| span.segment.sequence)
     }
 
-    /// One item per segment, in write order. Its range spans all of its runs.
+    /// One item per segment, in write order. Its range covers all of its spans.
     pub(crate) fn infos(&self) -> impl Iterator<Item = SegmentInfo> {
-        self.slots.chunk_by(|before, next| before.segment.sequence == next.segment.sequence).map(|runs| {
-            let last = &runs[runs.len() - 1];
-            let held = runs.iter().filter(|run| run.first < run.end).map(|run| run.first..run.end);
+        self.spans.chunk_by(|before, next| before.segment.sequence == next.segment.sequence).map(|spans| {
+            let last = &spans[spans.len() - 1];
+            let held = spans.iter().filter(|span| span.first < span.end).map(|span| span.first..span.end);
             SegmentInfo {
                 path: last.segment.path.clone(),
                 role: if last.is_active() { SegmentRole::Active } else { SegmentRole::Sealed },
@@ -242,19 +241,19 @@ impl SegmentTable {
 
     /// The oldest segment, if its sequence number is below `end`.
     pub(crate) fn oldest_before(&self, end: u64) -> Option<SegmentInfo> {
-        self.infos().next().filter(|_| self.slots[0].segment.sequence < end)
+        self.infos().next().filter(|_| self.spans[0].segment.sequence < end)
     }
 
-    /// Removes the oldest segment with all its runs.
+    /// Removes the oldest segment with all its spans.
     pub(crate) fn remove_oldest(&mut self) {
-        let oldest = self.slots[0].segment.sequence;
-        self.slots.retain(|slot| slot.segment.sequence != oldest);
+        let oldest = self.spans[0].segment.sequence;
+        self.spans.retain(|span| span.segment.sequence != oldest);
     }
 }
 
-impl Slot {
+impl Span {
     pub(crate) fn is_active(&self) -> bool {
-        matches!(self.rows, SlotRows::Active(_))
+        matches!(self.rows, SpanRows::Active(_))
     }
 
     /// Sealed, and without an entry from `index` on.

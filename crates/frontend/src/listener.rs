@@ -47,16 +47,16 @@ pub struct Listener {
     /// Has one token per open connection.
     open: TaskTracker,
     abort: CancellationToken,
-    slots: Slots,
+    registrations: Registrations,
     next_id: u64,
     /// Cancelled when the last evicted connection has closed.
     evicted: Option<CancellationToken>,
 }
 
 /// The open connections of listeners with authentication, the oldest first.
-type Slots = Arc<Mutex<BTreeMap<u64, Slot>>>;
+type Registrations = Arc<Mutex<BTreeMap<u64, Registration>>>;
 
-struct Slot {
+struct Registration {
     address: IpAddr,
     eviction_guard: EvictionGuard,
     abort: CancellationToken,
@@ -91,7 +91,7 @@ pub struct ConnectionPermit {
     /// On a listener with authentication, the connection can be evicted until this protects it.
     pub eviction_guard: EvictionGuard,
     id: u64,
-    slots: Slots,
+    registrations: Registrations,
     metrics: Arc<ConnectionMetrics>,
     abort: CancellationToken,
     _token: TaskTrackerToken,
@@ -108,7 +108,7 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.slots.lock().remove(&self.id);
+        self.registrations.lock().remove(&self.id);
         self.metrics.open.dec();
     }
 }
@@ -129,7 +129,7 @@ impl Listener {
             metrics,
             open: TaskTracker::new(),
             abort: CancellationToken::new(),
-            slots: Slots::default(),
+            registrations: Registrations::default(),
             next_id: 0,
             evicted: None,
         }
@@ -177,12 +177,13 @@ impl Listener {
 
     /// Aborts a connection that is not protected. Returns whether there was one.
     fn evict(&mut self) -> bool {
-        let mut slots = self.slots.lock();
-        let unauthenticated = slots.iter().filter(|(_, slot)| !slot.eviction_guard.0.load(Ordering::Relaxed));
-        let oldest = oldest_of_busiest(unauthenticated.map(|(id, slot)| (*id, slot.address)));
-        let Some(slot) = oldest.and_then(|id| slots.remove(&id)) else { return false };
-        slot.abort.cancel();
-        self.evicted = Some(slot.closed);
+        let mut registrations = self.registrations.lock();
+        let unauthenticated =
+            registrations.iter().filter(|(_, registration)| !registration.eviction_guard.0.load(Ordering::Relaxed));
+        let oldest = oldest_of_busiest(unauthenticated.map(|(id, registration)| (*id, registration.address)));
+        let Some(registration) = oldest.and_then(|id| registrations.remove(&id)) else { return false };
+        registration.abort.cancel();
+        self.evicted = Some(registration.closed);
         true
     }
 
@@ -193,15 +194,19 @@ impl Listener {
         let (id, eviction_guard) = (self.next_id, EvictionGuard::default());
         let (abort, closed) = (self.abort.child_token(), CancellationToken::new());
         if config.requires_credentials || matches!(&config.tls, TlsMode::Required(tls) if tls.requires_certificate()) {
-            let slot =
-                Slot { address, eviction_guard: eviction_guard.clone(), abort: abort.clone(), closed: closed.clone() };
-            self.slots.lock().insert(id, slot);
+            let registration = Registration {
+                address,
+                eviction_guard: eviction_guard.clone(),
+                abort: abort.clone(),
+                closed: closed.clone(),
+            };
+            self.registrations.lock().insert(id, registration);
         }
-        let (slots, metrics) = (self.slots.clone(), self.metrics.clone());
+        let (registrations, metrics) = (self.registrations.clone(), self.metrics.clone());
         ConnectionPermit {
             eviction_guard,
             id,
-            slots,
+            registrations,
             metrics,
             abort,
             _token: self.open.token(),

@@ -77,7 +77,7 @@ pub struct Client {
     timeout: Duration,
     isolation_level: IsolationLevel,
     nodes: Mutex<BTreeMap<i32, Address>>,
-    connections: Mutex<BTreeMap<Address, Arc<Slot>>>,
+    connections: Mutex<BTreeMap<Address, Arc<Link>>>,
     /// Node ids of the leaders of partitions that were produced to, by topic and partition.
     leaders: Mutex<BTreeMap<(String, i32), i32>>,
     /// Node ids of the coordinators of consumer groups, by group.
@@ -85,7 +85,7 @@ pub struct Client {
 }
 
 /// Holds at most one connection. It is taken out while in use, so that a cancelled request closes it.
-type Slot = tokio::sync::Mutex<Option<Connection>>;
+type Link = tokio::sync::Mutex<Option<Connection>>;
 
 impl Client {
     /// Creates a client, which connects on first use.
@@ -128,17 +128,17 @@ impl Client {
         limit: Duration,
         request: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
-        let slot = self.connections.lock().entry(address.clone()).or_default().clone();
-        let mut slot = slot.lock().await;
-        let is_new = slot.is_none();
-        let mut connection = match slot.take() {
+        let link = self.connections.lock().entry(address.clone()).or_default().clone();
+        let mut link = link.lock().await;
+        let is_new = link.is_none();
+        let mut connection = match link.take() {
             Some(connection) => connection,
             None => Connection::open(address, &self.security, limit.min(CONNECT_LIMIT)).await?,
         };
         let version = match connection.version::<R>(api) {
             Ok(version) => version,
             Err(error) => {
-                *slot = Some(connection);
+                *link = Some(connection);
                 return Err(error);
             }
         };
@@ -147,7 +147,7 @@ impl Client {
             connection::check_no_login_is_required(address, &self.security, limit.min(CONNECT_LIMIT)).await?;
         }
         let response = response?;
-        *slot = Some(connection);
+        *link = Some(connection);
         Ok(response)
     }
 

@@ -84,11 +84,11 @@ pub(crate) struct FetchSessions {
     sessions_max: usize,
     partitions_max: usize,
     metrics: Arc<KafkaMetrics>,
-    slots: Mutex<Slots>,
+    registry: Mutex<Registry>,
 }
 
 #[derive(Default)]
-struct Slots {
+struct Registry {
     sessions: HashMap<i32, Session>,
     /// Total partitions of all sessions.
     partitions: usize,
@@ -124,7 +124,7 @@ struct Offsets {
 
 impl FetchSessions {
     pub(crate) fn new(sessions_max: usize, metrics: Arc<KafkaMetrics>) -> Self {
-        Self { sessions_max, partitions_max: PARTITIONS_MAX, metrics, slots: Mutex::default() }
+        Self { sessions_max, partitions_max: PARTITIONS_MAX, metrics, registry: Mutex::default() }
     }
 
     /// Validates a request and applies it to its session.
@@ -133,11 +133,11 @@ impl FetchSessions {
     /// `FetchSessionIdNotFound`, `InvalidFetchSessionEpoch` or `FetchSessionTopicIdError`. The client then sends a full
     /// request.
     pub(crate) fn begin(&self, request: SessionRequest, now: Instant) -> Result<SessionFetch, ResponseError> {
-        let mut slots = self.slots.lock();
+        let mut registry = self.registry.lock();
         let turn = match request.epoch {
             EPOCH_FIRST | EPOCH_NONE => {
-                if slots.sessions.get(&request.id).is_some_and(|session| session.owner == request.principal) {
-                    slots.remove(request.id);
+                if registry.sessions.get(&request.id).is_some_and(|session| session.owner == request.principal) {
+                    registry.remove(request.id);
                 }
                 let kind = match request.epoch {
                     EPOCH_FIRST => Kind::Opening { owner: request.principal, uses_topic_ids: request.uses_topic_ids },
@@ -145,9 +145,9 @@ impl FetchSessions {
                 };
                 Ok(SessionFetch { partitions: request.partitions, kind })
             }
-            _ => slots.advance(request, now, self.partitions_max),
+            _ => registry.advance(request, now, self.partitions_max),
         };
-        self.update_metrics(&slots);
+        self.update_metrics(&registry);
         turn
     }
 
@@ -172,8 +172,8 @@ impl FetchSessions {
             }
             Kind::Incremental { id, epoch } => (id, epoch),
         };
-        let mut slots = self.slots.lock();
-        let session = slots.sessions.get_mut(&id).ok_or(ResponseError::FetchSessionIdNotFound)?;
+        let mut registry = self.registry.lock();
+        let session = registry.sessions.get_mut(&id).ok_or(ResponseError::FetchSessionIdNotFound)?;
         if session.epoch != epoch {
             return Err(ResponseError::InvalidFetchSessionEpoch);
         }
@@ -183,30 +183,31 @@ impl FetchSessions {
 
     /// Returns the new session's id, or [`NO_SESSION`] if the cache is full.
     fn insert(&self, session: Session, now: Instant) -> i32 {
-        let mut slots = self.slots.lock();
+        let mut registry = self.registry.lock();
         let size = session.partitions.len();
-        let has_capacity =
-            |slots: &Slots| slots.sessions.len() < self.sessions_max && slots.partitions + size <= self.partitions_max;
-        while !has_capacity(&slots) {
-            if !slots.evict(now) {
+        let has_capacity = |registry: &Registry| {
+            registry.sessions.len() < self.sessions_max && registry.partitions + size <= self.partitions_max
+        };
+        while !has_capacity(&registry) {
+            if !registry.evict(now) {
                 return NO_SESSION;
             }
             self.metrics.fetch_sessions_evicted.inc();
         }
-        let id = slots.free_id();
-        slots.partitions += size;
-        slots.sessions.insert(id, session);
-        self.update_metrics(&slots);
+        let id = registry.free_id();
+        registry.partitions += size;
+        registry.sessions.insert(id, session);
+        self.update_metrics(&registry);
         id
     }
 
-    fn update_metrics(&self, slots: &Slots) {
-        self.metrics.fetch_sessions.set(slots.sessions.len() as u64);
-        self.metrics.fetch_session_partitions.set(slots.partitions as u64);
+    fn update_metrics(&self, registry: &Registry) {
+        self.metrics.fetch_sessions.set(registry.sessions.len() as u64);
+        self.metrics.fetch_session_partitions.set(registry.partitions as u64);
     }
 }
 
-impl Slots {
+impl Registry {
     fn remove(&mut self, id: i32) {
         if let Some(session) = self.sessions.remove(&id) {
             self.partitions -= session.partitions.len();
@@ -529,7 +530,7 @@ mod tests {
             assert_eq!((next != NO_SESSION, reported), (gets_one, vec![(0, true)]));
             assert_eq!(w.turn(request(id, 1, &[]), |_| None), Err(ResponseError::FetchSessionIdNotFound));
         }
-        assert_eq!(w.sessions.slots.lock().partitions, 1, "only the session of the second round is left");
+        assert_eq!(w.sessions.registry.lock().partitions, 1, "only the session of the second round is left");
     }
 
     #[test]
@@ -547,7 +548,7 @@ mod tests {
         let grown = request(second, 1, &[(1, 1)]);
         assert_eq!(w.turn(grown, |_| None), Err(ResponseError::FetchSessionIdNotFound), "no capacity to grow");
         assert_eq!(w.turn(request(third, 1, &[]), |_| fetched(5, false)).map(|(id, _)| id), Ok(third));
-        assert_eq!(w.sessions.slots.lock().partitions, 2);
+        assert_eq!(w.sessions.registry.lock().partitions, 2);
     }
 
     #[test]

@@ -27,17 +27,17 @@ impl UnwrittenResponses {
         (left / 2).max(RESPONSE_BYTES_MIN)
     }
 
-    /// Counts a response and holds its connection's slot, until the reservation is dropped.
-    pub(crate) fn reserve(&self, slot: OwnedSemaphorePermit, bytes: usize) -> Reservation {
-        Reservation::new(self.0.clone(), bytes, Some(slot))
+    /// Counts a response and holds its connection's turn, until the reservation is dropped.
+    pub(crate) fn reserve(&self, turn: OwnedSemaphorePermit, bytes: usize) -> Reservation {
+        Reservation::new(self.0.clone(), bytes, Some(turn))
     }
 }
 
-/// A connection's single slot for a fetch response.
+/// A connection's single turn for a fetch response.
 #[derive(Debug, Clone)]
-pub(crate) struct ResponseSlot(Arc<Semaphore>);
+pub(crate) struct ResponseTurn(Arc<Semaphore>);
 
-impl ResponseSlot {
+impl ResponseTurn {
     pub(crate) fn new() -> Self {
         Self(Arc::new(Semaphore::new(1)))
     }
@@ -58,14 +58,14 @@ mod tests {
     async fn responses_shrink_under_contention_and_recover() {
         let all = UnwrittenResponses::default();
         assert_eq!(all.response_bytes_max(), UNWRITTEN_BYTES / 2);
-        let slot = ResponseSlot::new();
-        let taken = all.reserve(slot.take().await, UNWRITTEN_BYTES / 2);
+        let turn = ResponseTurn::new();
+        let taken = all.reserve(turn.take().await, UNWRITTEN_BYTES / 2);
         assert_eq!(all.response_bytes_max(), UNWRITTEN_BYTES / 4);
-        let more = all.reserve(ResponseSlot::new().take().await, UNWRITTEN_BYTES);
+        let more = all.reserve(ResponseTurn::new().take().await, UNWRITTEN_BYTES);
         assert_eq!(all.response_bytes_max(), RESPONSE_BYTES_MIN);
-        assert!(slot.take().now_or_never().is_none(), "a second response on the connection");
+        assert!(turn.take().now_or_never().is_none(), "a second response on the connection");
         drop((taken, more));
         assert_eq!(all.response_bytes_max(), UNWRITTEN_BYTES / 2);
-        drop(slot.take().await);
+        drop(turn.take().await);
     }
 }

@@ -362,10 +362,10 @@ impl Pack {
         let block_of = |key: Key| self.blocks.partition_point(|(first, _)| *first <= key).saturating_sub(1);
         let lookups: Vec<(usize, Key)> = locations.iter().map(key_of).map(|key| (block_of(key), key)).collect();
         let mut reads = Vec::with_capacity(lookups.len());
-        for run in lookups.chunk_by(|before, next| before.1 < next.1 && next.0 <= before.0 + 1) {
-            let begin = self.position(run[0].0);
-            let bytes = self.read_bytes(begin..self.position(run[run.len() - 1].0 + 1));
-            for in_block in run.chunk_by(|before, next| before.0 == next.0) {
+        for chunk in lookups.chunk_by(|before, next| before.1 < next.1 && next.0 <= before.0 + 1) {
+            let begin = self.position(chunk[0].0);
+            let bytes = self.read_bytes(begin..self.position(chunk[chunk.len() - 1].0 + 1));
+            for in_block in chunk.chunk_by(|before, next| before.0 == next.0) {
                 let (block, keys) = (in_block[0].0, in_block.iter().map(|(_, key)| *key));
                 let range = self.position(block)..self.position(block + 1);
                 let own = match &bytes {

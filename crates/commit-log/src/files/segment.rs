@@ -119,20 +119,21 @@ impl Segment {
             start..start + u64::from(location.size_bytes)
         };
         let is_within = |(location, row): &(BatchLocation, Row)| body_range(location, row.body_bytes).is_ok();
-        let runs: Vec<_> = batches
+        let chunks: Vec<_> = batches
             .chunk_by(|before, next| {
                 let gap = extent(next).start.checked_sub(extent(before).end);
                 gap.is_some_and(|gap| gap <= GAP_BYTES_MAX) && is_within(before) && is_within(next)
             })
             .collect();
-        let spans: Vec<_> = runs.iter().map(|run| extent(&run[0]).start..extent(&run[run.len() - 1]).end).collect();
+        let spans: Vec<_> =
+            chunks.iter().map(|chunk| extent(&chunk[0]).start..extent(&chunk[chunk.len() - 1]).end).collect();
         if let (2.., Ok(file)) = (spans.len(), self.file(disk)) {
             file.prefetch(&spans);
         }
         let mut reads = Vec::with_capacity(batches.len());
-        for (run, span) in runs.into_iter().zip(spans) {
-            let together = (run.len() > 1).then(|| self.read_bytes(disk, &span, run[0].1));
-            reads.extend(run.iter().map(|batch| {
+        for (chunk, span) in chunks.into_iter().zip(spans) {
+            let together = (chunk.len() > 1).then(|| self.read_bytes(disk, &span, chunk[0].1));
+            reads.extend(chunk.iter().map(|batch| {
                 let own = extent(batch);
                 body_range(&batch.0, batch.1.body_bytes)?;
                 match &together {

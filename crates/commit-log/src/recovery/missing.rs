@@ -100,7 +100,7 @@ pub(crate) fn orphaned(names: &[String]) -> impl Iterator<Item = &str> {
 }
 
 pub(crate) fn ranges_of_segments(table: &SegmentTable) -> impl Iterator<Item = Range<LogIndex>> {
-    table.slots().iter().map(|slot| slot.first..slot.end)
+    table.spans().iter().map(|span| span.first..span.end)
 }
 
 /// The ranges below `end` that no stored range covers.

@@ -286,7 +286,7 @@ impl RecoveryScan {
 
     /// The log index at which the remaining segments begin, whether or not they hold entries.
     fn first_index(&self) -> LogIndex {
-        let first = self.replay.table.slots().first().map(|slot| slot.first).or(self.base).unwrap_or_default();
+        let first = self.replay.table.spans().first().map(|span| span.first).or(self.base).unwrap_or_default();
         self.tail.iter().filter_map(|record| record.scanned.cut_from()).fold(first, LogIndex::min)
     }
 

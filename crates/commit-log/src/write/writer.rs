@@ -101,7 +101,7 @@ impl Writer {
         last: Option<LogId>,
         recorded_flushed: Position,
     ) -> Self {
-        let run_end = shared.table.read().slots().last().and_then(|slot| slot.last()).map(|last| LogIndex(last.0 + 1));
+        let run_end = shared.table.read().spans().last().and_then(|span| span.last()).map(|last| LogIndex(last.0 + 1));
         let staged = Staged::default();
         Self {
             shared,
@@ -254,7 +254,7 @@ impl Writer {
                 self.staged.last_entry = self.staged.last_entry.filter(|(_, index)| *index < from);
                 self.staged.cut = Some(self.staged.cut.map_or(kept, |cut| lesser(cut, kept)));
                 self.last = kept;
-                // An emptied run may restart at any index.
+                // An emptied span may restart at any index.
                 self.run_end = self.run_end.map(|end| end.min(from));
             }
             Command::Purge((term, index)) => {

@@ -50,10 +50,10 @@ use crate::protocol::frame::{Frame, FrameError, Reader, read_frame};
 use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{CloseReason, Response};
 use crate::request_context::Peer;
-use crate::response_budget::ResponseSlot;
+use crate::response_budget::ResponseTurn;
 use crate::server::login::{Authenticator, Reply};
 use crate::server::registry::{self, Pending};
-use crate::server::response_queue::{Computed, ResponseQueue, Slot, WriteError};
+use crate::server::response_queue::{Computed, Item, ResponseQueue, WriteError};
 use crate::server_state::ServerState;
 
 /// Time allowed for writing earlier responses after a request that closes the connection.
@@ -205,7 +205,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     responses: &mut ResponseQueue<'_, W>,
     mut commits: Commits,
 ) -> Result<(), ConnectionError> {
-    let response_slot = ResponseSlot::new();
+    let response_turn = ResponseTurn::new();
     let idle_max = Duration::from_millis(server.config.idle_timeout_ms);
     let frame_time_max = Duration::from_millis(server.config.frame_timeout_ms);
     let mut idle = pin!(sleep(idle_max));
@@ -226,7 +226,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         if authenticator.intercepts(server, &frame.bytes)? {
             let reply = Box::pin(authenticator.sasl_request(server, &frame.bytes));
             let Reply(response, close) = advance_during(responses, reply).await??;
-            responses.push(Slot::Ready(Ok(Computed { response, reservation: None })));
+            responses.push(Item::Ready(Ok(Computed { response, reservation: None })));
             close.map_or(Ok(()), Err)?;
             continue;
         }
@@ -235,9 +235,9 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
             let response = registry::dispatch(server, &authenticator.peer, header, api, frame)?;
             responses.push_produce(response).await;
         } else {
-            let starting = pin!(begin(server, &authenticator.peer, &response_slot, &mut commits, header, api, frame));
-            let slot = advance_during(responses, starting).await??;
-            responses.push(slot);
+            let starting = pin!(begin(server, &authenticator.peer, &response_turn, &mut commits, header, api, frame));
+            let item = advance_during(responses, starting).await??;
+            responses.push(item);
         }
     }
 }
@@ -270,18 +270,18 @@ async fn next_request<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 async fn begin(
     server: &ServerState,
     peer: &Peer,
-    response_slot: &ResponseSlot,
+    response_turn: &ResponseTurn,
     commits: &mut Commits,
     header: RequestHeader,
     api: &SupportedApi,
     frame: Frame,
-) -> Result<Slot, CloseReason> {
+) -> Result<Item, CloseReason> {
     let class = api.ordering;
     let pauses_reading = class.is_large() && frame.bytes.len() > WAITING_BYTES_MAX;
-    let taken = if pauses_reading { Some(response_slot.take().await) } else { None };
+    let taken = if pauses_reading { Some(response_turn.take().await) } else { None };
     let waits = taken.is_none() && (class.is_large() || class == OrderingClass::LongPoll);
-    let response_slot = response_slot.clone();
-    let slot = async move { if waits { Some(response_slot.take().await) } else { taken } };
+    let response_turn = response_turn.clone();
+    let turn = async move { if waits { Some(response_turn.take().await) } else { taken } };
     let response = registry::dispatch(server, peer, header, api, frame)?;
     let response = timed(server.metrics.clone(), api.key as usize, response);
     let before = if class.waits_for_commits() { commits.in_flight.clone() } else { Vec::new() };
@@ -304,12 +304,12 @@ async fn begin(
             response = response => response,
         }
     };
-    let mut response = Box::pin(compute(server.clone(), response, slot));
+    let mut response = Box::pin(compute(server.clone(), response, turn));
     // Bypass tokio's cooperative budget, so that the first poll takes the request's place in every queue.
     Ok(match poll!(unconstrained(&mut response)) {
-        Poll::Ready(response) => Slot::Ready(response),
-        Poll::Pending if class.survives_disconnect() => Slot::NonCancellable(tokio::spawn(response)),
-        Poll::Pending => Slot::Task(AbortOnDropHandle::new(tokio::spawn(response))),
+        Poll::Ready(response) => Item::Ready(response),
+        Poll::Pending if class.survives_disconnect() => Item::NonCancellable(tokio::spawn(response)),
+        Poll::Pending => Item::Task(AbortOnDropHandle::new(tokio::spawn(response))),
     })
 }
 
@@ -324,12 +324,12 @@ async fn timed(metrics: Arc<KafkaMetrics>, api: usize, response: Pending) -> Res
 async fn compute(
     server: ServerState,
     response: impl Future<Output = Result<Response, CloseReason>>,
-    slot: impl Future<Output = Option<OwnedSemaphorePermit>>,
+    turn: impl Future<Output = Option<OwnedSemaphorePermit>>,
 ) -> Result<Computed, CloseReason> {
-    let slot = slot.await;
+    let turn = turn.await;
     let response = response.await?;
     let bytes = if let Response::Frame(pieces) = &response { pieces.bytes() } else { 0 };
-    Ok(Computed { response, reservation: slot.map(|slot| server.unwritten.reserve(slot, bytes)) })
+    Ok(Computed { response, reservation: turn.map(|turn| server.unwritten.reserve(turn, bytes)) })
 }
 
 fn log_end(server: &ServerState, listener: &str, peer: SocketAddr, error: &ConnectionError) {

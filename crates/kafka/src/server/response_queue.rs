@@ -30,20 +30,20 @@ pub(super) struct ResponseQueue<'a, W> {
     metrics: &'a KafkaMetrics,
     output: W,
     buffer: WriteBuffer,
-    /// The responses in `buffer`, which precede `slots`.
+    /// The responses in `buffer`, which precede `items`.
     writing: Option<Writing>,
-    slots: VecDeque<Slot>,
+    items: VecDeque<Item>,
 }
 
 /// An entry in the queue.
-pub(super) enum Slot {
+pub(super) enum Item {
     Ready(Result<Computed, CloseReason>),
     Produce { response: Pending, started_at: Instant },
     Task(AbortOnDropHandle<Result<Computed, CloseReason>>),
     NonCancellable(JoinHandle<Result<Computed, CloseReason>>),
 }
 
-/// A response. For long-poll and large APIs it also holds the connection's response slot.
+/// A response. For long-poll and large APIs it also holds the connection's response turn.
 pub(super) struct Computed {
     pub(super) response: Response,
     pub(super) reservation: Option<Reservation>,
@@ -66,34 +66,34 @@ pub(super) enum WriteError {
 
 impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
     pub(super) fn new(config: &'a KafkaConfig, metrics: &'a KafkaMetrics, output: W) -> Self {
-        Self { config, metrics, output, buffer: WriteBuffer::default(), writing: None, slots: VecDeque::new() }
+        Self { config, metrics, output, buffer: WriteBuffer::default(), writing: None, items: VecDeque::new() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.writing.is_none() && self.slots.is_empty()
+        self.writing.is_none() && self.items.is_empty()
     }
 
-    pub(super) fn push(&mut self, slot: Slot) {
-        self.slots.push_back(slot);
+    pub(super) fn push(&mut self, item: Item) {
+        self.items.push_back(item);
     }
 
     /// Polls a produce for the first time, and appends it. Never waits.
     pub(super) async fn push_produce(&mut self, response: Pending) {
-        let (mut slot, metrics) = (Slot::Produce { response, started_at: Instant::now() }, self.metrics);
+        let (mut item, metrics) = (Item::Produce { response, started_at: Instant::now() }, self.metrics);
         // Bypass tokio's cooperative budget. Once it is used up, a broker channel returns Pending without taking the
         // batch, which would reorder produce requests.
         unconstrained(poll_fn(|cx| {
-            slot.poll_produce(cx, metrics);
+            item.poll_produce(cx, metrics);
             Poll::Ready(())
         }))
         .await;
-        self.push(slot);
+        self.push(item);
     }
 
     /// The limit applies to the responses behind the first.
     pub(super) fn has_room(&self) -> bool {
         let writing = self.writing.as_ref().map_or(0, |writing| writing.response_count);
-        writing + self.slots.len() <= self.config.pending_responses_max.max(1)
+        writing + self.items.len() <= self.config.pending_responses_max.max(1)
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), WriteError>> {
@@ -103,12 +103,12 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
                 ready!(self.buffer.poll_write(cx, &mut self.output, stall_max))?;
                 self.writing = None;
             }
-            let Some(mut slot) = self.slots.pop_front() else { return Poll::Ready(Ok(())) };
-            slot.poll_task(cx);
-            match slot {
-                Slot::Ready(computed) => self.begin_writing(computed?)?,
+            let Some(mut item) = self.items.pop_front() else { return Poll::Ready(Ok(())) };
+            item.poll_task(cx);
+            match item {
+                Item::Ready(computed) => self.begin_writing(computed?)?,
                 pending => {
-                    self.slots.push_front(pending);
+                    self.items.push_front(pending);
                     return Poll::Pending;
                 }
             }
@@ -121,13 +121,13 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
         let Some(pieces) = response.now()? else { return Ok(()) };
         self.buffer.extend(pieces.0);
         let mut response_count = 1;
-        while let Some(slot) = self.slots.pop_front() {
-            match slot {
-                Slot::Ready(Ok(Computed { response: Response::Frame(next), reservation: None })) => {
+        while let Some(item) = self.items.pop_front() {
+            match item {
+                Item::Ready(Ok(Computed { response: Response::Frame(next), reservation: None })) => {
                     self.buffer.extend(next.0)
                 }
                 other => {
-                    self.slots.push_front(other);
+                    self.items.push_front(other);
                     break;
                 }
             }
@@ -143,19 +143,19 @@ impl<W: AsyncWrite + Unpin> Pipeline for ResponseQueue<'_, W> {
     type Error = WriteError;
 
     fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), WriteError> {
-        for slot in &mut self.slots {
-            slot.poll_produce(cx, self.metrics);
+        for item in &mut self.items {
+            item.poll_produce(cx, self.metrics);
         }
         let Poll::Ready(Err(error)) = self.poll_write(cx) else { return Ok(()) };
         self.writing = None;
         self.buffer = WriteBuffer::default();
-        self.slots.clear();
+        self.items.clear();
         Err(error)
     }
 }
 
-impl Slot {
-    /// Makes the slot ready if it is a produce that has completed.
+impl Item {
+    /// Makes the item ready if it is a produce that has completed.
     fn poll_produce(&mut self, cx: &mut Context<'_>, metrics: &KafkaMetrics) {
         let Self::Produce { response, started_at } = self else { return };
         let Poll::Ready(result) = response.as_mut().poll(cx) else { return };
@@ -163,7 +163,7 @@ impl Slot {
         *self = Self::Ready(result.map(|response| Computed { response, reservation: None }));
     }
 
-    /// Makes the slot ready if it is a task that has ended.
+    /// Makes the item ready if it is a task that has ended.
     fn poll_task(&mut self, cx: &mut Context<'_>) {
         let polled = match self {
             Self::Ready(_) | Self::Produce { .. } => return,
