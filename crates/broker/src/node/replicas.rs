@@ -31,7 +31,7 @@ pub(super) fn prepare(
         let (replica, sequencer_events) = Replica::new(id, node_id, lite.clone());
         let sender = sender.clone();
         ReplicaParts {
-            factory: Arc::new(Factory { store: store.clone(), sink: Arc::<Replica>::downgrade(&replica) }),
+            factory: Arc::new(Factory { store: store.clone(), replica: Arc::downgrade(&replica) }),
             append_hook: Arc::new(AppendHook(replica.clone())),
             on_open: Box::new(move |group| {
                 replica.attach(group);

@@ -42,7 +42,7 @@ use crate::replica::open_transactions::OpenTransactions;
 use crate::replica::purgatory::FetchPurgatory;
 use crate::replica::read_failures::ReadFailures;
 use crate::replica::sequencer::SequencerEvent;
-use crate::replica::store::{StateReader, StateSink};
+use crate::replica::store::StateReader;
 use crate::replica::term::{LeaderTerm, StartTasks};
 
 /// Longest time that a request waits for a leader that is about to serve.
@@ -412,7 +412,8 @@ pub(crate) fn outcome_unknown() -> BrokerError {
     BrokerError::RequestTimedOut("the leader's term has ended; the batch may have been kept".to_owned())
 }
 
-impl StateSink for Replica {
+impl Replica {
+    /// The state was opened or replaced by a snapshot; later reads must use `tables`.
     fn opened(&self, tables: Arc<dyn StateReader>) {
         match reader::hosted_topics(&*tables) {
             Ok(topics) => {
@@ -430,6 +431,7 @@ impl StateSink for Replica {
         Self::bump(&self.topics_changed);
     }
 
+    /// Entries up to `index` were applied.
     fn applied(&self, index: LogIndex, events: &[StateEvent]) {
         let mut touched = Vec::new();
         let mut deleted = BTreeSet::new();

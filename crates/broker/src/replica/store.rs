@@ -9,15 +9,15 @@ use std::sync::{Arc, Weak};
 use duolog_record::entry::EntryView;
 use duolog_replication::{CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
 use duolog_state::command::Command;
-use duolog_state::reader::StoredBatch;
+use duolog_state::reader::{self, StoredBatch};
 use duolog_state::rows::Applied;
-use duolog_state::{
-    AppliedEntry, EntryKind, Machine, StateError, StateEvent, TableId, TableReader, TableWriter, reader,
-};
+use duolog_state::{AppliedEntry, EntryKind, Machine, StateError, TableId, TableReader, TableWriter};
 use duolog_state_store::{RocksFiles, RocksReader, RocksTables, StoreBudget};
 use duolog_types::bucket::{BucketState, ObjectRef};
 use duolog_types::topology::Topology;
 use duolog_types::{BatchLocation, BrokerGroupId, FeatureLevel, LogIndex};
+
+use crate::replica::Replica;
 
 /// More released ranges than this are merged into one.
 const RELEASED_RANGES_MAX: usize = 4_096;
@@ -74,47 +74,39 @@ pub trait StateReader: TableReader {
     }
 }
 
-/// Listener for changes of a replica's state.
-pub(crate) trait StateSink: Send + Sync {
-    /// The state was opened or replaced by a snapshot; later reads must use `tables`.
-    fn opened(&self, tables: Arc<dyn StateReader>);
-    /// Entries up to `index` were applied.
-    fn applied(&self, index: LogIndex, events: &[StateEvent]);
-}
-
 /// Opens the states of one replica.
 pub(crate) struct Factory<S> {
     pub(crate) store: Arc<S>,
-    /// Weak, because the listener owns the replica and so its state.
-    pub(crate) sink: Weak<dyn StateSink>,
+    /// Weak, because the replica owns its state.
+    pub(crate) replica: Weak<Replica>,
 }
 
 struct StoredState<T> {
     machine: Machine<T>,
     /// `None` in a private copy.
-    sink: Option<Weak<dyn StateSink>>,
+    replica: Option<Weak<Replica>>,
     released: Vec<RangeInclusive<LogIndex>>,
 }
 
 impl<S: StateStore> Factory<S> {
     fn open_for(
         &self,
-        sink: Option<Weak<dyn StateSink>>,
+        replica: Option<Weak<Replica>>,
         group: BrokerGroupId,
         dir: &Path,
     ) -> io::Result<Box<dyn ReplicatedState>> {
         let tables = self.store.open(group, dir)?;
-        if let Some(sink) = sink.as_ref().and_then(Weak::upgrade) {
-            sink.opened(tables.reader());
+        if let Some(replica) = replica.as_ref().and_then(Weak::upgrade) {
+            replica.opened(tables.reader());
         }
         let machine = Machine::open(tables)?;
-        Ok(Box::new(StoredState { machine, sink, released: vec![LogIndex(0)..=LogIndex(u64::MAX)] }))
+        Ok(Box::new(StoredState { machine, replica, released: vec![LogIndex(0)..=LogIndex(u64::MAX)] }))
     }
 }
 
 impl<S: StateStore> StateFactory for Factory<S> {
     fn open(&self, group: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>> {
-        self.open_for(Some(self.sink.clone()), group, dir)
+        self.open_for(Some(self.replica.clone()), group, dir)
     }
 
     fn open_copy(&self, group: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>> {
@@ -162,8 +154,8 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
 
     fn apply(&mut self, chunk: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>> {
         let applied = self.machine.apply(chunk)?;
-        if let Some((last, sink)) = chunk.last().zip(self.sink.as_ref().and_then(Weak::upgrade)) {
-            sink.applied(last.index, &applied.events);
+        if let Some((last, replica)) = chunk.last().zip(self.replica.as_ref().and_then(Weak::upgrade)) {
+            replica.applied(last.index, &applied.events);
         }
         self.released.extend(applied.released);
         if self.released.len() > RELEASED_RANGES_MAX {
