@@ -45,7 +45,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 fn configs(shared: &Shared) -> Configs {
     let members = shared.members();
     let running_time = decommission::POLL_INTERVAL * members.len() as u32 + RUNNING_MARGIN;
-    let replies = shared.probe_replies.lock();
+    let replies = shared.peers.probe_replies.lock();
     let peers = members.iter().filter(|(node, _)| **node != shared.node_id()).filter_map(|(node, member)| {
         let (reply, at) = replies.get(node).filter(|(reply, _)| reply.incarnation == member.incarnation)?;
         Some(PeerConfig {
@@ -92,7 +92,7 @@ impl Reached {
             if !self.endpoints.contains(endpoint)
                 && let Some((peer, listed)) = configs.disputed_endpoint(endpoint)
             {
-                if shared.hooks.network.connect(&endpoint.host, endpoint.port).await.is_err() {
+                if shared.dialer.network().connect(&endpoint.host, endpoint.port).await.is_err() {
                     return Some(describe(&endpoint.address(), peer, &listed.address()));
                 }
                 self.endpoints.insert(endpoint.clone());
@@ -109,8 +109,8 @@ impl Reached {
                 continue;
             }
             if !shared
-                .hooks
-                .network
+                .dialer
+                .network()
                 .connect(&own.host, own.port)
                 .await
                 .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
@@ -120,7 +120,7 @@ impl Reached {
             }
             for theirs in configs.peers.iter().filter_map(|peer| same_listener(&peer.advertised, own)) {
                 if !self.endpoints.contains(theirs)
-                    && shared.hooks.network.connect(&theirs.host, theirs.port).await.is_ok()
+                    && shared.dialer.network().connect(&theirs.host, theirs.port).await.is_ok()
                 {
                     self.endpoints.insert(theirs.clone());
                 }

@@ -63,7 +63,7 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
         tick.tick().await;
         member_cache::keep(&shared, &mut kept);
         let peers = addresses::peers(&shared);
-        shared.tls_mismatches.lock().retain(|address, _| peers.contains(address));
+        shared.peers.tls_mismatches.lock().retain(|address, _| peers.contains(address));
         // `bootstrap` handles a node that has never joined.
         if peers.is_empty() || !shared.is_initialized() {
             continue;

@@ -100,7 +100,7 @@ async fn step(
         // Another replica on that node says nothing about the entries of this one.
         let Some(status) = status.filter(|status| status.replica == view.replica.0) else { continue };
         let last = status.last.map(|id| Mark { term: id.term, index: id.index });
-        shared.peer_log_ids.lock().note(group.id(), view.replica, last);
+        shared.peers.log_ids.lock().note(group.id(), view.replica, last);
         let term = |status: &proto::ReplicaStatusReply| status.vote.map_or(0, |vote| vote.term);
         if status.is_leader && leader.as_ref().is_none_or(|known| term(known) < term(&status)) {
             leader = Some(status);
@@ -120,7 +120,7 @@ async fn step(
             // There is no leader. This node may stand only if no member has a newer log, so no member holds an entry
             // that it lost.
             let own = group.log().last().map(|(term, index)| crate::model::type_config::raft_log_id(term.0, index.0));
-            let complete = shared.peer_log_ids.lock().candidate_has_everything(group.id(), &members, own.as_ref());
+            let complete = shared.peers.log_ids.lock().candidate_has_everything(group.id(), &members, own.as_ref());
             update_election_flag(group, complete);
             Ok(())
         }

@@ -34,7 +34,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             _ = tick.tick() => true,
             Ok(()) = fitness.changed() => false,
         };
-        if !shared.fitness.is_fit() && !shared.hooks.injected_bugs.unfit_leaders() {
+        if !shared.fitness.is_fit() && !shared.system().injected_bugs().unfit_leaders() {
             join_all(shared.groups().as_slice().iter().map(|group| transfer_to_fitter(&shared, group))).await;
         }
         if !is_tick {

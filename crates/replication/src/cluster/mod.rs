@@ -47,13 +47,10 @@ use crate::model::raft_times::RaftTimes;
 use crate::model::type_config::{Member, RaftLogId};
 use crate::model::watermarks::Mark;
 use crate::raft::group::RaftGroup;
-use crate::raft::shards::Shards;
 use crate::storage::cleaning::CleanerOptions;
 use crate::storage::scrub::ScrubOptions;
 use crate::transport::codec::{self, proto};
-use crate::transport::connector::Incoming;
 use crate::transport::dialer::{Address, Dialer};
-use crate::transport::hooks::Hooks;
 use crate::transport::tls::NodeTls;
 use crate::util::tasks::Tasks;
 
@@ -181,12 +178,8 @@ pub(crate) struct Shared {
     pub(crate) identity: Arc<Identity>,
     pub(crate) clock: Arc<ClusterClock>,
     pub(crate) call_registry: CallRegistry,
-    /// The connections that carry calls, until the call server takes them.
-    pub(crate) call_connections: Mutex<Option<Incoming>>,
     pub(crate) guard: Arc<PowerLossGuard>,
     pub(crate) options: ClusterOptions,
-    pub(crate) drop_received_marks: bool,
-    pub(crate) hooks: Hooks,
     pub(crate) drain: Drain,
     pub(crate) fitness: Fitness,
     /// A permit for each object of a backup that is in memory.
@@ -199,22 +192,27 @@ pub(crate) struct Shared {
     pub(crate) groups: RwLock<BTreeMap<BrokerGroupId, Arc<RaftGroup>>>,
     /// Whether a shutdown closes the replicas. Each step that creates or deletes one holds the read lock.
     pub(crate) is_closed: tokio::sync::RwLock<bool>,
-    pub(crate) shards: Shards,
     pub(crate) started: Instant,
     pub(crate) had_data: bool,
     /// Whether a peer has reported this node as removed.
     pub(crate) is_removed: AtomicBool,
-    pub(crate) peer_log_ids: Mutex<PeerLogIds>,
-    pub(crate) probe_replies: Mutex<config_check::ProbeReplies>,
+    pub(crate) peers: PeerStates,
     pub(crate) routes: routes::Routes,
     pub(crate) reports: reports::Reports,
     pub(crate) dialer: Arc<Dialer>,
+    pub(crate) disk_monitor: Arc<DiskMonitor>,
+    pub(crate) tasks: Tasks,
+}
+
+/// What the last exchanges with the other nodes have shown.
+#[derive(Default)]
+pub(crate) struct PeerStates {
+    pub(crate) log_ids: Mutex<PeerLogIds>,
+    pub(crate) probe_replies: Mutex<config_check::ProbeReplies>,
     /// Why TLS fails with a peer, by its address.
     pub(crate) tls_mismatches: Mutex<BTreeMap<Address, String>>,
     /// The peers that have announced their shutdown and not returned since.
-    pub(crate) stopping_peers: Mutex<BTreeSet<NodeId>>,
-    pub(crate) disk_monitor: Arc<DiskMonitor>,
-    pub(crate) tasks: Tasks,
+    pub(crate) stopping: Mutex<BTreeSet<NodeId>>,
 }
 
 pub(crate) fn context(what: impl Into<String>) -> impl FnOnce(io::Error) -> StartError {
@@ -384,6 +382,6 @@ impl Shared {
     /// Whether a guarded node may vote for this candidate: every voter responded recently, and none has a newer log.
     pub(crate) fn guarded_may_grant(&self, group: BrokerGroupId, candidate_last: Option<&RaftLogId>) -> bool {
         let members = self.group(group).map(|group| group.members()).unwrap_or_default();
-        self.peer_log_ids.lock().candidate_has_everything(group, &members, candidate_last)
+        self.peers.log_ids.lock().candidate_has_everything(group, &members, candidate_last)
     }
 }

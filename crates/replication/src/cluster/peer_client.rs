@@ -73,12 +73,12 @@ impl Shared {
         if reply.is_err()
             && let Some(reason) = self.dialer.tls_mismatch(host, grpc_port).await
         {
-            if self.tls_mismatches.lock().insert(address, reason.clone()).is_none() {
+            if self.peers.tls_mismatches.lock().insert(address, reason.clone()).is_none() {
                 tracing::warn!(reason, "TLS mismatch with another node");
             }
             return Err(reason);
         }
-        self.tls_mismatches.lock().remove(&address);
+        self.peers.tls_mismatches.lock().remove(&address);
         let reply = reply.map_err(|status| format!("{host}:{grpc_port} is unreachable: {}", status.message()))?;
         if self.is_fenced(&reply.incarnation) {
             return Err(format!("{host}:{grpc_port} has a data directory that was declared lost"));
@@ -91,7 +91,7 @@ impl Shared {
             rollback::compare(self, peer, directories);
         }
         if self.identity.get().cluster_id.is_none_or(|id| id == reply.cluster_id) {
-            self.probe_replies.lock().insert(NodeId(reply.node_id), (reply.clone(), tokio::time::Instant::now()));
+            self.peers.probe_replies.lock().insert(NodeId(reply.node_id), (reply.clone(), tokio::time::Instant::now()));
         }
         self.dialer.learn_from(&self.identity.get(), &reply, self.known_member(NodeId(reply.node_id)).as_ref()).await;
         Ok(reply)

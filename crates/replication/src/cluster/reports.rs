@@ -98,7 +98,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 /// Returns whether the node has responded.
 async fn probe(shared: &Arc<Shared>, node: NodeId, member: Member) -> bool {
     // A response from before the notice must not cancel it.
-    let had_announced_stop = shared.stopping_peers.lock().contains(&node);
+    let had_announced_stop = shared.peers.stopping.lock().contains(&node);
     let mut client = shared.dialer.connect(node, &member);
     let mut request = Request::new(proto::ReportRequest {});
     shared.identity.sign(&mut request, node, &member.incarnation);
@@ -117,7 +117,7 @@ async fn probe(shared: &Arc<Shared>, node: NodeId, member: Member) -> bool {
         shared.clock.observe(node, sent_at_us, codec::clocks_from_wire(clocks));
     }
     if had_announced_stop && !reply.stopping {
-        shared.stopping_peers.lock().remove(&node);
+        shared.peers.stopping.lock().remove(&node);
     }
     record(shared, node, member.incarnation, reply, sent_at);
     true

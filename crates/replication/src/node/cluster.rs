@@ -34,6 +34,7 @@ use crate::node::opener::PrepareReplica;
 use crate::node::{service, start};
 use crate::raft::group::{ProposeError, RaftGroup};
 use crate::raft::shards::Shards;
+use crate::transport::connector::Incoming;
 use crate::transport::hooks::Hooks;
 use crate::util::tasks::Tasks;
 use crate::util::thread_safe::ThreadSafe;
@@ -42,6 +43,8 @@ use crate::util::thread_safe::ThreadSafe;
 pub struct Cluster {
     pub(crate) shared: ThreadSafe<Arc<Shared>>,
     calls: Calls,
+    /// The connections that carry calls, until the call server takes them.
+    call_connections: Mutex<Option<Incoming>>,
     /// The control runtime, and then those of the shards. Empty in a simulation, and after a stop.
     runtimes: Mutex<Vec<Runtime>>,
     _lock: File,
@@ -67,10 +70,9 @@ impl Cluster {
         let control = control.map_err(failed())?;
         let mut runtimes = Shards::start_runtimes(options.broker_groups).map_err(failed())?;
         let shards = Shards::on(runtimes.iter().map(|runtime| runtime.handle().clone()));
-        let (shared, lock) = control.block_on(start::start(options, prepare, hooks, shards))?;
+        let started = control.block_on(start::start(options, prepare, hooks, shards))?;
         runtimes.insert(0, control);
-        let shared = ThreadSafe::new(shared);
-        Ok(Self { calls: Calls(shared.clone()), shared, runtimes: Mutex::new(runtimes), _lock: lock })
+        Ok(Self::new(started, runtimes))
     }
 
     /// Like [`Cluster::start`], but on the caller's runtime, for single-threaded simulations.
@@ -84,11 +86,15 @@ impl Cluster {
         hooks: Hooks,
     ) -> futures_util::future::LocalBoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async {
-            let (shared, lock) =
+            let started =
                 start::start(options, prepare, hooks, Shards::on([tokio::runtime::Handle::current()])).await?;
-            let shared = ThreadSafe::new(shared);
-            Ok(Self { calls: Calls(shared.clone()), shared, runtimes: Mutex::default(), _lock: lock })
+            Ok(Self::new(started, Vec::new()))
         })
+    }
+
+    fn new(start::Started { shared, lock, call_connections }: start::Started, runtimes: Vec<Runtime>) -> Self {
+        let (shared, call_connections) = (ThreadSafe::new(shared), Mutex::new(Some(call_connections)));
+        Self { calls: Calls(shared.clone()), shared, call_connections, runtimes: Mutex::new(runtimes), _lock: lock }
     }
 
     pub(crate) fn take_runtimes(&self) -> Vec<Runtime> {
@@ -179,7 +185,7 @@ impl Cluster {
     /// Describes each peer whose TLS settings do not match this node's.
     #[must_use]
     pub fn tls_mismatches(&self) -> Vec<String> {
-        self.shared.tls_mismatches.lock().values().cloned().collect()
+        self.shared.peers.tls_mismatches.lock().values().cloned().collect()
     }
 
     /// Whether this node is fit to lead, and why not.
@@ -257,7 +263,8 @@ impl Cluster {
     /// If it is called twice.
     pub fn serve_calls(&self) {
         admin::register(&self.calls);
-        service::spawn_call_server(&self.shared);
+        let connections = self.call_connections.lock().take().expect("a node has one call server");
+        service::spawn_call_server(&self.shared, connections);
     }
 
     /// Every node of the cluster, with its current data directory. A node that waits to join knows none.
@@ -344,7 +351,7 @@ impl Cluster {
     /// Whether a peer has announced a clean shutdown, and no probe has seen it running since.
     #[must_use]
     pub fn has_announced_stop(&self, node: NodeId) -> bool {
-        self.shared.stopping_peers.lock().contains(&node)
+        self.shared.peers.stopping.lock().contains(&node)
     }
 
     /// Transfers leadership of all groups to other ready nodes. Called before a planned shutdown, while clients can

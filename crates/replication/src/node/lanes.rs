@@ -23,6 +23,7 @@ use crate::cluster::Shared;
 use crate::model::identity::Caller;
 use crate::model::type_config::{RaftVote, TypeConfig, has_records};
 use crate::raft::group::RaftGroup;
+use crate::raft::shards::Shards;
 use crate::transport::codec::proto::lane_response::Kind;
 use crate::transport::codec::{self, proto};
 use crate::transport::connector::{Connection, Incoming};
@@ -58,15 +59,17 @@ impl From<Status> for End {
 }
 
 /// Serves the lanes among the incoming connections, and returns the others: those for Raft's RPCs, and those for calls.
-pub(super) fn divert(shared: Arc<Shared>, mut incoming: Incoming) -> [Incoming; 2] {
+pub(super) fn divert(shared: Arc<Shared>, shards: Shards, mut incoming: Incoming) -> [Incoming; 2] {
     let (to_rpcs, rpcs) = mpsc::unbounded_channel();
     let (to_calls, calls) = mpsc::unbounded_channel();
     shared.tasks.clone().spawn("inter-node-listener", None, async move {
         while let Some(accepted) = incoming.next().await {
             match accepted {
                 Ok(connection) => {
-                    let opening =
-                        timeout(OPENING_TIMEOUT, open(shared.clone(), connection, to_rpcs.clone(), to_calls.clone()));
+                    let opening = timeout(
+                        OPENING_TIMEOUT,
+                        open(shared.clone(), shards.clone(), connection, to_rpcs.clone(), to_calls.clone()),
+                    );
                     shared.tasks.spawn("inter-node-connection", None, opening.map(drop));
                 }
                 Err(error) => {
@@ -81,6 +84,7 @@ pub(super) fn divert(shared: Arc<Shared>, mut incoming: Incoming) -> [Incoming; 
 
 async fn open(
     shared: Arc<Shared>,
+    shards: Shards,
     mut connection: Connection,
     to_rpcs: mpsc::UnboundedSender<Connection>,
     to_calls: mpsc::UnboundedSender<Connection>,
@@ -125,7 +129,7 @@ async fn open(
         }
     };
     // A lane for appends ends with its replica. A lane for heartbeats belongs to none.
-    let (tasks, shard) = (group.as_ref().map_or(&shared.tasks, |group| group.tasks()).clone(), shared.shards.of(id));
+    let (tasks, shard) = (group.as_ref().map_or(&shared.tasks, |group| group.tasks()).clone(), shards.of(id));
     let serve = async move {
         let reason = match (lane.admit(), group) {
             (Err(error), _) => error.into(),
@@ -179,7 +183,7 @@ async fn serve_appends(
     loop {
         tokio::select! {
             biased;
-            changed = written.changed(), if !shared.drop_received_marks => {
+            changed = written.changed(), if !shared.options.drop_received_marks => {
                 changed.map_err(|_| Status::unavailable("the log was closed"))?;
                 let mark = *written.borrow_and_update();
                 if let Some(mark) = mark {
@@ -277,7 +281,7 @@ async fn heartbeat(
     if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
         *group.leader_heard_at.lock() = Some(Instant::now());
     }
-    let written = group.progress.written.borrow().filter(|_| !shared.drop_received_marks);
+    let written = group.progress.written.borrow().filter(|_| !shared.options.drop_received_marks);
     let received = written.map(|mark| proto::LogId { term: mark.term, index: mark.index });
     Ok(proto::AppendReply {
         id,

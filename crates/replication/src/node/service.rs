@@ -4,14 +4,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_types::{LogIndex, NodeId};
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use openraft::Snapshot;
 use openraft::raft::VoteRequest;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
-
-use duolog_types::{LogIndex, NodeId};
 
 use crate::admin::backup;
 use crate::cluster::{Shared, StartError, admission, rollback};
@@ -20,10 +19,12 @@ use crate::model::type_config::TypeConfig;
 use crate::model::watermarks::Mark;
 use crate::node::{checks, lanes};
 use crate::raft::group::{ProposeError, RaftGroup};
+use crate::raft::shards::Shards;
 use crate::storage::snapshot::{self, Scratch, SnapshotHandle};
 use crate::transport::codec::{self, proto};
-use crate::transport::connector::Incoming;
-use crate::transport::{connector, tls};
+use crate::transport::connector::{self, Incoming};
+use crate::transport::hooks::Hooks;
+use crate::transport::tls;
 use crate::util::blocking::blocking;
 
 /// Maximum requests per connection that the client reset before this node accepted them.
@@ -62,26 +63,24 @@ impl ClusterService {
     }
 }
 
-/// Starts the gRPC server, and accepts lanes on its port.
+/// Starts the gRPC server, and accepts lanes on its port. Returns the connections that carry calls.
 ///
 /// # Errors
 /// The address cannot be bound.
-pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
+pub(crate) async fn listen(shared: Arc<Shared>, hooks: &Hooks, shards: Shards) -> Result<Incoming, StartError> {
     let address = shared.options.grpc_listen;
-    let listener =
-        shared.hooks.network.listen(address).await.map_err(|source| StartError::Listen { address, source })?;
+    let listener = hooks.network.listen(address).await.map_err(|source| StartError::Listen { address, source })?;
     let incoming = match &shared.options.tls {
         Some(own) => tls::accept(listener, own.acceptor.clone()),
         None => connector::accept(listener),
     };
-    let [rpcs, calls] = lanes::divert(shared.clone(), incoming);
-    *shared.call_connections.lock() = Some(calls);
+    let [rpcs, calls] = lanes::divert(shared.clone(), shards, incoming);
     shared.tasks.spawn("grpc-server", None, serve(shared.clone(), rpcs));
-    Ok(())
+    Ok(calls)
 }
 
 /// Spawns the server for the connections that carry calls on the current runtime.
-pub(crate) fn spawn_call_server(shared: &Arc<Shared>) {
+pub(crate) fn spawn_call_server(shared: &Arc<Shared>, incoming: Incoming) {
     /// Clears the registry when the task ends or its runtime is dropped.
     struct Registrations(Arc<Shared>);
 
@@ -91,7 +90,6 @@ pub(crate) fn spawn_call_server(shared: &Arc<Shared>) {
         }
     }
 
-    let incoming = shared.call_connections.lock().take().expect("a node has one call server");
     let incoming = incoming.filter_map(async |accepted| {
         let mut connection = accepted.ok()?;
         connection.move_to_current_runtime().ok()?;
@@ -264,7 +262,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         request: Request<proto::StopNotice>,
     ) -> Result<Response<proto::StopNoticeReply>, Status> {
         let caller = self.verify(&request)?;
-        self.0.stopping_peers.lock().insert(caller.node_id);
+        self.0.peers.stopping.lock().insert(caller.node_id);
         Ok(Response::new(proto::StopNoticeReply {}))
     }
 

@@ -15,13 +15,11 @@ use tokio::sync::Semaphore;
 
 use crate::admin::backup;
 use crate::cluster::calls::CallRegistry;
-use crate::cluster::guard_release::{self, PeerLogIds};
 use crate::cluster::reports::{self, Reports};
 use crate::cluster::routes::Routes;
-use crate::cluster::{ClusterOptions, Shared, StartError, context};
 use crate::cluster::{
-    addresses, bootstrap, clock_monitor, config_check, decommission, leader_balancer, replica_balancer, rollback,
-    set_aside,
+    ClusterOptions, PeerStates, Shared, StartError, addresses, bootstrap, clock_monitor, config_check, context,
+    decommission, guard_release, leader_balancer, replica_balancer, rollback, set_aside,
 };
 use crate::model::clock::ClusterClock;
 use crate::model::disk_space::DiskMonitor;
@@ -34,6 +32,7 @@ use crate::node::opener::{Opened, Opener, PrepareReplica};
 use crate::node::replicas::{self, Replicas};
 use crate::node::{peers, restore, service};
 use crate::raft::shards::Shards;
+use crate::transport::connector::Incoming;
 use crate::transport::hooks::Hooks;
 use crate::util::files;
 use crate::util::tasks::Tasks;
@@ -59,13 +58,21 @@ pub fn lock_data_dir(data_dir: &Path) -> Result<File, StartError> {
     }
 }
 
-/// Starts the node with the current runtime as its control runtime. Returns its shared state and the lock on its data directory.
+/// A node whose tasks run.
+pub(crate) struct Started {
+    pub(crate) shared: Arc<Shared>,
+    /// The lock on its data directory.
+    pub(crate) lock: File,
+    pub(crate) call_connections: Incoming,
+}
+
+/// Starts the node with the current runtime as its control runtime.
 pub(crate) async fn start(
     options: ClusterOptions,
     prepare: PrepareReplica,
     hooks: Hooks,
     shards: Shards,
-) -> Result<(Arc<Shared>, File), StartError> {
+) -> Result<Started, StartError> {
     if !options.nodes.iter().any(|node| node.id == options.node_id) {
         return Err(StartError::NotListed(options.node_id));
     }
@@ -130,10 +137,7 @@ pub(crate) async fn start(
         clock,
         identity,
         guard,
-        drop_received_marks: options.drop_received_marks,
-        hooks,
         call_registry: CallRegistry::default(),
-        call_connections: Mutex::default(),
         drain,
         fitness,
         backup_turns: Arc::new(Semaphore::new(backup::TRANSFERS_MAX)),
@@ -142,17 +146,13 @@ pub(crate) async fn start(
         system: groups[&BrokerGroupId::SYSTEM].clone(),
         groups: RwLock::new(groups),
         is_closed: false.into(),
-        shards,
         started: Instant::now(),
         had_data,
         is_removed: false.into(),
-        peer_log_ids: Mutex::new(PeerLogIds::default()),
+        peers: PeerStates::default(),
         dialer,
-        probe_replies: Mutex::default(),
         routes: Routes::default(),
         reports: Reports::default(),
-        stopping_peers: Mutex::default(),
-        tls_mismatches: Mutex::default(),
         disk_monitor,
         tasks: tasks.clone(),
         options,
@@ -160,7 +160,7 @@ pub(crate) async fn start(
     let epoch = tokio::time::Instant::now();
     // Start the Raft cores before accepting RPCs.
     opened.into_iter().for_each(|opened| opened.launch(&shared, epoch));
-    service::listen(shared.clone()).await?;
+    let call_connections = service::listen(shared.clone(), &hooks, shards).await?;
     tasks.spawn("liveness-probe", None, reports::run(shared.clone()));
     tasks.spawn("replicas", None, Arc::new(Replicas { shared: shared.clone(), opener, list, epoch }).run());
     tasks.spawn("clock-monitor", None, clock_monitor::run(shared.clone(), saved_time));
@@ -174,7 +174,7 @@ pub(crate) async fn start(
     tasks.spawn("guard-release", None, guard_release::run(shared.clone()));
     tasks.spawn("replica-balancer", None, replica_balancer::run(shared.clone()));
     tasks.spawn("leader-balancer", None, leader_balancer::run(shared.clone()));
-    Ok((shared, lock))
+    Ok(Started { shared, lock, call_connections })
 }
 
 /// Checks that each listed replica has its log, and deletes what a crash has left of others. `None` if there is no list yet.

@@ -85,6 +85,11 @@ impl Dialer {
         }
     }
 
+    /// The network of this node.
+    pub(crate) fn network(&self) -> &duolog_net::Network {
+        &self.hooks.network
+    }
+
     /// Records a node's description of itself, unless it would move a node that still runs at its previous address.
     /// `known` is the node in the membership.
     pub(crate) async fn learn(&self, wire: &proto::Member, known: Option<&Member>) {
