@@ -10,14 +10,15 @@ use tonic::client::Grpc;
 use tonic::{Code, Request};
 use tonic_prost::ProstCodec;
 
-use crate::cluster::leader_balancer::STEADY_CHECKS;
-pub use crate::model::injected_bugs::InjectedBugs;
+use crate::control::placement::leader_balancer::STEADY_CHECKS;
 use crate::node::cluster::Cluster;
 use crate::storage::snapshot::{self, Transfer};
 use crate::transport::client;
 use crate::transport::codec::proto;
-pub use crate::transport::hooks::Hooks;
 use crate::transport::lane::{Event, Lane};
+
+pub use crate::transport::hooks::Hooks;
+pub use crate::types::injected_bugs::InjectedBugs;
 
 /// Simulates `kill -9`: no leadership transfer, flush or clean marker. All tasks have stopped on return. The remaining
 /// threads exit when the node is dropped.

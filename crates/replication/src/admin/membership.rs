@@ -6,9 +6,9 @@ use duolog_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{AdminError, AdminService};
-use crate::cluster::admission::{self, AdmissionError};
-use crate::cluster::calls::{Call, CallOptions, CallResult, Calls};
-use crate::model::type_config::Member;
+use crate::control::calls::{Call, CallOptions, CallResult, Calls};
+use crate::control::membership::admission::{self, AdmissionError};
+use crate::types::type_config::Member;
 
 /// Looks up a node that waits to join, or else a member.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -2,10 +2,9 @@
 //!
 //! A change responds with one line of text per step.
 
-pub mod backup;
 mod membership;
 mod node;
-mod rebuild;
+pub(crate) mod rebuild;
 mod status;
 mod topology;
 mod upgrade;
@@ -16,6 +15,11 @@ use std::time::Duration;
 use duolog_types::{BrokerGroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
+use crate::control::Shared;
+use crate::control::calls::{CallError, CallOptions, CallService, Calls};
+use crate::group::RaftGroup;
+use crate::util::thread_safe::ThreadSafe;
+
 pub use self::membership::{AddNode, FindMember};
 pub use self::node::{Clean, DescribeCleaners, Drain, Recover, TransferToPreferred};
 pub use self::rebuild::{Rebuild, RebuildPlan};
@@ -23,12 +27,10 @@ pub(crate) use self::status::group_status;
 pub use self::status::{GroupStatus, ReplicaStatus};
 pub use self::topology::{ChangeTopology, DescribeBalance};
 pub use self::upgrade::{DescribeLevels, Levels, NodeLevels, RaiseLevel};
-use crate::cluster::Shared;
-use crate::cluster::calls::{CallError, CallOptions, CallService, Calls};
-pub use crate::model::balancer::{AlertKind, BalanceAlert, BalanceReport, MoveStatus, NodeLoad, TopologyChange};
-pub use crate::model::rebuild::Survivor;
-use crate::raft::group::RaftGroup;
-use crate::util::thread_safe::ThreadSafe;
+pub use crate::control::placement::balancer::{
+    AlertKind, BalanceAlert, BalanceReport, MoveStatus, NodeLoad, TopologyChange,
+};
+pub use rebuild::rules::Survivor;
 
 pub(crate) fn register(calls: &Calls) {
     let service = Arc::new(AdminService(calls.0.clone()));
@@ -47,12 +49,10 @@ pub(crate) fn register(calls: &Calls) {
     calls.register::<upgrade::DescribeNodeLevels>(&service);
     calls.register::<DescribeLevels>(&service);
     calls.register::<RaiseLevel>(&service);
-    calls.register::<backup::cut::HoldProposals>(&service);
-    calls.register::<backup::cut::ReleaseProposals>(&service);
 }
 
 /// Serves the admin calls of a node.
-pub struct AdminService(ThreadSafe<Arc<Shared>>);
+pub struct AdminService(pub(crate) ThreadSafe<Arc<Shared>>);
 
 impl CallService for AdminService {
     const OPTIONS: CallOptions = CallOptions::at_most_once(Duration::from_secs(50));
@@ -68,12 +68,12 @@ impl CallService for AdminService {
 }
 
 impl AdminService {
-    fn group(&self, id: BrokerGroupId) -> Result<Arc<RaftGroup>, AdminError> {
+    pub(crate) fn group(&self, id: BrokerGroupId) -> Result<Arc<RaftGroup>, AdminError> {
         self.0.group(id).ok_or_else(|| AdminError::Rejected(format!("there is no broker group {id}")))
     }
 
     /// A broker group that this node leads.
-    fn led_group(&self, id: BrokerGroupId) -> Result<Arc<RaftGroup>, AdminError> {
+    pub(crate) fn led_group(&self, id: BrokerGroupId) -> Result<Arc<RaftGroup>, AdminError> {
         let group = self.group(id)?;
         let leadership = *group.leadership().borrow();
         if leadership.is_self { Ok(group) } else { Err(AdminError::NotLeader(leadership.leader)) }

@@ -7,9 +7,10 @@ use duolog_types::BrokerGroupId;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{AdminError, AdminService};
-use crate::cluster::calls::{Call, CallResult};
-use crate::cluster::{Shared, guard_release, leader_balancer};
-use crate::model::disk_space::DiskState;
+use crate::control::calls::{Call, CallResult};
+use crate::control::placement::leader_balancer;
+use crate::control::{Shared, guard_release};
+use crate::local::disk_space::DiskState;
 use crate::storage::cleaning::CleanerStatus;
 
 /// Starts or stops draining. A drained node leads a broker group only if no other node can.

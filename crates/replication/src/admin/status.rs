@@ -4,11 +4,11 @@ use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::Shared;
-use crate::model::disk_space::DiskState;
-use crate::model::fitness::UnfitReasons;
-use crate::model::leader_table::GroupRoute;
-use crate::raft::group::MemberView;
+use crate::control::Shared;
+use crate::control::peers::leader_table::GroupRoute;
+use crate::group::membership::MemberView;
+use crate::local::disk_space::DiskState;
+use crate::local::fitness::UnfitReasons;
 use crate::transport::codec;
 
 /// A broker group.

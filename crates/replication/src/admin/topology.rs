@@ -7,9 +7,9 @@ use duolog_types::topology::Topology;
 use serde::{Deserialize, Serialize};
 
 use super::{AdminError, AdminService};
-use crate::cluster::calls::{Call, CallOptions, CallResult};
-use crate::cluster::topology::TopologyError;
-use crate::model::balancer::{BalanceReport, TopologyChange};
+use crate::control::calls::{Call, CallOptions, CallResult};
+use crate::control::placement::balancer::{BalanceReport, TopologyChange};
+use crate::control::topology::TopologyError;
 
 impl From<TopologyError> for AdminError {
     fn from(error: TopologyError) -> Self {

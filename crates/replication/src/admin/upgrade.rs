@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::{AdminError, AdminService};
-use crate::cluster::calls::{Call, CallOptions, CallResult, Calls};
+use crate::control::calls::{Call, CallOptions, CallResult, Calls};
 
 /// How long a raise waits for the broker groups. It spans an election.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,8 +7,8 @@ use std::time::Duration;
 use duolog_commit_log::Hole;
 use tokio::time::sleep;
 
+use crate::group::RaftGroup;
 use crate::maintenance::cleaner;
-use crate::raft::group::RaftGroup;
 use crate::util::blocking::blocking;
 
 /// Pause between two attempts to fill the holes.

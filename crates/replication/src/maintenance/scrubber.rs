@@ -26,8 +26,8 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::group::repair_source::Peers;
 use crate::maintenance::cleaner;
-use crate::raft::repair_source::Peers;
 use crate::storage::repair_queue::Repairs;
 use crate::storage::scrub::{Scrub, Suspect};
 use crate::storage::snapshot::SnapshotSource;

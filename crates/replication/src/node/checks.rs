@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use duolog_types::BrokerGroupId;
-use duolog_types::topology::Departure;
-use duolog_types::topology::ReplicaId;
+use duolog_types::topology::{Departure, ReplicaId};
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-use crate::cluster::{Shared, rollback};
-use crate::model::identity::Caller;
-use crate::raft::group::RaftGroup;
+use crate::control::Shared;
+use crate::control::membership::rollback;
+use crate::group::RaftGroup;
+use crate::local::identity::Caller;
 
 pub(super) fn find_group(shared: &Shared, id: u32) -> Result<Arc<RaftGroup>, Status> {
     let missing = || Status::not_found(format!("this node has no replica of broker group {id}"));

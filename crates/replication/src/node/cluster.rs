@@ -18,24 +18,28 @@ use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
-use crate::admin::backup::{self, BackupRequest, Progress};
 use crate::admin::{self, GroupStatus};
-use crate::cluster::calls::Calls;
-use crate::cluster::reports::NodeReport;
-use crate::cluster::{ClusterOptions, Shared, StartError, context, leader_balancer, rollback, stop_notice};
-use crate::model::clock::ClusterClock;
-use crate::model::disk_space::DiskSpace;
-use crate::model::fitness::Fitness;
-use crate::model::identity::Identity;
-use crate::model::leader_table::{GroupRoute, LEADER_MISSED_MAX};
-use crate::model::power_loss_guard::PowerLossGuard;
-use crate::model::type_config::{CommandResponse, Member};
-use crate::node::opener::PrepareReplica;
+use crate::backup::{self, BackupRequest, Progress};
+use crate::control::Shared;
+use crate::control::calls::Calls;
+use crate::control::membership::rollback;
+use crate::control::peers::leader_table::{GroupRoute, LEADER_MISSED_MAX};
+use crate::control::peers::reports::NodeReport;
+use crate::control::peers::stop_notice;
+use crate::control::placement::leader_balancer;
+use crate::group::RaftGroup;
+use crate::group::proposals::ProposeError;
+use crate::group::shards::Shards;
+use crate::local::clock::ClusterClock;
+use crate::local::disk_space::DiskSpace;
+use crate::local::fitness::Fitness;
+use crate::local::identity::Identity;
+use crate::local::power_loss_guard::PowerLossGuard;
 use crate::node::{service, start};
-use crate::raft::group::{ProposeError, RaftGroup};
-use crate::raft::shards::Shards;
+use crate::options::{ClusterOptions, PrepareReplica, StartError, context};
 use crate::transport::connector::Incoming;
 use crate::transport::hooks::Hooks;
+use crate::types::type_config::{CommandResponse, Member};
 use crate::util::tasks::Tasks;
 use crate::util::thread_safe::ThreadSafe;
 
@@ -263,6 +267,7 @@ impl Cluster {
     /// If it is called twice.
     pub fn serve_calls(&self) {
         admin::register(&self.calls);
+        backup::cut::register(&self.calls);
         let connections = self.call_connections.lock().take().expect("a node has one call server");
         service::spawn_call_server(&self.shared, connections);
     }

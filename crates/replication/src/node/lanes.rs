@@ -19,16 +19,16 @@ use tonic::Status;
 use tonic::metadata::{AsciiMetadataKey, MetadataMap};
 
 use super::checks::{check_disk_space, check_fence, find_replica, verify_caller};
-use crate::cluster::Shared;
-use crate::model::identity::Caller;
-use crate::model::type_config::{RaftVote, TypeConfig, has_records};
-use crate::raft::group::RaftGroup;
-use crate::raft::shards::Shards;
+use crate::control::Shared;
+use crate::group::RaftGroup;
+use crate::group::shards::Shards;
+use crate::local::identity::Caller;
 use crate::transport::codec::proto::lane_response::Kind;
 use crate::transport::codec::{self, proto};
 use crate::transport::connector::{Connection, Incoming};
 use crate::transport::dialer::CALLS_MAGIC;
 use crate::transport::lane::{Event, Lane, MAGIC};
+use crate::types::type_config::{RaftVote, TypeConfig, has_records};
 
 /// Maximum bytes of appends in flight per lane. Further requests wait in the connection.
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;

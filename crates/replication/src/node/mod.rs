@@ -4,8 +4,6 @@ mod checks;
 pub(crate) mod cluster;
 mod lanes;
 pub(crate) mod opener;
-pub(crate) mod peers;
 mod replicas;
-mod restore;
 pub(crate) mod service;
 pub(crate) mod start;

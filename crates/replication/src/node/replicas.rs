@@ -19,12 +19,12 @@ use futures_util::future::join_all;
 use tokio::sync::RwLockReadGuard;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{ClusterOptions, Shared, guard_release};
-use crate::model::replica_list::ReplicaList;
+use crate::control::{Shared, guard_release};
+use crate::group::RaftGroup;
+use crate::group::membership::MemberView;
 use crate::node::opener::Opener;
-use crate::raft::group::{MemberView, RaftGroup};
+use crate::replica_list::{ReplicaList, remove_files};
 use crate::util::blocking::blocking;
-use crate::util::files;
 
 /// The pause after a step has failed, for example on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -174,23 +174,4 @@ async fn until_open(shared: &Shared, group: BrokerGroupId, view: &MemberView) {
     while shared.query_status(group, view.node_id, &view.member).await.is_none() {
         sleep(FOUNDER_POLL_INTERVAL).await;
     }
-}
-
-/// Durably deletes the directory of a broker group, if there is one. Blocks.
-pub(super) fn remove_files(options: &ClusterOptions, id: BrokerGroupId) -> io::Result<()> {
-    let dir = options.group_dir(id);
-    if !dir.try_exists()? {
-        return Ok(());
-    }
-    // The log's files belong to the file layer, which may be simulated.
-    let log_dir = dir.join("log");
-    match options.disk.list(&log_dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        names => {
-            names?.iter().try_for_each(|name| options.disk.remove(&log_dir.join(name)))?;
-            options.disk.sync_dir(&log_dir)?;
-        }
-    }
-    std::fs::remove_dir_all(&dir)?;
-    files::sync_dir(dir.parent().expect("it is below the data directory"))
 }

@@ -12,19 +12,22 @@ use openraft::raft::VoteRequest;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::admin::backup;
-use crate::cluster::{Shared, StartError, admission, rollback};
-use crate::model::identity::Caller;
-use crate::model::type_config::TypeConfig;
-use crate::model::watermarks::Mark;
+use crate::backup;
+use crate::control::Shared;
+use crate::control::membership::{admission, rollback};
+use crate::group::RaftGroup;
+use crate::group::proposals::ProposeError;
+use crate::group::shards::Shards;
+use crate::local::identity::Caller;
 use crate::node::{checks, lanes};
-use crate::raft::group::{ProposeError, RaftGroup};
-use crate::raft::shards::Shards;
+use crate::options::StartError;
 use crate::storage::snapshot::{self, Scratch, SnapshotHandle};
 use crate::transport::codec::{self, proto};
 use crate::transport::connector::{self, Incoming};
 use crate::transport::hooks::Hooks;
 use crate::transport::tls;
+use crate::types::type_config::TypeConfig;
+use crate::types::watermarks::Mark;
 use crate::util::blocking::blocking;
 
 /// Maximum requests per connection that the client reset before this node accepted them.

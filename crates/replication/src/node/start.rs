@@ -13,25 +13,26 @@ use duolog_types::topology::{BROKER_GROUPS_MAX, ReplicaId};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 
-use crate::admin::backup;
-use crate::cluster::calls::CallRegistry;
-use crate::cluster::reports::{self, Reports};
-use crate::cluster::routes::Routes;
-use crate::cluster::{
-    ClusterOptions, PeerStates, Shared, StartError, addresses, bootstrap, clock_monitor, config_check, context,
-    decommission, guard_release, leader_balancer, replica_balancer, rollback, set_aside,
-};
-use crate::model::clock::ClusterClock;
-use crate::model::disk_space::DiskMonitor;
-use crate::model::drain::Drain;
-use crate::model::fitness::Fitness;
-use crate::model::identity::{IdentityError, NodeFile};
-use crate::model::power_loss_guard::PowerLossGuard;
-use crate::model::replica_list::{self, ReplicaList};
-use crate::node::opener::{Opened, Opener, PrepareReplica};
-use crate::node::replicas::{self, Replicas};
-use crate::node::{peers, restore, service};
-use crate::raft::shards::Shards;
+use crate::backup::{self, restore};
+use crate::control::calls::CallRegistry;
+use crate::control::membership::{addresses, bootstrap, config_check, decommission, rollback, set_aside};
+use crate::control::peers::discovery;
+use crate::control::peers::reports::{self, Reports};
+use crate::control::peers::routes::Routes;
+use crate::control::placement::drain::Drain;
+use crate::control::placement::{leader_balancer, replica_balancer};
+use crate::control::{PeerStates, Shared, clock_monitor, guard_release};
+use crate::group::shards::Shards;
+use crate::local::clock::ClusterClock;
+use crate::local::disk_space::DiskMonitor;
+use crate::local::fitness::Fitness;
+use crate::local::identity::{IdentityError, NodeFile};
+use crate::local::power_loss_guard::PowerLossGuard;
+use crate::node::opener::{Opened, Opener};
+use crate::node::replicas::Replicas;
+use crate::node::service;
+use crate::options::{ClusterOptions, PrepareReplica, StartError, context};
+use crate::replica_list::{self, ReplicaList};
 use crate::transport::connector::Incoming;
 use crate::transport::hooks::Hooks;
 use crate::util::files;
@@ -78,7 +79,7 @@ pub(crate) async fn start(
     }
     let lock = lock_data_dir(&options.data_dir)?;
     NodeFile::check_level(&options.data_dir).map_err(IdentityError::from)?;
-    let dialer = Arc::new(peers::dialer(&options, hooks.clone()));
+    let dialer = Arc::new(discovery::dialer(&options, hooks.clone()));
     restore::run(&options, &prepare, &dialer)
         .await
         .map_err(context("failed to restore (config key bucket.restore)"))?;
@@ -189,7 +190,7 @@ fn check_directories(options: &ClusterOptions, listed: Option<&[BrokerGroupId]>)
                     return Err(StartError::Missing(log_dir));
                 }
             }
-            Some(false) => replicas::remove_files(options, id).map_err(failed("delete"))?,
+            Some(false) => replica_list::remove_files(options, id).map_err(failed("delete"))?,
             None if id.is_system() || !dir.exists() => {}
             None => return Err(StartError::Missing(options.data_dir.join(replica_list::FILE))),
         }

@@ -6,7 +6,7 @@ use duolog_rate_limiter::RateLimiter;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Notify, watch};
 
-use crate::model::disk_space::{DiskMonitor, DiskState};
+use crate::local::disk_space::{DiskMonitor, DiskState};
 
 /// Smaller batches of several partitions are slow to read from a segment.
 pub(crate) const SMALL_BATCH_BYTES: u64 = 16 << 10;

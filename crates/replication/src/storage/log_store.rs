@@ -18,12 +18,12 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use crate::model::power_loss_guard::PowerLossGuard;
-use crate::model::type_config::{RaftEntry, RaftLogId, RaftVote, TypeConfig, raft_log_id, term_of};
-use crate::model::watermarks::Mark;
+use crate::local::power_loss_guard::PowerLossGuard;
 use crate::storage::cleaning::SMALL_BATCH_BYTES;
 use crate::storage::scrub::Scrub;
 use crate::transport::codec::{from_log_entry, to_log_entry};
+use crate::types::type_config::{RaftEntry, RaftLogId, RaftVote, TypeConfig, raft_log_id, term_of};
+use crate::types::watermarks::Mark;
 use crate::util::blocking::blocking;
 
 /// Maximum bytes per replication read. A larger entry is returned alone.

@@ -9,3 +9,4 @@ pub(crate) mod scrub;
 pub(crate) mod snapshot;
 pub(crate) mod state_dir;
 pub(crate) mod state_machine;
+pub(crate) mod transfers;

@@ -28,14 +28,14 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
-use crate::model::identity::Identity;
-use crate::model::transfers::Pacer;
-use crate::model::type_config::{CommittedLeaderId, Member, RaftVote};
-use crate::model::watermarks::Mark;
+use crate::local::identity::Identity;
 use crate::storage::copy::{BatchSources, LiveBatches, finish_pack, page_bytes, write_page};
 use crate::storage::state_dir::StateFiles;
+use crate::storage::transfers::Pacer;
 use crate::transport::codec::proto::snapshot_chunk::Kind;
 use crate::transport::codec::{self, proto};
+use crate::types::type_config::{CommittedLeaderId, Member, RaftVote};
+use crate::types::watermarks::Mark;
 use crate::util::blocking::blocking;
 use crate::util::files;
 
@@ -488,8 +488,8 @@ mod tests {
     use duolog_types::{BatchLocation, TopicId, TopicPartition};
 
     use super::*;
-    use crate::model::type_config::StoredMembership;
     use crate::storage::log_store::ProgressObserver;
+    use crate::types::type_config::StoredMembership;
 
     fn file(last: bool) -> Kind {
         Kind::File(proto::FileChunk { name: "state.json".to_owned(), data: Bytes::from_static(b"{}"), last })

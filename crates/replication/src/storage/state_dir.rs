@@ -19,14 +19,14 @@ use openraft::SnapshotMeta;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::model::type_config::{
-    CommandResponse, CommittedLeaderId, Member, RaftLogId, RaftMembership, StoredMembership, raft_log_id, term_of,
-};
-use crate::model::watermarks::Mark;
 use crate::storage::log_store::truncate_durably;
 use crate::storage::snapshot::{Scratch, SnapshotPoint, SnapshotSource};
 use crate::storage::state_machine::{APPLY_BYTES_MAX, APPLY_ENTRIES_MAX};
 use crate::transport::codec;
+use crate::types::type_config::{
+    CommandResponse, CommittedLeaderId, Member, RaftLogId, RaftMembership, StoredMembership, raft_log_id, term_of,
+};
+use crate::types::watermarks::Mark;
 use crate::util::blocking::blocking;
 use crate::util::files;
 

@@ -20,16 +20,16 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, Snapshot, SnapshotMeta};
 use tokio::sync::Notify;
 
-use crate::model::injected_bugs::InjectedBugs;
-use crate::model::type_config::{
-    CommittedLeaderId, Member, RaftLogId, StoredMembership, TypeConfig, entry_bytes, term_of,
-};
-use crate::model::watermarks::Mark;
 use crate::storage::log_store::LogProgress;
 use crate::storage::page_eviction::PageEviction;
 use crate::storage::snapshot::{SnapshotHandle, SnapshotSource};
 use crate::storage::state_dir::StateDir;
 use crate::transport::codec::to_log_entry;
+use crate::types::injected_bugs::InjectedBugs;
+use crate::types::type_config::{
+    CommittedLeaderId, Member, RaftLogId, StoredMembership, TypeConfig, entry_bytes, term_of,
+};
+use crate::types::watermarks::Mark;
 use crate::util::blocking::blocking;
 
 /// Maximum entries and bytes of one applied chunk.
@@ -151,7 +151,7 @@ async fn run_after_ready_tasks() {
     .await;
 }
 
-pub(crate) fn applied_entry(entry: &crate::model::type_config::RaftEntry) -> AppliedEntry {
+pub(crate) fn applied_entry(entry: &crate::types::type_config::RaftEntry) -> AppliedEntry {
     let (kind, body) = match &entry.payload {
         EntryPayload::Blank => (EntryKind::Blank, Bytes::new()),
         EntryPayload::Membership(_) => (EntryKind::Membership, to_log_entry(entry).body),

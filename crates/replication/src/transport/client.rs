@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{ConnectError, Request, Response, Status};
 
-use crate::model::identity::{IdentityError, NodeFile};
+use crate::local::identity::{IdentityError, NodeFile};
 use crate::transport::codec::{self, proto};
 use crate::transport::connector::Connection;
 use crate::transport::tls::HANDSHAKE_TIMEOUT;

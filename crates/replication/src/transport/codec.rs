@@ -12,12 +12,12 @@ use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tonic::Status;
 
-use crate::model::clock::ClockReport;
-use crate::model::disk_space::DiskState;
-use crate::model::fitness::{UnfitReason, UnfitReasons};
-use crate::model::generations::Generation;
-use crate::model::raft_times::RaftTimes;
-use crate::model::type_config::{
+use crate::local::clock::ClockReport;
+use crate::local::disk_space::DiskState;
+use crate::local::fitness::{UnfitReason, UnfitReasons};
+use crate::local::generations::Generation;
+use crate::types::raft_times::RaftTimes;
+use crate::types::type_config::{
     Member, Proposal, RaftEntry, RaftLogId, RaftMembership, RaftVote, TypeConfig, raft_log_id, term_of,
 };
 
@@ -318,14 +318,14 @@ fn endpoint_from_wire(endpoint: &proto::Endpoint) -> Option<Endpoint> {
 }
 
 /// A membership with its log id, for a snapshot's header.
-pub(crate) fn stored_membership_to_bytes(membership: &crate::model::type_config::StoredMembership) -> Bytes {
+pub(crate) fn stored_membership_to_bytes(membership: &crate::types::type_config::StoredMembership) -> Bytes {
     serde_json::to_vec(membership).expect("a membership is plain data").into()
 }
 
 /// The inverse of [`stored_membership_to_bytes`].
 pub(crate) fn stored_membership_from_bytes(
     bytes: &[u8],
-) -> Result<crate::model::type_config::StoredMembership, String> {
+) -> Result<crate::types::type_config::StoredMembership, String> {
     serde_json::from_slice(bytes).map_err(|error| format!("stored membership: {error}"))
 }
 

@@ -18,14 +18,14 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 use tonic::Request;
 
-use crate::model::identity::NodeFile;
-use crate::model::type_config::Member;
+use crate::local::identity::NodeFile;
 use crate::transport::client::{self, Client};
 use crate::transport::codec::{member_from_wire, proto};
 use crate::transport::connector::Connection;
 use crate::transport::hooks::Hooks;
 use crate::transport::lane::Lane;
 use crate::transport::tls;
+use crate::types::type_config::Member;
 
 /// How long new requests share a connection, which stays open until they have ended. A connection to an outdated address
 /// is not used for longer.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use duolog_net::Network;
 use openraft::Config;
 
-use crate::model::injected_bugs::InjectedBugs;
+use crate::types::injected_bugs::InjectedBugs;
 
 /// A test's overrides for a node.
 #[derive(Clone, Default)]

@@ -6,6 +6,7 @@
 //!
 //! Each step starts from what the survivors have, so a repeated request completes an interrupted one.
 
+pub(crate) mod rules;
 pub(super) mod survivor;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,10 +19,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use self::survivor::{ForceMembership, Inspect, Inspection};
+use crate::admin::rebuild::rules::Survivor;
 use crate::admin::{AdminError, AdminService};
-use crate::cluster::Shared;
-use crate::cluster::calls::{Call, CallResult, Calls};
-use crate::model::rebuild::{self, Survivor};
+use crate::control::Shared;
+use crate::control::calls::{Call, CallResult, Calls};
 use crate::transport::client;
 use crate::util::backoff::Backoff;
 
@@ -64,7 +65,7 @@ impl Call for Rebuild {
         // The newest log of the system group knows the most members.
         let system = survey.survivors(SYSTEM, &shared.topology());
         let is_behind = survey.0[&shared.node_id()].replicas[&SYSTEM].last < system[0].last;
-        if is_behind && !rebuild::has_quorum(&system) {
+        if is_behind && !rules::has_quorum(&system) {
             return nodes.calls.call(system[0].replica.node(), self).await;
         }
         let plan = nodes.plan(&survey);
@@ -117,7 +118,7 @@ impl Survey {
     fn survivors(&self, group: BrokerGroupId, topology: &Topology) -> Vec<Survivor> {
         let all = self.0.values().filter_map(|node| node.replicas.get(&group));
         let mut survivors: Vec<_> = all.filter(|found| !topology.has_removed(group, found.replica)).cloned().collect();
-        rebuild::rank(&mut survivors);
+        rules::rank(&mut survivors);
         survivors
     }
 }
@@ -170,7 +171,7 @@ impl<'a> Nodes<'a> {
         let known = survey.0.values().flat_map(|node| node.replicas.keys()).chain(topology.groups.keys());
         let groups: BTreeMap<_, _> = (0..=known.max().map_or(0, |last| last.0))
             .map(|id| (BrokerGroupId(id), survey.survivors(BrokerGroupId(id), &topology)))
-            .filter(|(_, survivors)| !rebuild::has_quorum(survivors))
+            .filter(|(_, survivors)| !rules::has_quorum(survivors))
             .map(|(group, survivors)| (group, survivors.into_iter().next().filter(|best| best.last.is_some())))
             .collect();
         let is_unrecorded = |member: &Member| {
@@ -233,18 +234,18 @@ impl<'a> Nodes<'a> {
         }
         if !topology.has_quorum(SYSTEM, |node| self.surviving.contains_key(&node)) {
             topology.next_replica_number += SKIPPED_REPLICA_NUMBERS;
-            rebuild::place(topology, SYSTEM, vec![survey.survivors(SYSTEM, topology)[0].replica]);
+            rules::place(topology, SYSTEM, vec![survey.survivors(SYSTEM, topology)[0].replica]);
         }
         for (group, spare) in groups.iter().copied().zip(self.surviving.keys().cycle()) {
             let survivors = survey.survivors(group, topology);
-            if rebuild::has_quorum(&survivors) {
+            if rules::has_quorum(&survivors) {
                 continue;
             }
             let mut replicas: Vec<ReplicaId> = survivors.iter().map(|survivor| survivor.replica).collect();
             if replicas.is_empty() {
                 replicas = topology.replicas_for(group, &[*spare]);
             }
-            rebuild::place(topology, group, replicas);
+            rules::place(topology, group, replicas);
         }
     }
 
@@ -252,7 +253,7 @@ impl<'a> Nodes<'a> {
     async fn force(&self, group: BrokerGroupId, survey: &Survey) -> Result<(), AdminError> {
         let topology = self.shared.topology();
         let mut survivors = survey.survivors(group, &topology);
-        if rebuild::has_quorum(&survivors) {
+        if rules::has_quorum(&survivors) {
             return Ok(());
         }
         if self.shared.system().injected_bugs().worst_survivor() {
@@ -262,7 +263,7 @@ impl<'a> Nodes<'a> {
         let best = survivors.first().ok_or_else(no_leader)?;
         let member = |found: &Survivor| (found.replica.0, self.surviving[&found.replica.node()].clone());
         let highest = survey.0.values().map(|node| node.highest_term).max().unwrap_or_default();
-        let (term, members) = (rebuild::next_term(highest, &topology), survivors.iter().map(member).collect());
+        let (term, members) = (rules::next_term(highest, &topology), survivors.iter().map(member).collect());
         let call = ForceMembership { group, voter: best.replica, last: best.last, term, members };
         self.calls.call(best.replica.node(), call).await?;
         let has_leader = || async { self.shared.leader_last(group).await.map(drop).ok_or_else(no_leader) };

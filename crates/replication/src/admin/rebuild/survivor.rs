@@ -10,11 +10,11 @@ use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use serde::{Deserialize, Serialize};
 
+use crate::admin::rebuild::rules::Survivor;
 use crate::admin::{AdminError, AdminService};
-use crate::cluster::calls::{Call, CallOptions, CallResult};
-use crate::model::rebuild::Survivor;
-use crate::model::type_config::{Proposal, RaftEntry, RaftMembership, RaftVote, raft_log_id};
-use crate::raft::group::RaftGroup;
+use crate::control::calls::{Call, CallOptions, CallResult};
+use crate::group::RaftGroup;
+use crate::types::type_config::{Proposal, RaftEntry, RaftMembership, RaftVote, raft_log_id};
 use crate::util::blocking::blocking;
 
 /// A node that runs has responded to a liveness probe within this time.

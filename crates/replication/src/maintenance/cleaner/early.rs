@@ -11,7 +11,7 @@ use duolog_types::LogIndex;
 use tokio::time::Instant;
 
 use super::plan::MeasuredFile;
-use crate::raft::group::RaftGroup;
+use crate::group::RaftGroup;
 use crate::util::blocking::blocking;
 
 /// A log that grows no faster is idle. Offset commits and a trickle of records never stop.

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::early::EarlyPacking;
 use self::plan::{Effort, MeasuredFile, Step};
 use self::survey::Survey;
-use crate::raft::group::RaftGroup;
+use crate::group::RaftGroup;
 use crate::storage::cleaning::{Cleaner, CleanerStatus};
 use crate::storage::copy::{LiveBatches, finish_pack, page_bytes, write_page};
 use crate::util::blocking::blocking;

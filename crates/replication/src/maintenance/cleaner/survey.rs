@@ -11,7 +11,7 @@ use duolog_types::LogIndex;
 use tokio::time::Instant;
 
 use super::plan::MeasuredFile;
-use crate::raft::group::RaftGroup;
+use crate::group::RaftGroup;
 use crate::util::blocking::blocking;
 
 /// A periodic survey reads about this many rows at most, so that cleaning starts before a large log is measured.

@@ -10,7 +10,10 @@ const ORDER: &[(&str, &str)] = &[
         "broker",
         "error monitoring quota message config clock replica log_start bucket tiering metadata controller partition group transaction deferred delivery backup node api",
     ),
-    ("replication", "util model transport storage raft maintenance cluster admin node testing"),
+    (
+        "replication",
+        "util types local transport storage group maintenance lifecycle options replica_list control admin backup node testing",
+    ),
     (
         "kafka",
         "config protocol metrics fetch_sessions throttle request_context response_budget server_state response_limits authorization handler api server",

@@ -1,0 +1,128 @@
+//! The plan of a restore: everything on which the nodes of the new cluster must agree. `node/restore.rs` carries it out.
+//!
+//! Each plan has a new cluster id and new incarnations, so nodes of the old cluster or of another restore are never accepted as members.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use duolog_bucket::{Bucket, BucketError, ErrorKind};
+use duolog_types::bucket::BackupSummary;
+use duolog_types::topology::{Placement, Topology};
+use duolog_types::{FeatureLevel, NodeId};
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+
+use super::published::delete_all;
+use super::{Manifest, Progress, copy_tiered, describe_lost_tiered, get_json, put_checked, read_manifest, to_json};
+use crate::control::placement::balancer::initial_topology;
+use crate::options::NodeAddress;
+
+/// The cluster that a restore creates. It has the broker groups of the backup.
+pub struct RestoreOptions {
+    /// Its nodes. Their number need not be that of the old cluster.
+    pub nodes: Vec<NodeAddress>,
+    /// The voters of each broker group at the start, if the manifest names none. The cluster keeps the factor of its catalog.
+    pub replication_factor: u32,
+    /// Whether to continue if the backup is partial, or objects of tiered storage are missing or corrupt.
+    pub accept_loss: bool,
+}
+
+/// A cluster whose nodes can start.
+#[derive(Debug)]
+pub struct PlannedRestore {
+    /// Its id, for [`crate::ClusterOptions::restore`].
+    pub cluster_id: String,
+    /// See [`Manifest::replication_factor`].
+    pub replication_factor: Option<u32>,
+    /// The number of its broker groups.
+    pub broker_groups: u32,
+    /// What it will lack, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+/// Contents of `plan.json`.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Plan {
+    /// That of the backup.
+    pub(crate) feature_level: FeatureLevel,
+    pub(crate) backup: BackupSummary,
+    pub(crate) topology: Topology,
+    /// Since 1970.
+    pub(crate) planned_at_ms: u64,
+}
+
+/// Prepares a new cluster in the bucket. It gets its own copy of the tiered objects, so that clusters share no object.
+///
+/// # Errors
+/// The bucket fails, or an object of the backup is missing.
+pub fn plan_restore<'a>(
+    bucket: &'a Bucket,
+    summary: &'a BackupSummary,
+    options: &'a RestoreOptions,
+    progress: &'a Progress,
+) -> BoxFuture<'a, Result<PlannedRestore, BucketError>> {
+    Box::pin(async move {
+        let cluster_id = uuid::Uuid::new_v4().to_string();
+        let (from, to) = (bucket.objects(&summary.prefix), bucket.objects(&cluster_id));
+        let manifest = read_manifest(bucket, summary).await?;
+        let accept = |loss: Option<String>| match loss {
+            Some(loss) if !options.accept_loss => Err(BucketError {
+                kind: ErrorKind::Corrupt,
+                message: format!("{loss}. To restore the rest, add --accept-loss"),
+            }),
+            loss => Ok(loss),
+        };
+        accept(manifest.describe_partial())?;
+        let accept = |lost: Vec<_>| accept(describe_lost_tiered(&lost));
+        accept(manifest.check_presence(&from).await?)?;
+        let loss = copy_tiered(&manifest, &from, &to, progress).await.and_then(accept);
+        if loss.is_err() {
+            // The first error has the cause.
+            let _ = delete_all(&to).await;
+        }
+        let warnings = summary.warnings.iter().cloned().chain(loss?).collect();
+        let planned_at_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let plan = Plan {
+            feature_level: manifest.feature_level,
+            backup: summary.clone(),
+            topology: new_topology(&manifest, options),
+            planned_at_ms,
+        };
+        put_checked(bucket, &Plan::key(&cluster_id), to_json(&plan)).await?;
+        let Manifest { replication_factor, broker_groups, .. } = manifest;
+        Ok(PlannedRestore { cluster_id, replication_factor, broker_groups, warnings })
+    })
+}
+
+fn new_topology(manifest: &Manifest, options: &RestoreOptions) -> Topology {
+    let members = options.nodes.iter().map(|node| (node.id, node.member(uuid::Uuid::new_v4().to_string())));
+    let factor = manifest.replication_factor.unwrap_or(options.replication_factor);
+    let mut topology = initial_topology(members.collect(), manifest.broker_groups, factor);
+    topology.feature_level = manifest.feature_level;
+    topology.groups.values_mut().for_each(Placement::complete);
+    topology
+}
+
+impl Plan {
+    fn key(cluster_id: &str) -> String {
+        format!("{cluster_id}/restore/plan.json")
+    }
+
+    /// The object that records that a node has used its incarnation.
+    pub(crate) fn node_key(cluster_id: &str, node: NodeId) -> String {
+        format!("{cluster_id}/restore/node-{node}")
+    }
+
+    pub(crate) async fn read(bucket: &Bucket, cluster_id: &str) -> Result<Self, BucketError> {
+        let key = Self::key(cluster_id);
+        get_json(bucket, &key).await.map_err(|mut error| {
+            if error.kind == ErrorKind::NotFound {
+                error.message = format!(
+                    "{} has no {key}: expected the cluster id that duolog backup restore has printed",
+                    bucket.url()
+                );
+            }
+            error
+        })
+    }
+}

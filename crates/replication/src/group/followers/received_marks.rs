@@ -1,0 +1,64 @@
+//! The followers' *received* marks, reported to the leader on the lanes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::types::watermarks::Mark;
+
+/// After a producer has waited for more marks than a quorum, others are expected to do so for this long.
+const ALL_AWAITED_FOR: Duration = Duration::from_secs(60);
+
+/// Last mark of each follower. A new mark replaces the old one: a follower's log may have been truncated.
+pub(crate) struct ReceivedMarks {
+    marks: Mutex<BTreeMap<u64, Mark>>,
+    changed: watch::Sender<()>,
+    all_awaited_at: Mutex<Option<Instant>>,
+}
+
+impl ReceivedMarks {
+    pub(crate) fn new() -> Self {
+        Self { marks: Mutex::new(BTreeMap::new()), changed: watch::channel(()).0, all_awaited_at: Mutex::default() }
+    }
+
+    /// Records a follower's received position. A flushed position also counts as received.
+    pub(crate) fn update(&self, node: u64, mark: Mark) {
+        let is_news = {
+            let mut marks = self.marks.lock();
+            let known = marks.get(&node).copied();
+            // Within a term a log only grows, so ignore a flush response behind the mark.
+            let new = known.filter(|known| known.term == mark.term).map_or(mark, |known| known.max(mark));
+            marks.insert(node, new);
+            known != Some(new)
+        };
+        if is_news {
+            self.changed.send_replace(());
+        }
+    }
+
+    /// Notes that a producer waits for more marks than a quorum.
+    pub(crate) fn await_all(&self, now: Instant) {
+        *self.all_awaited_at.lock() = Some(now);
+    }
+
+    /// Whether producers are expected to wait for more marks than a quorum.
+    pub(crate) fn are_all_awaited(&self, now: Instant) -> bool {
+        self.all_awaited_at.lock().is_some_and(|at| now < at + ALL_AWAITED_FOR)
+    }
+
+    /// Clears the marks for a new term. Followers report them again on the new streams.
+    pub(crate) fn reset(&self) {
+        self.marks.lock().clear();
+    }
+
+    pub(crate) fn get(&self) -> BTreeMap<u64, Mark> {
+        self.marks.lock().clone()
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+}

@@ -1,0 +1,135 @@
+//! The members of a broker group, as a replica knows them: voters, learners, and those in sync.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use duolog_types::NodeId;
+use duolog_types::topology::ReplicaId;
+use openraft::async_runtime::watch::WatchReceiver;
+
+use crate::group::{GroupRaft, RaftGroup};
+use crate::types::type_config::Member;
+
+/// A member of a broker group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberView {
+    /// Its id in Raft.
+    pub replica: ReplicaId,
+    /// Its node id.
+    pub node_id: NodeId,
+    /// Its addresses and incarnation.
+    pub member: Member,
+    /// Whether it votes.
+    pub voter: bool,
+}
+
+impl RaftGroup {
+    /// Members of the effective membership, by node. A node that has lost its disk may have two: the current one comes first.
+    #[must_use]
+    pub fn members(&self) -> Vec<MemberView> {
+        let mut members = members_of(&self.raft);
+        // The number of a system replica says nothing about its age. The replacement begins as a learner.
+        let age = |view: &MemberView| {
+            let has_departed = self.topology().departed.contains_key(&view.member.incarnation);
+            (view.replica != self.replica, has_departed, self.id.is_system() && view.voter, Reverse(view.replica))
+        };
+        members.sort_by(|a, b| a.node_id.cmp(&b.node_id).then_with(|| age(a).cmp(&age(b))));
+        members
+    }
+
+    /// The newest replica of a node in the effective membership.
+    #[must_use]
+    pub fn member(&self, node: NodeId) -> Option<MemberView> {
+        self.members().into_iter().find(|view| view.node_id == node)
+    }
+
+    /// The voter sets. A joint configuration has two, the new one last, and needs a quorum of each.
+    #[must_use]
+    pub fn voting_replicas(&self) -> Vec<BTreeSet<ReplicaId>> {
+        let metrics = self.raft.server_metrics();
+        let sets = metrics.borrow_watched().membership_config.membership().get_joint_config().clone();
+        sets.into_iter().map(|set| set.into_iter().map(ReplicaId).collect()).collect()
+    }
+
+    /// The nodes of [`RaftGroup::voting_replicas`].
+    #[must_use]
+    pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+        self.voting_replicas().into_iter().map(|set| set.into_iter().map(ReplicaId::node).collect()).collect()
+    }
+
+    /// Whether this replica votes, in either half of a joint configuration.
+    #[must_use]
+    pub fn is_voter(&self) -> bool {
+        self.voting_replicas().iter().any(|voters| voters.contains(&self.replica))
+    }
+
+    /// Number of voters, old and new ones in a joint configuration.
+    #[must_use]
+    pub fn voter_count(&self) -> usize {
+        let receiver = self.raft.server_metrics();
+        let metrics = receiver.borrow_watched();
+        let membership = metrics.membership_config.membership();
+        match membership.get_joint_config().as_slice() {
+            // `voter_ids` allocates a set.
+            [voters] => voters.len(),
+            _ => membership.voter_ids().count(),
+        }
+    }
+
+    /// The nodes with a voter, each once, in the order in which the placement prefers them as leader.
+    #[must_use]
+    pub fn voters_by_preference(&self) -> Vec<NodeId> {
+        let voters: BTreeSet<NodeId> = self.voting_replicas().into_iter().flatten().map(ReplicaId::node).collect();
+        let mut voters = Vec::from_iter(voters);
+        if let Some(placement) = self.topology().groups.get(&self.id) {
+            voters
+                .sort_by_key(|node| placement.all().position(|replica| replica.node() == *node).unwrap_or(usize::MAX));
+        }
+        voters
+    }
+
+    /// The voters that the leader finds in sync, by preference. The leader is always among them. No other voter is, if this node
+    /// has not heard from a leader for some seconds.
+    #[must_use]
+    pub fn in_sync_replicas(&self) -> Vec<NodeId> {
+        let (decided, leader) = (self.in_sync.replicas(tokio::time::Instant::now()), self.current_leadership().leader);
+        let mut voters = self.voters_by_preference();
+        voters.retain(|node| decided.iter().any(|id| ReplicaId(*id).node() == *node) || Some(*node) == leader);
+        voters
+    }
+
+    /// Whether the leader has recently found this replica in sync.
+    #[must_use]
+    pub fn is_in_sync(&self) -> bool {
+        self.in_sync.has_own(tokio::time::Instant::now())
+    }
+
+    /// On the leader, the other voters that are in sync and less than a second behind.
+    #[must_use]
+    pub fn close_followers(&self) -> Vec<NodeId> {
+        let followers = self.in_sync.close_followers(tokio::time::Instant::now());
+        followers.into_iter().map(|id| ReplicaId(id).node()).collect()
+    }
+
+    /// Whether this node is a voter that is not among [`RaftGroup::in_sync_replicas`].
+    #[must_use]
+    pub fn is_out_of_sync(&self) -> bool {
+        self.is_voter() && !self.in_sync_replicas().contains(&self.node_id())
+    }
+}
+
+/// Members of the effective membership.
+fn members_of(raft: &GroupRaft) -> Vec<MemberView> {
+    let metrics = raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
+    let members = metrics.membership_config.nodes();
+    members
+        .map(|(id, member)| MemberView {
+            replica: ReplicaId(*id),
+            node_id: ReplicaId(*id).node(),
+            member: member.clone(),
+            voter: voters.contains(id),
+        })
+        .collect()
+}

@@ -1,0 +1,345 @@
+//! openraft's network to one member of a broker group.
+//!
+//! Appends and heartbeats use separate lanes, so that a full append lane delays no heartbeat. Elections and snapshots
+//! use gRPC.
+
+mod appends;
+mod coalescer;
+pub(crate) mod heartbeats;
+
+use std::future::Future;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_types::NodeId;
+use duolog_types::topology::ReplicaId;
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::{OptionalSend, Snapshot};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::{Request, Status};
+
+use self::appends::Session;
+use self::heartbeats::{HeartbeatLane, HeartbeatLanes};
+use crate::group::followers::in_sync::InSyncTracker;
+use crate::group::followers::lease::{Lease, Support};
+use crate::group::followers::received_marks::ReceivedMarks;
+use crate::local::clock::{ClusterClock, monotonic_us};
+use crate::local::identity::Identity;
+use crate::storage::copy::BatchSources;
+use crate::storage::log_store::ProgressObserver;
+use crate::storage::snapshot::{self, SnapshotHandle, SnapshotSource};
+use crate::storage::transfers::{Pacer, Transfers};
+use crate::transport::client::Client;
+use crate::transport::codec::{self, proto};
+use crate::transport::dialer::{Address, Dialer};
+use crate::transport::lane::Lane;
+use crate::types::type_config::{Member, RaftVote, TypeConfig, entry_bytes, has_records};
+use crate::types::watermarks::Mark;
+use crate::util::tasks::Tasks;
+
+/// Timeout of election RPCs.
+const CONTROL_TIMEOUT: Duration = Duration::from_millis(1_000);
+
+type BoxFuture<'a, T> = futures_util::future::BoxFuture<'a, T>;
+
+/// State shared by all connections of a broker group.
+pub(crate) struct GroupNetwork {
+    pub(crate) group: u32,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) clock: Arc<ClusterClock>,
+    pub(crate) marks: Arc<ReceivedMarks>,
+    pub(crate) lease: Arc<Lease>,
+    pub(crate) in_sync: Arc<InSyncTracker>,
+    pub(crate) log_observer: Arc<ProgressObserver>,
+    pub(crate) lease_length: Duration,
+    pub(crate) snapshots: Arc<dyn SnapshotSource>,
+    pub(crate) transfers: Arc<Transfers>,
+    pub(crate) sources: BatchSources,
+    pub(crate) dialer: Arc<Dialer>,
+    pub(crate) heartbeat_lanes: Arc<HeartbeatLanes>,
+    /// Those of the node, because a heartbeat lane outlives the replica that opened it.
+    pub(crate) tasks: Tasks,
+    /// The requested purge index. openraft defers a purge while it replicates from that range, so a stalled or slow
+    /// follower is switched to a snapshot.
+    pub(crate) purging: watch::Sender<u64>,
+}
+
+impl GroupNetwork {
+    /// Fails if the request has records that the full disk of `node` is spared.
+    fn check_disk_space(
+        &self,
+        node: u64,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<(), RPCError<TypeConfig>> {
+        if request.entries.iter().any(has_records) && self.lease.withholds_records(node) {
+            return Err(unreachable(format!("the disk of node {} is full", ReplicaId(node).node())));
+        }
+        Ok(())
+    }
+
+    /// Decodes a response from `node`. Any response without a higher vote confirms the leader of `term`.
+    fn decode_response(
+        &self,
+        node: u64,
+        reply: &proto::AppendReply,
+        term: u64,
+        sent_at: Instant,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let response = codec::response_from_wire(reply).map_err(|status| rpc_error(&status))?;
+        assert!(sent_at <= Instant::now(), "the lease of term {term} would start in the future, at {sent_at:?}");
+        let support = if reply.is_full { Support::Follows } else { Support::TakesEntries };
+        // The lease must not outlast the promise of a follower with shorter timeouts.
+        let shortfall = self.lease_length.saturating_sub(Duration::from_millis(reply.rejects_votes_ms));
+        let Some(lease_start) = sent_at.checked_sub(shortfall) else { return Ok(response) };
+        match response {
+            AppendEntriesResponse::Success
+            | AppendEntriesResponse::PartialSuccess(_)
+            | AppendEntriesResponse::Conflict => self.lease.confirmed(term, node, lease_start, support),
+            AppendEntriesResponse::HigherVote(_) => {}
+        }
+        Ok(response)
+    }
+}
+
+/// Creates connections to members.
+#[derive(Clone)]
+pub(crate) struct PeerFactory(pub(crate) Arc<GroupNetwork>);
+
+/// The connection to one member, either for heartbeats or for everything else.
+pub(crate) struct Peer {
+    shared: Arc<GroupNetwork>,
+    target: u64,
+    member: Member,
+    is_for_heartbeats: bool,
+    heartbeat_lane: Option<HeartbeatLane>,
+    /// An append lane without requests in flight, kept for the next session.
+    idle_lane: Option<(Address, Lane)>,
+}
+
+impl PeerFactory {
+    fn peer(&self, target: u64, member: &Member, is_for_heartbeats: bool) -> Peer {
+        let (shared, member) = (self.0.clone(), member.clone());
+        Peer { shared, target, member, is_for_heartbeats, heartbeat_lane: None, idle_lane: None }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for PeerFactory {
+    type Network = Peer;
+
+    async fn new_client(&mut self, target: u64, node: &Member) -> Peer {
+        self.peer(target, node, false)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> Peer {
+        self.peer(target, node, true)
+    }
+}
+
+/// Returns the request when the throttle allows it.
+async fn paced(pacer: Pacer, request: AppendEntriesRequest<TypeConfig>) -> AppendEntriesRequest<TypeConfig> {
+    let parts = request.entries.iter().map(|entry| (entry.log_id.index, entry_bytes(entry))).collect();
+    pacer.wait(parts).await;
+    request
+}
+
+fn rpc_error(status: &Status) -> RPCError<TypeConfig> {
+    unreachable(status.message())
+}
+
+/// openraft backs off after this kind of error.
+fn unreachable(reason: impl ToString) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(Unreachable::from_string(reason))
+}
+
+impl Peer {
+    fn node(&self) -> NodeId {
+        ReplicaId(self.target).node()
+    }
+
+    /// The address that the member has announced last.
+    fn address(&self) -> Address {
+        self.shared.dialer.address(self.node(), &self.member)
+    }
+
+    /// openraft creates a peer for each vote request. A new connection for each would not fit the election timeout on a slow
+    /// link or machine, so they use the node's shared connection.
+    fn election_client(&self) -> Client {
+        self.shared.dialer.connect(self.node(), &self.member)
+    }
+
+    fn sign<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        self.shared.identity.sign(&mut request, self.node(), &self.member.incarnation);
+        request
+    }
+
+    fn timed<T>(&self, message: T, timeout: Duration) -> Request<T> {
+        let mut request = self.sign(message);
+        request.set_timeout(timeout);
+        request
+    }
+
+    /// Votes carry clocks, so a leader has compared its clock with a quorum before it stamps anything.
+    fn decode_vote(
+        &self,
+        reply: &proto::VoteReply,
+        sent_at_us: i64,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if let Some(clocks) = reply.clocks {
+            self.shared.clock.observe(self.node(), sent_at_us, codec::clocks_from_wire(clocks));
+        }
+        codec::vote_reply_from_wire(reply).map_err(|status| rpc_error(&status))
+    }
+
+    fn open_lane(&self, address: Address) -> impl Future<Output = io::Result<Lane>> + use<> {
+        let (dialer, signed) = (self.shared.dialer.clone(), self.sign(()));
+        let (group, replica) = (self.shared.group, (!self.is_for_heartbeats).then_some(self.target));
+        async move { dialer.open_lane(address, &signed, group, replica).await }
+    }
+}
+
+impl RaftNetworkV2<TypeConfig> for Peer {
+    type SnapshotData = SnapshotHandle;
+
+    /// Sends a heartbeat. openraft applies the timeout.
+    async fn append_entries(
+        &mut self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+        _: RPCOption,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let target = (self.node(), self.member.incarnation.clone(), self.address());
+        let lane = self.shared.heartbeat_lanes.get(&self.shared.tasks, target, |address| self.open_lane(address));
+        let (term, sent_at) = (rpc.vote.leader_id.term, Instant::now());
+        // The lane stays open while a peer holds it.
+        let response = self
+            .heartbeat_lane
+            .insert(lane)
+            .send(self.shared.group, self.target, self.shared.in_sync.clone(), rpc)
+            .await;
+        let response = response.inspect_err(|_| self.shared.in_sync.disconnected(self.target)).map_err(unreachable)?;
+        if let Some(id) = response.received.filter(|id| id.term == term) {
+            self.shared.marks.update(self.target, Mark { term, index: id.index });
+        }
+        self.shared.decode_response(self.target, &response, term, sent_at)
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<
+        's,
+        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
+    >
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        if self.is_for_heartbeats {
+            return stream_append_sequential(self, input, option);
+        }
+        Box::pin(async move {
+            let purging = self.shared.purging.subscribe();
+            let mut input = match self.shared.transfers.pacer(self.target) {
+                None => input.left_stream(),
+                Some(pacer) => input.then(move |request| paced(pacer.clone(), request)).boxed().right_stream(),
+            };
+            // openraft backs off inside the request stream, so do not connect before the first request.
+            let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
+            self.shared.check_disk_space(self.target, &first)?;
+            let address = self.address();
+            let lane = match self.idle_lane.take().filter(|(known, _)| *known == address) {
+                Some((_, lane)) => lane,
+                None => self.open_lane(address.clone()).await.map_err(unreachable)?,
+            };
+            let session = Box::new(Session::new(self.shared.clone(), self.target, lane, purging, first, input));
+            let responses = futures_util::stream::unfold(Some((session, self, address)), |state| async move {
+                let (mut session, peer, address) = state?;
+                let response = session.next().await;
+                if session.has_ended() {
+                    peer.idle_lane = session.into_idle_lane().map(|lane| (address, lane));
+                    return Some((response?, None));
+                }
+                Some((response?, Some((session, peer, address))))
+            });
+            Ok(responses.boxed())
+        })
+    }
+
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let request = self.timed(codec::vote_request_to_wire(self.shared.group, self.target, &rpc), CONTROL_TIMEOUT);
+        let sent_at_us = monotonic_us();
+        let reply = self.election_client().vote(request).await.map_err(|status| rpc_error(&status))?;
+        self.decode_vote(reply.get_ref(), sent_at_us)
+    }
+
+    /// Fails if the peer is unreachable. openraft's default would grant the vote.
+    async fn pre_vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let request = self.timed(codec::vote_request_to_wire(self.shared.group, self.target, &rpc), CONTROL_TIMEOUT);
+        let sent_at_us = monotonic_us();
+        let reply = self.election_client().pre_vote(request).await.map_err(|status| rpc_error(&status))?;
+        self.decode_vote(reply.get_ref(), sent_at_us)
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: RaftVote,
+        snapshot: Snapshot<crate::types::type_config::CommittedLeaderId, u64, Member, SnapshotHandle>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        self.shared.transfers.begin_snapshot(self.target, snapshot.meta.last_log_id.map_or(0, |id| id.index));
+        let dialer = self.shared.dialer.clone();
+        let transfer = snapshot::Transfer {
+            client: {
+                let _runtime = dialer.runtime.enter();
+                dialer.open(self.address())
+            },
+            group: self.shared.group,
+            vote,
+            identity: self.shared.identity.clone(),
+            target: ReplicaId(self.target),
+            target_incarnation: self.member.incarnation.clone(),
+            source: self.shared.snapshots.clone(),
+            sources: self.shared.sources.clone(),
+            pacer: self.shared.transfers.pacer(self.target),
+        };
+        // A transfer takes much CPU, which the shard cannot spare.
+        let sending = AbortOnDropHandle::new(dialer.runtime.spawn(snapshot::send(transfer)));
+        let sent = tokio::select! {
+            closed = cancel => return Err(StreamingError::Closed(closed)),
+            sent = sending => sent.unwrap_or_else(|error| Err(error.to_string())),
+        };
+        sent.map(SnapshotResponse::new).map_err(|error| StreamingError::Unreachable(Unreachable::from_string(error)))
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        req: TransferLeaderRequest<TypeConfig>,
+        _: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let request = self.timed(codec::transfer_to_wire(self.shared.group, self.target, &req), CONTROL_TIMEOUT);
+        let reply = self.election_client().transfer_leader(request).await.map_err(|status| rpc_error(&status))?;
+        match reply.into_inner().rejection {
+            rejected if rejected.is_empty() => Ok(Ok(())),
+            rejected => Err(unreachable(rejected)),
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Progress tracker of a replica: the current leader and, on the leader, the four watermarks.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use duolog_types::Term;
+use duolog_types::topology::ReplicaId;
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::sync::watch;
+
+use crate::group::followers::lease::Lease;
+use crate::group::followers::received_marks::ReceivedMarks;
+use crate::group::{GroupRaft, Leadership};
+use crate::storage::log_store::LogProgress;
+use crate::storage::transfers::Transfers;
+use crate::types::injected_bugs::InjectedBugs;
+use crate::types::watermarks::{Mark, Watermarks, quorum_received_next};
+
+/// Watches openraft, the log and the received marks, and publishes leadership and watermarks.
+pub(crate) struct ProgressTracker {
+    pub(crate) replica: ReplicaId,
+    pub(crate) raft: GroupRaft,
+    pub(crate) progress: LogProgress,
+    pub(crate) marks: Arc<ReceivedMarks>,
+    pub(crate) lease: Arc<Lease>,
+    pub(crate) transfers: Arc<Transfers>,
+    pub(crate) watermarks: watch::Sender<Watermarks>,
+    pub(crate) leadership: watch::Sender<Leadership>,
+    pub(crate) injected_bugs: InjectedBugs,
+}
+
+impl ProgressTracker {
+    pub(crate) async fn run(mut self) {
+        let mut server = self.raft.server_metrics();
+        let mut commit = self.raft.watch_commit_progress();
+        let mut marks = self.marks.subscribe();
+        loop {
+            let (leadership, configurations) = {
+                let metrics = server.borrow_watched();
+                let is_self = metrics.state == ServerState::Leader && metrics.current_leader == Some(self.replica.0);
+                // A restarted leader still has its own vote, but is no longer the leader.
+                let leader = metrics
+                    .current_leader
+                    .map(|id| ReplicaId(id).node())
+                    .filter(|id| is_self || *id != self.replica.node());
+                let leadership = Leadership { term: Term(metrics.vote.leader_id.term), leader, is_self };
+                self.transfers.lead(is_self.then(|| metrics.membership_config.clone()));
+                (leadership, metrics.membership_config.get_joint_config().clone())
+            };
+            if leadership.is_self {
+                self.lease.lead(leadership.term.0, &configurations);
+            }
+            if *self.leadership.borrow() != leadership {
+                // Marks of an earlier term are ignored anyway, and a new stream starts with the current mark.
+                if self.leadership.borrow().term != leadership.term {
+                    self.marks.reset();
+                }
+                self.leadership.send_replace(leadership);
+            }
+            let open = loop {
+                self.publish(leadership, &configurations, commit.get().map_or(0, |id| id.index + 1));
+                // Only the leader has watermarks, so followers do not wake up for each entry.
+                let open = tokio::select! {
+                    biased;
+                    changed = server.changed() => break changed.is_ok(),
+                    changed = commit.changed(), if leadership.is_self => changed.is_ok(),
+                    changed = self.progress.written.changed(), if leadership.is_self => changed.is_ok(),
+                    changed = self.progress.flushed.changed(), if leadership.is_self => changed.is_ok(),
+                    changed = marks.changed(), if leadership.is_self => changed.is_ok(),
+                };
+                if !open {
+                    break false;
+                }
+            };
+            if !open {
+                self.leadership.send_replace(Leadership { is_self: false, leader: None, ..leadership });
+                self.watermarks.send_replace(Watermarks::default());
+                self.transfers.lead(None);
+                return;
+            }
+        }
+    }
+
+    fn publish(&self, leadership: Leadership, configurations: &[BTreeSet<u64>], committed_next: u64) {
+        if !leadership.is_self {
+            if self.watermarks.borrow().term != 0 {
+                self.watermarks.send_replace(Watermarks::default());
+            }
+            return;
+        }
+        let term = leadership.term.0;
+        let written = *self.progress.written.borrow();
+        let next_in_term = |mark: Option<Mark>| mark.filter(|mark| mark.term == term).map_or(0, |mark| mark.index + 1);
+        let mut marks = self.marks.get();
+        if let Some(own) = written {
+            marks.insert(self.replica.0, own);
+        }
+        let committed_next = if self.injected_bugs.acks() {
+            next_in_term(written).max(committed_next).max(self.watermarks.borrow().committed_next)
+        } else {
+            committed_next
+        };
+        let new = Watermarks {
+            term,
+            appended_next: next_in_term(written),
+            flushed_next: next_in_term(*self.progress.flushed.borrow()),
+            received_next: quorum_received_next(configurations, &marks, term).max(committed_next),
+            committed_next,
+        };
+        self.watermarks.send_if_modified(|current| {
+            let next = current.advance(new);
+            let modified = *current != next;
+            *current = next;
+            modified
+        });
+    }
+}
