@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_bucket::Objects;
-use duolog_replication::{Call, CallError, CallOptions, CallResult, CallService};
+use duolog_cluster::{Call, CallError, CallOptions, CallResult, CallService};
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_state::{Response, reader};
 use duolog_types::bucket::{BucketState, ObjectRef};

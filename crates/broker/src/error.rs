@@ -179,7 +179,7 @@ pub enum BrokerError {
     Storage(#[from] StorageError),
     /// A call to the leader or the coordinator has no result.
     #[error(transparent)]
-    Call(#[from] duolog_replication::CallError),
+    Call(#[from] duolog_cluster::CallError),
     /// The node deletes no topics.
     #[error("topic deletion is disabled: set broker.delete_topic_enable = true in the node config")]
     TopicDeletionDisabled,

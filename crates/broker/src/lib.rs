@@ -36,9 +36,7 @@ pub use deferred::{Delayed, Transaction, TransactionState};
 pub use delivery::PopService;
 pub use delivery::locks::LockService;
 pub use delivery::share::ShareConnection;
-pub use duolog_replication::{
-    Backoff, Call, CallError, CallOptions, CallResult, CallService, Calls, Gathered, Traffic,
-};
+pub use duolog_cluster::{Backoff, Call, CallError, CallOptions, CallResult, CallService, Calls, Gathered, Traffic};
 pub use error::UserError;
 pub use error::{BrokerError, StorageError};
 pub use group::GroupCoordinator;

@@ -8,7 +8,7 @@ use duolog_admin_api::{Error, ErrorCode};
 use duolog_broker::api::GroupError;
 use duolog_broker::api::bucket::BackupError;
 use duolog_broker::{BrokerError, CallError, UserError};
-use duolog_replication::admin::AdminError;
+use duolog_cluster::admin::AdminError;
 use duolog_types::TransactionError;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinError;

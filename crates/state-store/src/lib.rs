@@ -10,7 +10,7 @@
 //!                              applied (visible)                                durable_applied (survives a kill)
 //! ```
 //!
-//! Not handled here: the meaning of tables (`duolog-state`), checkpoint scheduling (`duolog-replication`).
+//! Not handled here: the meaning of tables (`duolog-state`), checkpoint scheduling (`duolog-raft`).
 #![warn(missing_docs)]
 
 mod budget;

@@ -60,7 +60,7 @@ impl BucketService {
             tracing::info!(forgotten_backups = forgotten.len(), adopted_backups = found.len(), "adopted the bucket");
             for backup in &found {
                 // This only marks the summary as adopted. The next collection repeats it.
-                let _ = duolog_replication::backup::publish(self.bucket()?, backup).await;
+                let _ = duolog_cluster::backup::publish(self.bucket()?, backup).await;
             }
             Ok(Adoption { forgotten, adopted: found.into_iter().map(|backup| backup.id).collect() })
         })

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use duolog_bucket::{BucketError, ErrorKind};
-use duolog_replication::backup::{self, BackupRequest, Progress, WrittenBackup};
+use duolog_cluster::backup::{self, BackupRequest, Progress, WrittenBackup};
 use duolog_types::bucket::{BackupSummary, BucketState};
 use futures_util::future::BoxFuture;
 

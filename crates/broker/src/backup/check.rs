@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use duolog_replication::UnfitReason;
+use duolog_cluster::UnfitReason;
 use duolog_state::TableId;
 use tokio::time::sleep;
 

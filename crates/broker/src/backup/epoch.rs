@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use duolog_bucket::Objects;
-use duolog_replication::{Call, CallResult};
+use duolog_cluster::{Call, CallResult};
 use duolog_types::bucket::BucketState;
 use serde::{Deserialize, Serialize};
 use tokio::sync::MutexGuard;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use duolog_replication::backup::Progress;
-use duolog_replication::{Call, CallResult};
+use duolog_cluster::backup::Progress;
+use duolog_cluster::{Call, CallResult};
 use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};

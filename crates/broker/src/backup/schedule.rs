@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use duolog_replication::{Call, CallOptions, CallResult, backup};
+use duolog_cluster::{Call, CallOptions, CallResult, backup};
 use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState};
 use duolog_types::{BrokerGroupId, TimestampMs};
 use futures_util::future::{BoxFuture, join_all};

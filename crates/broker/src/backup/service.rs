@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use duolog_bucket::Bucket;
-use duolog_replication::backup::Progress;
-use duolog_replication::{CallOptions, CallService};
+use duolog_cluster::backup::Progress;
+use duolog_cluster::{CallOptions, CallService};
 use duolog_types::bucket::{BackupSummary, BucketState};
 use duolog_types::{NodeId, TimestampMs};
 use parking_lot::Mutex;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use duolog_replication::{Call, CallOptions, CallResult};
+use duolog_cluster::{Call, CallOptions, CallResult};
 use duolog_types::TimestampMs;
 use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState};
 use futures_util::future::BoxFuture;

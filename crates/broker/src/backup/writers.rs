@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use duolog_bucket::Objects;
-use duolog_replication::backup;
+use duolog_cluster::backup;
 use duolog_types::bucket::{BackupSummary, BucketState, ObjectId};
 
 use super::service::BucketService;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use duolog_replication::admin::TransferToPreferred;
+use duolog_cluster::admin::TransferToPreferred;
 use duolog_types::{BrokerGroupId, LeaderEpoch, NodeId};
 use tokio::time::Instant;
 

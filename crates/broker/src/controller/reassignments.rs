@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use duolog_replication::admin::{AdminError, ChangeTopology, TopologyChange};
+use duolog_cluster::admin::{AdminError, ChangeTopology, TopologyChange};
 use duolog_types::topology::Placement;
 use duolog_types::{BrokerGroupId, NodeId, TopicPartition};
 use tokio::time::{Instant, timeout_at};

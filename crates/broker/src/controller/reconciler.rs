@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::ProposeError;
+use duolog_cluster::ProposeError;
 use duolog_state::command::{CatalogCommand, Command, PartitionCommand};
 use duolog_state::rows::TopicRow;
 use duolog_state::{Response, StateError, TableReader, reader};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_cluster::TimeEstimate;
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{RecordBatch, ValidationRules};
-use duolog_replication::TimeEstimate;
 use duolog_types::{Offset, ProducerId, TimestampMs, TopicPartition};
 use futures_util::future::join_all;
 use tokio::time::Instant;

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_cluster::{Call, CallOptions, CallResult, CallService};
 use duolog_record::group::{CommittedOffset, GroupId};
-use duolog_replication::{Call, CallOptions, CallResult, CallService};
 use duolog_types::{BrokerGroupId, Offset, TopicPartition};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_cluster::ProposeError;
 use duolog_leader::groups::{
     CoordinatorConfig, Event, GroupChange, GroupMachine, GroupProposal, Output, ProposalFailure, ProposalId, Reply,
     ReplyBody, RequestId,
 };
 use duolog_record::consumer_group::ShareReset;
 use duolog_record::group::{GroupId, GroupRecord, GroupState, OffsetCommit};
-use duolog_replication::ProposeError;
 use duolog_state::command::{Command, GroupCommand, TransactionCommand};
 use duolog_state::{Response, StateError, TableReader, reader};
 use duolog_types::{BrokerGroupId, TimestampMs};

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
+use duolog_cluster::ProposeError;
 use duolog_record::group::{CommittedOffset, GroupId};
-use duolog_replication::ProposeError;
 use duolog_state::command::{Command, GroupCommand, OffsetTruncation};
 use duolog_state::rows::TopicRow;
 use duolog_state::{Response, StateError, TableReader, reader};

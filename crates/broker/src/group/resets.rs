@@ -14,8 +14,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_cluster::{Call, CallOptions, CallResult};
 use duolog_record::group::{CommittedOffset, GroupId};
-use duolog_replication::{Call, CallOptions, CallResult};
 use duolog_state::command::{Command, GroupCommand, Progress};
 use duolog_state::{Response, reader};
 use duolog_types::{BrokerGroupId, ConsumptionMode, FlushPolicy, NodeId, Offset, TopicId, TopicPartition};

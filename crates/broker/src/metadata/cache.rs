@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use duolog_replication::{DiskState, NodeReport};
+use duolog_cluster::{DiskState, NodeReport};
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, NodeId, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_replication::GroupRoute;
+use duolog_cluster::GroupRoute;
 use duolog_types::{
     BrokerGroupId, ClientQuotas, ConfigValue, Endpoint, LeaderEpoch, NodeId, PartitionAccess, Protocol, TopicConfig,
     TopicId,

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_replication::LEADER_MISSED_MAX;
+use duolog_cluster::LEADER_MISSED_MAX;
 use duolog_types::BrokerGroupId;
 use duolog_types::topology::ReplicaId;
 

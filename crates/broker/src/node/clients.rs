@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_cluster::{Call, CallOptions, CallResult, CallService, Traffic};
 use duolog_record::Record;
 use duolog_record::group::GroupId;
-use duolog_replication::{Call, CallOptions, CallResult, CallService, Traffic};
 use duolog_types::{BrokerGroupId, NodeId, Offset, Principal, Protocol, Session, TimestampMs, TopicPartition};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};

@@ -12,7 +12,7 @@ pub(crate) mod term_probe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::{CallService, Calls, ThreadSafe};
+use duolog_cluster::{CallService, Calls, ThreadSafe};
 use duolog_types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -148,13 +148,13 @@ impl Broker {
 
     /// The cluster clock.
     #[must_use]
-    pub fn clock(&self) -> &duolog_replication::ClusterClock {
+    pub fn clock(&self) -> &duolog_cluster::ClusterClock {
         self.0.replicas.clock()
     }
 
     /// The replication layer, for the admin API.
     #[must_use]
-    pub fn replication(&self) -> &duolog_replication::Cluster {
+    pub fn replication(&self) -> &duolog_cluster::Cluster {
         &self.0.replicas.cluster
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use duolog_replication::{PrepareReplica, ReplicaParts};
+use duolog_cluster::{PrepareReplica, ReplicaParts};
 use duolog_types::NodeId;
 use tokio::sync::mpsc;
 

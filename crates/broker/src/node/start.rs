@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use duolog_replication::{Cluster, ClusterOptions, PrepareReplica, StartError, ThreadSafe};
+use duolog_cluster::{Cluster, ClusterOptions, PrepareReplica, StartError, ThreadSafe};
 use duolog_state_store::StoreBudget;
 use tokio::sync::mpsc;
 
@@ -37,7 +37,7 @@ use crate::transaction::writes::ProduceOrder;
 use crate::transaction::{self, TransactionService};
 
 #[cfg(feature = "test-util")]
-use duolog_replication::testing::Hooks;
+use duolog_cluster::testing::Hooks;
 
 /// The components that exist before the replicas are open.
 struct Parts {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_cluster::{Call, CallOptions, CallResult, Traffic};
 use duolog_record::ValidationRules;
-use duolog_replication::{Call, CallOptions, CallResult, Traffic};
 use duolog_types::{Offset, TopicPartition};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -6,10 +6,10 @@ use std::hash::RandomState;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_cluster::DiskState;
 use duolog_leader::compaction::{Compaction, Plan};
 use duolog_rate_limiter::RateLimiter;
 use duolog_record::RecordBatch;
-use duolog_replication::DiskState;
 use duolog_state::command::{Command, Rewrite};
 use duolog_state::rows::TopicRow;
 use duolog_state::{Response, StateError, reader};

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::{Backoff, Call, CallOptions, CallResult};
+use duolog_cluster::{Backoff, Call, CallOptions, CallResult};
 use duolog_types::BrokerGroupId;
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;

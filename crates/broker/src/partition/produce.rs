@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_cluster::DiskState;
 use duolog_leader::sequencer::{Item, ProduceItem, TransactionalWrite};
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{RecordBatch, ValidationRules, validate_produced};
-use duolog_replication::DiskState;
 use duolog_types::{
     Durability, FlushPolicy, LogIndex, Offset, ProducerId, ReplicationMode, Term, TimestampMs, TimestampType,
     TransactionError,

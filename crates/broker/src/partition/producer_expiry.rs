@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::blocking;
+use duolog_cluster::blocking;
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::rows::ProducerRow;
 use duolog_state::{StateError, reader};

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use duolog_replication::blocking;
+use duolog_cluster::blocking;
 use duolog_state::rows::TopicRow;
 use duolog_state::{StateError, reader};
 use duolog_types::{Offset, TimestampMs, TopicPartition};

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
+use duolog_cluster::TimeEstimate;
 use duolog_leader::sequencer::BatchSteps;
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{BatchBuilder, Record, RecordBatch, RecordHeader};
-use duolog_replication::TimeEstimate;
 use duolog_state::sequence;
 use duolog_types::{MessageType, ProducerId, TimestampMs, TopicConfig, limits};
 

@@ -1,7 +1,7 @@
 //! Applies a topic's configs to the validation of a produced batch.
 
+use duolog_cluster::TimeEstimate;
 use duolog_record::{BatchError, BatchErrorKind, Compression, ValidationRules};
-use duolog_replication::TimeEstimate;
 use duolog_types::{TimestampType, TopicConfig};
 
 use crate::error::BrokerError;

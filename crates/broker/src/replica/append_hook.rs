@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use duolog_cluster::AppendListener;
 use duolog_record::entry::{EntryView, Slot, SlotKind};
-use duolog_replication::AppendListener;
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::run::{LogEnds, RunBarrier, Verdict};
 use duolog_state::{EntryKind, StateError, TableReader, reader};

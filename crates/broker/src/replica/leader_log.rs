@@ -12,7 +12,7 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use duolog_replication::Watermarks;
+use duolog_cluster::Watermarks;
 use duolog_types::{
     AckPoint, Durability, LogIndex, Offset, Term, TimestampMs, TopicId, TopicPartition, VisibilityPoint,
 };

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use duolog_replication::{Cluster, ClusterClock, ProposeError};
+use duolog_cluster::{Cluster, ClusterClock, ProposeError};
 use duolog_state::Response;
 use duolog_state::command::Command;
 use duolog_types::bucket::ObjectRef;

@@ -23,8 +23,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use duolog_cluster::{ClusterClock, Leadership, RaftGroup, ThreadSafe};
 use duolog_record::light::LightQueue;
-use duolog_replication::{ClusterClock, Leadership, RaftGroup, ThreadSafe};
 use duolog_state::rows::TopicRow;
 use duolog_state::run::EntryValidator;
 use duolog_state::{StateEvent, reader};

@@ -13,12 +13,12 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_cluster::{Leadership, Proposal, Watermarks, outcome};
 use duolog_leader::sequencer::{
     Acknowledgement, Item, ItemOutcome, Output, ProduceError, ProposedEntry, Reply, Sequencer, SequencerProposal,
     TableState, WaiterId,
 };
 use duolog_record::entry::EntryHeader;
-use duolog_replication::{Leadership, Proposal, Watermarks, outcome};
 use duolog_state::run::RunBarrier;
 use duolog_state::{EntryKind, Response};
 use duolog_types::{AckPoint, FlushPolicy, LogIndex, Term, TopicPartition, TransactionError};

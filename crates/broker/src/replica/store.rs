@@ -6,8 +6,8 @@ use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
+use duolog_cluster::{CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
 use duolog_record::entry::EntryView;
-use duolog_replication::{CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
 use duolog_state::command::Command;
 use duolog_state::reader::{self, StoredBatch};
 use duolog_state::rows::Applied;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::{Call, CallOptions, CallResult, CallService};
+use duolog_cluster::{Call, CallOptions, CallResult, CallService};
 use duolog_state::command::TransactionAction;
 use duolog_types::{BrokerGroupId, LeaderEpoch, TopicPartition, TransactionMarker, TransactionNumber, TransactionalId};
 use serde::{Deserialize, Serialize};

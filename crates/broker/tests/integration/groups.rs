@@ -9,9 +9,9 @@ use duolog_broker::api::{
     Acks, ConfigEdit, GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, LeavingMember,
     MemberId, MemberProtocol, OffsetCommits, PartitionOffset, ProducePartition, SyncRequest, TopicRef,
 };
+use duolog_cluster::Proposal;
 use duolog_record::BatchBuilder;
 use duolog_record::group::{CommittedOffset, OffsetCommit};
-use duolog_replication::Proposal;
 use duolog_simulator::{Executor, scenario};
 use duolog_state::EntryKind;
 use duolog_state::command::{Command, GroupCommand};

@@ -6,9 +6,9 @@ use duolog_broker::api::{
     AckLease, Acks, ConfigEdit, LEAVE_EPOCH, MemberId, NewPartitions, NewTopic, OffsetCommits, PartitionOffset,
     ProducePartition, Produced, ShareHeartbeatRequest, TransactionPhase,
 };
+use duolog_cluster::admin::TopologyChange;
 use duolog_record::BatchBuilder;
 use duolog_record::group::CommittedOffset;
-use duolog_replication::admin::TopologyChange;
 use duolog_simulator::scenario;
 use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, move_group, topic_ref, until, wait_for_rest};
 use duolog_types::{

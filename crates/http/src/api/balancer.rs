@@ -6,7 +6,7 @@ use duolog_admin_api::{
     ReplicaMove,
 };
 use duolog_broker::admin::health::named;
-use duolog_replication::admin::{BalanceReport, ChangeTopology, DescribeBalance, MoveStatus, TopologyChange};
+use duolog_cluster::admin::{BalanceReport, ChangeTopology, DescribeBalance, MoveStatus, TopologyChange};
 use duolog_types::AclOperation::{Alter, Describe};
 use duolog_types::{BrokerGroupId, NodeId};
 use serde_json::json;

@@ -11,8 +11,8 @@ use duolog_broker::activity::{self, SAMPLE_INTERVAL};
 use duolog_broker::admin::health;
 use duolog_broker::admin::survey::{self, ClusterHealth};
 use duolog_broker::{Call, CallResult};
-use duolog_replication::Member;
-use duolog_replication::admin::{GroupStatus, ReplicaStatus};
+use duolog_cluster::Member;
+use duolog_cluster::admin::{GroupStatus, ReplicaStatus};
 use duolog_types::AclOperation::Describe;
 use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, NodeId, Protocol, TimestampMs, millis};
 use serde::{Deserialize, Serialize};
@@ -200,9 +200,9 @@ fn status(status: health::HealthStatus) -> HealthStatus {
 
 fn disk(report: &survey::NodeReport) -> Disk {
     let state = match report.disk {
-        duolog_replication::DiskState::Writable => DiskState::Writable,
-        duolog_replication::DiskState::ReadOnly => DiskState::NearlyFull,
-        duolog_replication::DiskState::Exhausted => DiskState::Full,
+        duolog_cluster::DiskState::Writable => DiskState::Writable,
+        duolog_cluster::DiskState::ReadOnly => DiskState::NearlyFull,
+        duolog_cluster::DiskState::Exhausted => DiskState::Full,
     };
     Disk { state, total_bytes: report.total_bytes, free_bytes: report.free_bytes }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use duolog_admin_api::Diagnostics;
 use duolog_broker::admin::survey::local_view;
 use duolog_broker::{Call, CallOptions, CallResult, prometheus};
-use duolog_replication::admin::GroupStatus;
+use duolog_cluster::admin::GroupStatus;
 use duolog_types::{AclOperation, NodeId};
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use duolog_admin_api::{LostQuorum, RecoverCluster, Recovery, SurvivingReplica};
 use duolog_broker::api::TopicView;
-use duolog_replication::admin::{Rebuild, Survivor};
+use duolog_cluster::admin::{Rebuild, Survivor};
 use duolog_types::AclOperation::Alter;
 use duolog_types::{BrokerGroupId, NodeId, list};
 

@@ -1,7 +1,7 @@
 //! The feature level of the cluster.
 
 use duolog_admin_api::{BrokerGroupLevel, FeatureLevels, NodeLevels, Upgrade};
-use duolog_replication::admin::{DescribeLevels, Levels, RaiseLevel};
+use duolog_cluster::admin::{DescribeLevels, Levels, RaiseLevel};
 use duolog_types::AclOperation::{Alter, Describe};
 use duolog_types::FeatureLevel;
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use duolog_broker::api::handles::write_deferred;
-use duolog_replication::testing::{Ballot, request_vote};
+use duolog_cluster::testing::{Ballot, request_vote};
 use duolog_rocketmq::RocketmqConfig;
 use duolog_rocketmq::proto::*;
 use duolog_simulator::{assert_elapsed, scenario};

@@ -7,8 +7,8 @@ use anyhow::Context;
 use duolog_bucket::{Bucket, BucketError};
 use duolog_cli::backup::{self as cli, Args, BucketArgs, Command};
 use duolog_cli::{Exit, note};
+use duolog_cluster::backup::{self, PlannedRestore, Progress, RestoreOptions};
 use duolog_http::describe_backup;
-use duolog_replication::backup::{self, PlannedRestore, Progress, RestoreOptions};
 use duolog_types::bucket::BackupSummary;
 use serde_json::json;
 
@@ -24,7 +24,7 @@ pub fn run(args: Args) -> anyhow::Result<Exit> {
     }
     // A listing logs the summaries that it cannot read.
     tracing_subscriber::fmt()
-        .with_env_filter("duolog_replication=warn")
+        .with_env_filter("duolog_cluster=warn,duolog_raft=warn")
         .with_ansi(false)
         .with_writer(std::io::stderr)
         .init();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use duolog_bucket::{Bucket, Setting};
-use duolog_replication::files;
+use duolog_cluster::files;
 
 use crate::config::BucketConfig;
 

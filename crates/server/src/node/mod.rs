@@ -23,12 +23,12 @@ use std::time::Duration;
 use anyhow::Context;
 use duolog_broker::api::BrokerConfigValue;
 use duolog_broker::{BootstrapUser, Broker, Settings};
+use duolog_cluster::{
+    CleanerOptions, ClusterOptions, Identity, NodeAddress, NodeFile, NodeTls, RaftTimes, ScrubOptions, StartError,
+};
 use duolog_commit_log::LogOptions;
 use duolog_http::{HttpConfig, HttpState};
 use duolog_kafka::{KafkaConfig, KafkaServer};
-use duolog_replication::{
-    CleanerOptions, ClusterOptions, Identity, NodeAddress, NodeFile, NodeTls, RaftTimes, ScrubOptions, StartError,
-};
 use duolog_rocketmq::{AccessConfig, FrontEnds, RemotingConfig, RocketmqConfig};
 use duolog_security::scram;
 use duolog_types::{NodeId, Protocol, User, UserType, VERSION, quick_build_notice};
@@ -105,7 +105,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let (signals, early_exit) = (listen()?, runtime.spawn(listen()?.exit_during_recovery()));
     let http = runtime.spawn(duolog_http::serve(listener, limits.http, http_state.clone()));
     let check = options.bucket.as_ref().map(|bucket| {
-        bucket_check::run(bucket, &config.bucket, &config.data_dir, duolog_replication::reaches_member(&options))
+        bucket_check::run(bucket, &config.bucket, &config.data_dir, duolog_cluster::reaches_member(&options))
     });
     let bucket_setting = check.map(|check| runtime.block_on(check)).transpose()?;
     // A start that fails to set the directory aside must not be repeated forever.

@@ -113,7 +113,7 @@ fn assert_serves(cluster: &mut Cluster, after: &str) {
     assert_eq!(produced.error_code, 0, "after {after}");
     let fetched = cluster.node(0).client().fetch(TOPIC, produced.offset, LIMIT).expect("a response");
     assert_eq!(fetched.values, [after]);
-    let probe = duolog_replication::testing::call_method(cluster.node(0).ports.grpc, None, "Probe");
+    let probe = duolog_cluster::testing::call_method(cluster.node(0).ports.grpc, None, "Probe");
     let code = tokio::runtime::Runtime::new().expect("a runtime").block_on(probe);
     assert_eq!(code, tonic::Code::Ok, "the inter-node port responds after {after}");
 }

@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use duolog_replication::testing::{call_method, open_lane};
+use duolog_cluster::testing::{call_method, open_lane};
 use duolog_security::tls::{Authority, CertificateFiles, ClientFiles, Connector, NODE_NAME, NodeFiles};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -89,7 +89,7 @@ fn only_node_certificates_take_part() {
     ];
     let runtime = Runtime::new().unwrap();
     let code = |tls: &Option<Connector>, method| runtime.block_on(call_method(node.ports.grpc, tls.clone(), method));
-    let proto = include_str!("../../../replication/proto/cluster.proto");
+    let proto = include_str!("../../../raft/proto/cluster.proto");
     for method in proto.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next()) {
         // The handlers accept the empty request, or miss its identity metadata.
         let handled = [Code::Ok, Code::FailedPrecondition];

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use duolog_bucket::{Bucket, BucketError, ErrorKind, Store};
-use duolog_replication::backup::Manifest;
+use duolog_cluster::backup::Manifest;
 use duolog_simulator::Random;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;

@@ -1,8 +1,8 @@
 //! Bugs that the checkers must find.
 
+use duolog_cluster::testing::InjectedBugs;
 use duolog_record::TagFilter;
 use duolog_record::entry::{Address, DeferredReason};
-use duolog_replication::testing::InjectedBugs;
 use duolog_state::keys::{self, QueueKind, TimerKind};
 use duolog_state::rows::{
     BatchRow, DeferredRow, DeferredState, DeliveryRow, LightMessageRow, LiteCursorRow, PopCursorRow, PreparedIdRow,

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::{Broker, Settings};
+use duolog_cluster::testing::{Hooks, InjectedBugs};
+use duolog_cluster::{CleanerOptions, ClusterOptions, NodeAddress, RaftGroup, RaftTimes, ScrubOptions};
 use duolog_commit_log::{LogOptions, SimDisk};
-use duolog_replication::testing::{Hooks, InjectedBugs};
-use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftGroup, RaftTimes, ScrubOptions};
 use duolog_simulator::{DiskTiming, Links, Random, host};
 use duolog_state::tables::MemoryTables;
 use duolog_types::{BrokerGroupId, NodeId};

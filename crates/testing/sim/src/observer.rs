@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use duolog_broker::Broker;
 use duolog_broker::api::TopicRef;
-use duolog_replication::RaftGroup;
+use duolog_cluster::RaftGroup;
 use duolog_types::topology::{Placement, ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, LeaderEpoch, NodeId};
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
-use duolog_replication::admin::{
+use duolog_cluster::admin::{
     AddNode, AdminError, BalanceReport, ChangeTopology, DescribeBalance, RaiseLevel, TopologyChange,
 };
 use duolog_simulator::Random;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use duolog_broker::{StateReader, StateStore, StoredTables};
-use duolog_replication::{Mark, StateFiles};
+use duolog_cluster::{Mark, StateFiles};
 use duolog_simulator::Random;
 use duolog_state::reader::StoredBatch;
 use duolog_state::rows::Applied;

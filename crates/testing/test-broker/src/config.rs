@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::Settings;
+use duolog_cluster::{CleanerOptions, ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
 use duolog_commit_log::{LogDriver, LogOptions, RealDisk};
 use duolog_local_cluster::PortBlock;
-use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
 use duolog_simulator::{DiskTiming, is_virtual};
 use duolog_types::{Endpoint, NodeId, Protocol};
 

@@ -19,7 +19,7 @@ use duolog_types::BrokerGroupId;
 pub use config::{cluster_options, settings};
 pub use data::{batch, batch_at, topic_ref};
 pub use disk::TestDisk;
-pub use duolog_replication::admin;
+pub use duolog_cluster::admin;
 pub use node::{TestNode, start_broker};
 pub use tiering::tier;
 pub use topology::{move_group, wait_for_rest};

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use duolog_broker::{Broker, Settings};
+use duolog_cluster::ClusterOptions;
+use duolog_cluster::admin::TopologyChange;
+use duolog_cluster::testing::Hooks;
 use duolog_commit_log::{HookedDisk, RealDisk};
 use duolog_local_cluster::PortBlock;
-use duolog_replication::ClusterOptions;
-use duolog_replication::admin::TopologyChange;
-use duolog_replication::testing::Hooks;
 use duolog_simulator::{Executor, directory_bucket, is_virtual, links};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
@@ -147,7 +147,7 @@ impl Drop for TestNode {
     fn drop(&mut self) {
         let failure = self.fatal().borrow().clone();
         self.runtime = None;
-        duolog_replication::testing::kill(self.broker.replication());
+        duolog_cluster::testing::kill(self.broker.replication());
         assert!(failure.is_none() || std::thread::panicking(), "the node failed: {failure:?}");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use duolog_replication::admin::{ChangeTopology, TopologyChange, TransferToPreferred};
+use duolog_cluster::admin::{ChangeTopology, TopologyChange, TransferToPreferred};
 use duolog_types::{BrokerGroupId, NodeId};
 
 use crate::{POLL_INTERVAL, TIMEOUT, TestNode, until};

@@ -3,8 +3,8 @@
 //! The job is an idempotent producer with one batch in flight per partition, and the topic is `sync/sync` meanwhile. So a retry
 //! neither duplicates nor reorders records.
 
+use duolog_cluster::Backoff;
 use duolog_record::RecordBatch;
-use duolog_replication::Backoff;
 use duolog_types::{Offset, ProducerIdentity, TopicId, TopicPartition};
 
 use super::RETRY_TIME;

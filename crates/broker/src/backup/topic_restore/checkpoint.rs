@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use duolog_bucket::Objects;
-use duolog_replication::backup::GroupManifest;
-use duolog_replication::{DiskState, blocking};
+use duolog_cluster::backup::GroupManifest;
+use duolog_cluster::{DiskState, blocking};
 use duolog_state::TableReader;
 use duolog_state_store::{RocksReader, StoreBudget};
 

@@ -20,8 +20,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use duolog_bucket::Bucket;
-use duolog_replication::Backoff;
-use duolog_replication::backup::{self, Progress};
+use duolog_cluster::Backoff;
+use duolog_cluster::backup::{self, Progress};
 use duolog_state::reader;
 use duolog_types::bucket::BackupSummary;
 use duolog_types::{BrokerGroupId, TopicId};

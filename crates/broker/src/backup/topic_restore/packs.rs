@@ -8,9 +8,9 @@ use std::io;
 
 use bytes::Bytes;
 use duolog_bucket::{BucketError, ErrorKind, Objects};
+use duolog_cluster::Backoff;
+use duolog_cluster::backup::GroupManifest;
 use duolog_record::RecordBatch;
-use duolog_replication::Backoff;
-use duolog_replication::backup::GroupManifest;
 use duolog_state::TableReader;
 use duolog_state::reader::{self, Batch, StoredBatch};
 use duolog_types::{BatchLocation, LogIndex, Offset, TopicPartition};

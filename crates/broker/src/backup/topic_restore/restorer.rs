@@ -7,8 +7,8 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use duolog_bucket::{BucketError, ErrorKind, Objects};
+use duolog_cluster::backup::{GroupManifest, Manifest, Progress};
 use duolog_record::RecordBatch;
-use duolog_replication::backup::{GroupManifest, Manifest, Progress};
 use duolog_state::rows::{Participant, TieredRunRow};
 use duolog_state::{TableReader, reader, tiered_run};
 use duolog_types::{BrokerGroupId, Offset, ProducerId, TopicId, TopicPartition, TransactionOutcome};

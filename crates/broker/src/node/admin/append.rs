@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_replication::{Call, CallOptions, CallResult, Traffic};
+use duolog_cluster::{Call, CallOptions, CallResult, Traffic};
 use duolog_types::{Offset, TopicId};
 use serde::{Deserialize, Serialize};
 

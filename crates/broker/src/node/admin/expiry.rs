@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use duolog_replication::{Call, CallOptions, CallResult};
+use duolog_cluster::{Call, CallOptions, CallResult};
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, TopicPartition};
 use futures_util::future::{BoxFuture, join_all};

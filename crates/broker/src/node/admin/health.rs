@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use duolog_replication::admin::{GroupStatus, ReplicaStatus};
-use duolog_replication::{DiskState, UnfitReason};
+use duolog_cluster::admin::{GroupStatus, ReplicaStatus};
+use duolog_cluster::{DiskState, UnfitReason};
 
 use self::HealthStatus::{Degraded, Healthy, Unavailable};
 
@@ -258,7 +258,7 @@ pub(crate) mod tests {
             stopping: false,
             guarded: false,
             drained: false,
-            unfit: duolog_replication::UnfitReasons::new(),
+            unfit: duolog_cluster::UnfitReasons::new(),
             disk: DiskState::Writable,
             last_index: Some(50_000),
             flushed_index: Some(50_000),

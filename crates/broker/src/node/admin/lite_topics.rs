@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use duolog_cluster::{Call, CallResult};
 use duolog_record::group::GroupId;
-use duolog_replication::{Call, CallResult};
 use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicId, TopicPartition};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};

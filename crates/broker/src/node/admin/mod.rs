@@ -13,7 +13,7 @@ pub mod transactions;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::{CallOptions, CallService};
+use duolog_cluster::{CallOptions, CallService};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_cluster::{Call, CallOptions, CallResult, Traffic};
 use duolog_record::{BatchError, BatchView, NameSearch, Record, RecordBatch, RecordHeader};
-use duolog_replication::{Call, CallOptions, CallResult, Traffic};
 use duolog_state::rows::AbortedTransaction;
 use duolog_types::{IsolationLevel, Offset, TimestampMs, TopicId};
 use futures_util::future::join_all;

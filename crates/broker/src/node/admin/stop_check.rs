@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use duolog_replication::admin::{GroupStatus, ReplicaStatus};
-use duolog_replication::{DiskState, UnfitReason};
+use duolog_cluster::admin::{GroupStatus, ReplicaStatus};
+use duolog_cluster::{DiskState, UnfitReason};
 use duolog_types::NodeId;
 use futures_util::future::join;
 

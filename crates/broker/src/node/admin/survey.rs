@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use duolog_replication::admin::GroupStatus;
-use duolog_replication::{Call, CallResult, DiskState, Member};
+use duolog_cluster::admin::GroupStatus;
+use duolog_cluster::{Call, CallResult, DiskState, Member};
 use duolog_types::topology::Departure;
 use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::future::{join, join_all};

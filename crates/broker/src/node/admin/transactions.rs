@@ -1,6 +1,6 @@
 //! The listing and the abort of Kafka transactions, from any node.
 
-use duolog_replication::{Call, CallOptions, CallResult};
+use duolog_cluster::{Call, CallOptions, CallResult};
 use duolog_state::rows::TransactionPhase;
 use duolog_types::{NodeId, TransactionalId};
 use futures_util::future::BoxFuture;

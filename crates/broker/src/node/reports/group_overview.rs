@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use duolog_cluster::{Call, CallResult};
 use duolog_leader::groups::{ConsumerGroupDescription, GroupDescription, GroupStatus, Phase};
 use duolog_record::consumer_protocol::decode_assignment;
 use duolog_record::group::{CommittedOffset, GroupId};
-use duolog_replication::{Call, CallResult};
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, NodeId, TopicPartition};
 use futures_util::future::BoxFuture;

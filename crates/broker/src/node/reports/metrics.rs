@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use duolog_replication::admin::{AlertKind, BalanceReport};
-use duolog_replication::{CleanerStatus, DiskState, UnfitReason};
+use duolog_cluster::admin::{AlertKind, BalanceReport};
+use duolog_cluster::{CleanerStatus, DiskState, UnfitReason};
 use duolog_state::reader;
 use duolog_state::rows::CheckBackCounts;
 use duolog_types::{BrokerGroupId, Durability, FeatureLevel, LatencyCounts, Offset, TopicPartition};

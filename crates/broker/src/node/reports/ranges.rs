@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use duolog_replication::{Call, CallResult};
+use duolog_cluster::{Call, CallResult};
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, NodeId, Offset, TopicPartition};
 use futures_util::future::BoxFuture;

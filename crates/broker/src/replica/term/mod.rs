@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use duolog_replication::{Proposal, ProposalResult, ProposeError, Tasks, outcome};
+use duolog_cluster::{Proposal, ProposalResult, ProposeError, Tasks, outcome};
 use duolog_state::{Command, Response, StateEvent};
 use duolog_types::{Term, TopicPartition};
 use tokio::sync::{mpsc, oneshot};

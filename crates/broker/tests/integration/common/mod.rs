@@ -8,7 +8,7 @@ use bytes::Bytes;
 use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::{Acks, EpochCheck, Fetch, FetchPartition, NewTopic, ProducePartition, TopicRef};
 use duolog_broker::{Broker, Settings};
-use duolog_replication::ClusterOptions;
+use duolog_cluster::ClusterOptions;
 use duolog_simulator::{Executor, is_virtual};
 use duolog_test_broker::{DATA_GROUP, cluster_options, settings, start_broker};
 pub use duolog_test_broker::{TIMEOUT, batch_at, until};

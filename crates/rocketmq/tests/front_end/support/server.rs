@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use duolog_broker::Settings;
+use duolog_cluster::ClusterOptions;
 use duolog_frontend::config::{ListenerConfig, TlsMode};
 use duolog_frontend::listener::Port;
 use duolog_net::Socket;
-use duolog_replication::ClusterOptions;
 use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
 use duolog_rocketmq::proto::{Message, Resource, SystemProperties};
 use duolog_rocketmq::{Producers, RocketmqConfig, RocketmqMetrics, RocketmqServer, check_transactions};

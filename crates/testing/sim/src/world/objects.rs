@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use duolog_replication::backup::Manifest;
+use duolog_cluster::backup::Manifest;
 use duolog_state::reader;
 use duolog_state::tables::MemoryTables;
 use duolog_types::BrokerGroupId;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use duolog_replication::backup::{self, Progress, RestoreOptions};
+use duolog_cluster::backup::{self, Progress, RestoreOptions};
 
 use super::World;
 use crate::bucket::{SimBucket, TIERED_READS};

@@ -10,10 +10,8 @@ const ORDER: &[(&str, &str)] = &[
         "broker",
         "error monitoring quota message config clock replica log_start bucket tiering metadata controller partition group transaction deferred delivery backup node api",
     ),
-    (
-        "replication",
-        "util types local transport storage group maintenance lifecycle options replica_list control admin backup node testing",
-    ),
+    ("raft", "util types local transport storage group maintenance lifecycle"),
+    ("cluster", "options replica_list control admin backup node testing"),
     (
         "kafka",
         "config protocol metrics fetch_sessions throttle request_context response_budget server_state response_limits authorization handler api server",

@@ -23,8 +23,9 @@ const BELOW: &[(&str, &[&str])] = &[
     ("net", &[]),
     ("http-client", &[]),
     ("security", &["types", "net", "http-client"]),
-    ("replication", &["commit-log", "state-store", "security", "bucket"]),
-    ("broker", &["leader", "replication"]),
+    ("raft", &["commit-log", "state-store", "security"]),
+    ("cluster", &["raft", "bucket"]),
+    ("broker", &["leader", "cluster"]),
     ("test-broker", &["broker", "local-cluster", "simulator"]),
     ("frontend", &["security"]),
     ("kafka", &["broker", "frontend"]),
@@ -56,7 +57,7 @@ const IMPURE_DEPENDENCIES: [&str; 6] = ["tokio", "libc", "rustix", "rand", "park
 const OWNED: [(&str, &[&str]); 6] = [
     ("rocksdb", &["state-store"]),
     ("librocksdb-sys", &["state-store"]),
-    ("openraft", &["replication"]),
+    ("openraft", &["raft", "cluster"]),
     ("object_store", &["bucket"]),
     ("rdkafka", &["chaos"]),
     ("libfuzzer-sys", &["fuzz"]),
@@ -146,7 +147,7 @@ mod tests {
             ("duolog-http", "duolog-rocketmq"),
             ("duolog-broker", "kafka-protocol"),
             ("duolog-cli", "duolog-broker"),
-            ("duolog-cli", "duolog-replication"),
+            ("duolog-cli", "duolog-cluster"),
             ("duolog-kafka", "duolog-cli"),
             ("duolog-broker", "duolog-kafka"),
             ("duolog-broker", "duolog-rocketmq"),
@@ -155,6 +156,8 @@ mod tests {
             ("duolog-leader", "duolog-commit-log"),
             ("duolog-leader", "tokio"),
             ("duolog-broker", "rocksdb"),
+            ("duolog-raft", "duolog-cluster"),
+            ("duolog-raft", "duolog-bucket"),
             ("duolog-server", "openraft"),
             ("duolog-server", "duolog-fuzz"),
             ("duolog-kafka", "libfuzzer-sys"),
@@ -173,7 +176,7 @@ mod tests {
             ("duolog-kafka", "kafka-protocol"),
             ("duolog-rocketmq", "duolog-broker"),
             ("duolog-state-store", "rocksdb"),
-            ("duolog-replication", "openraft"),
+            ("duolog-cluster", "openraft"),
         ] {
             assert_eq!(check_crate(&package(from, to)), Vec::<String>::new(), "{from} → {to}");
         }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use duolog_replication::admin::Drain;
+use duolog_cluster::admin::Drain;
 use tokio::time::{sleep, timeout};
 
 use super::World;

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use duolog_replication::admin::{AdminError, Rebuild, RebuildPlan};
+use duolog_cluster::admin::{AdminError, Rebuild, RebuildPlan};
 use duolog_types::BrokerGroupId;
 
 use super::World;

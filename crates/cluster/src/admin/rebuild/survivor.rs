@@ -1,0 +1,121 @@
+//! The calls that each surviving node serves during a rebuild.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use duolog_raft::group::RaftGroup;
+use duolog_raft::types::type_config::{Proposal, RaftEntry, RaftMembership, RaftVote, raft_log_id};
+use duolog_raft::util::blocking::blocking;
+use duolog_state::Command;
+use duolog_types::topology::{Member, ReplicaId};
+use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, NodeId, Term};
+use openraft::EntryPayload;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use serde::{Deserialize, Serialize};
+
+use crate::admin::rebuild::rules::Survivor;
+use crate::admin::{AdminError, AdminService};
+use crate::control::calls::{Call, CallOptions, CallResult};
+
+/// A node that runs has responded to a liveness probe within this time.
+const REPORT_AGE_MAX: Duration = Duration::from_millis(1_500);
+
+/// Fences data directories, and then describes the node's replicas. No lost node can change them afterwards.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct Inspect {
+    pub(super) fence: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct Inspection {
+    pub(super) replicas: BTreeMap<BrokerGroupId, Survivor>,
+    /// Of any broker group.
+    pub(super) highest_term: Term,
+    /// The members that respond to this node.
+    pub(super) responding: BTreeSet<NodeId>,
+}
+
+impl Call for Inspect {
+    const NAME: &'static str = "admin.inspect_survivor";
+    type Service = AdminService;
+    type Response = Inspection;
+
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(Duration::from_secs(5))
+    }
+
+    async fn serve(self, AdminService(shared): &AdminService) -> CallResult<Self> {
+        if !self.fence.iter().all(|incarnation| shared.identity.is_fenced(incarnation)) {
+            let identity = shared.identity.clone();
+            let fenced = blocking(move || identity.fence(self.fence)).await;
+            fenced.map_err(|error| AdminError::Rejected(format!("failed to update node.json: {error}")))?;
+        }
+        let announced = shared.group_ids().into_iter().map(|group| shared.leader_of(group).0);
+        let terms = shared.groups().map(|group| group.current_leadership().term).chain(announced);
+        let recent = shared.reports().into_iter().filter(|(_, (_, at))| at.elapsed() < REPORT_AGE_MAX);
+        Ok(Inspection {
+            replicas: shared.groups().map(|group| (group.id(), describe(&group))).collect(),
+            highest_term: terms.max().unwrap_or_default(),
+            responding: recent.map(|(node, _)| node).collect(),
+        })
+    }
+}
+
+fn describe(group: &RaftGroup) -> Survivor {
+    Survivor {
+        replica: group.replica_id(),
+        last: group.log().last().max(group.log().purged()),
+        is_leader: group.current_leadership().is_self,
+        leader_silence_ms: group.leader_heard_at.lock().map(|at| at.elapsed().as_millis() as u64),
+        is_guarded: group.guard.is_guarded(group.id()),
+        voter_sets: group.voting_replicas(),
+    }
+}
+
+/// Makes a replica the only voter of its group. It then elects itself, which commits its whole log.
+///
+/// The replica gets the entries as if a leader of `term` had sent them. So it needs no restart, and openraft keeps its invariants.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct ForceMembership {
+    pub(super) group: BrokerGroupId,
+    pub(super) voter: ReplicaId,
+    /// The call is rejected if the replica has another last entry by now.
+    pub(super) last: Option<(Term, LogIndex)>,
+    pub(super) term: Term,
+    /// The voter and the learners.
+    pub(super) members: BTreeMap<u64, Member>,
+}
+
+impl Call for ForceMembership {
+    const NAME: &'static str = "admin.force_membership";
+    type Service = AdminService;
+    type Response = ();
+
+    async fn serve(self, service: &AdminService) -> CallResult<Self> {
+        let Self { group: id, voter, last, term, members } = self;
+        let group = service.group(id)?;
+        let changed = || AdminError::Unavailable(format!("the replica of broker group {id} has changed"));
+        if group.replica_id() != voter || describe(&group).last != last {
+            return Err(changed());
+        }
+        let command = Command::Rebuild(group.clock().now()).encode(group.feature_level().max(FeatureLevel::SECOND));
+        let membership = RaftMembership::new(vec![[voter.0].into()], members).expect("the voter is a member");
+        // A crash may keep only the first entry. The group then still has no quorum, and is rebuilt again.
+        let payloads = [EntryPayload::Normal(Proposal::command(command)), EntryPayload::Membership(membership)];
+        let next_index = last.map_or(0, |(_, index)| index.0 + 1);
+        let entry = |(payload, index)| RaftEntry { log_id: raft_log_id(term.0, index), payload };
+        // No replica has this id. No client is sent to it either, because it names this node.
+        let sender = ReplicaId::new(voter.node(), !voter.number());
+        let request = AppendEntriesRequest {
+            vote: RaftVote::new_committed(term.0, sender.0),
+            prev_log_id: last.map(|(term, index)| raft_log_id(term.0, index.0)),
+            entries: payloads.into_iter().zip(next_index..).map(entry).collect(),
+            leader_commit: None,
+        };
+        if !matches!(group.raft.append_entries(request).await, Ok(AppendEntriesResponse::Success)) {
+            return Err(changed());
+        }
+        tracing::warn!(broker_group = %id, %term, log_index = next_index, "rebuilt a broker group from this replica");
+        group.raft.trigger().elect(false).await.map_err(|_| changed())
+    }
+}

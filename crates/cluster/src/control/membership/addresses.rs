@@ -1,0 +1,119 @@
+//! Address changes of members (ADR 0035). A node announces its addresses in every probe, and the leader of each broker
+//! group writes those that have changed into the membership. The topology follows the system group's membership.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_raft::group::RaftGroup;
+use duolog_raft::transport::dialer::Address;
+use duolog_raft::types::type_config::Member;
+use duolog_types::NodeId;
+use duolog_types::topology::{ReplicaId, Topology};
+use futures_util::future::{join, join_all};
+use openraft::ChangeMembers;
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::Precondition;
+use tokio::time::{sleep, timeout};
+
+use crate::control::Shared;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a broker group that cannot commit delays the next check.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Announces this node to all peers. The probes that detect a removal repeat the announcement.
+pub(crate) async fn announce(shared: Arc<Shared>) {
+    let peers = peers(&shared);
+    join(stop_if_copy(&shared), join_all(peers.iter().map(|(host, port)| shared.probe(host, *port)))).await;
+}
+
+/// Stops this node if it also runs at its address in the membership. Two logs under one id can lose committed entries.
+async fn stop_if_copy(shared: &Shared) {
+    let (node, own) = (shared.node_id(), shared.own_member());
+    if let Some(known) = shared.known_member(node)
+        && shared.dialer.has_twin(node, &own, &known).await
+    {
+        shared.fail(format!(
+            "node {node} already runs at {known}, and this data directory is a copy of its own. To move the node, stop it first \
+             and move its current directory. To start a separate cluster, use `duolog backup create` and `duolog backup restore`"
+        ));
+    }
+}
+
+/// Updates the memberships of the broker groups that this node leads, until shutdown.
+pub(crate) async fn update_members(shared: Arc<Shared>) {
+    let mut seen = BTreeMap::<_, Member>::new();
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let (groups, before): (Vec<_>, _) = (shared.groups().collect(), std::mem::take(&mut seen));
+        for group in &groups {
+            for view in group.members() {
+                if before.get(&(group.id(), view.replica)).is_some_and(|old| *old != view.member) {
+                    shared.dialer.forget_outdated(view.node_id, &view.member);
+                }
+                seen.insert((group.id(), view.replica), view.member);
+            }
+        }
+        shared.dialer.forget_departed(&shared.topology());
+        let mut announced = shared.dialer.announced();
+        announced.insert(shared.node_id(), shared.own_member());
+        join_all(groups.iter().map(|group| update(group, &announced))).await;
+        update_topology(&shared).await;
+    }
+}
+
+async fn update_topology(shared: &Shared) {
+    let changed = |topology: &Topology| {
+        let mut members = shared.members();
+        members.retain(|id, new| topology.is_member(*id, &new.incarnation) && topology.nodes[id].member != *new);
+        members
+    };
+    let is_leader = shared.system().leadership().borrow().is_self;
+    if is_leader && !changed(&shared.topology()).is_empty() {
+        let register = |topology: &mut Topology| {
+            changed(topology).into_iter().for_each(|(id, member)| topology.register(id, member));
+            Ok(())
+        };
+        // The next check repeats a change that has failed.
+        let _ = timeout(COMMIT_TIMEOUT, shared.update_topology(register)).await;
+    }
+}
+
+async fn update(group: &RaftGroup, announced: &BTreeMap<NodeId, Member>) {
+    let stored = group.raft.server_metrics().borrow_watched().membership_config.clone();
+    // Any change would complete a joint configuration, without the checks of the mover.
+    if !group.leadership().borrow().is_self || stored.membership().get_joint_config().len() > 1 {
+        return;
+    }
+    let mut moved = BTreeMap::new();
+    for (id, member) in stored.membership().nodes() {
+        let is_moved = |new: &&Member| new.incarnation == member.incarnation && *new != member;
+        moved.extend(announced.get(&ReplicaId(*id).node()).filter(is_moved).map(|new| (*id, new.clone())));
+    }
+    if moved.is_empty() {
+        return;
+    }
+    let nodes = duolog_types::list(moved.keys().map(|id| ReplicaId(*id).node()));
+    // Applied to a later membership, the change would bring back a removed node.
+    let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *stored.log_id() };
+    let change = group.raft.change_membership_if(ChangeMembers::SetNodes(moved), true, [unchanged]);
+    // A wrong address cannot split the group, because every RPC names its target's id and incarnation. The next check
+    // repeats a change that has failed.
+    if let Ok(Ok(_)) = timeout(COMMIT_TIMEOUT, change).await {
+        tracing::info!(broker_group = %group.id(), nodes, "updated the addresses of members");
+    }
+}
+
+/// Addresses of the configured nodes, the known members and the nodes that have probed this node.
+pub(crate) fn peers(shared: &Shared) -> BTreeSet<Address> {
+    let mut peers = of_others(shared, shared.members().into_iter().chain(shared.dialer.announced()));
+    peers.extend(shared.dialer.configured.iter().cloned());
+    peers
+}
+
+/// The addresses of these nodes, without this one.
+pub(crate) fn of_others(shared: &Shared, nodes: impl IntoIterator<Item = (NodeId, Member)>) -> BTreeSet<Address> {
+    let others = nodes.into_iter().filter(|(id, _)| *id != shared.node_id());
+    others.map(|(_, member)| (member.host, member.grpc_port)).collect()
+}

@@ -1,0 +1,140 @@
+//! The liveness probe. Each node asks every other node for a report twice per second (ADR 0061).
+//!
+//! One response carries the node's state, its clocks and the groups that it leads. So the number of messages does not grow with
+//! the number of broker groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_raft::local::clock::monotonic_us;
+use duolog_raft::local::disk_space::DiskState;
+use duolog_raft::transport::client;
+use duolog_raft::transport::codec::{self, proto};
+use duolog_raft::types::type_config::Member;
+use duolog_types::{BrokerGroupId, NodeId};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, MissedTickBehavior};
+use tonic::{Code, Request};
+
+use crate::control::Shared;
+use crate::control::membership::decommission;
+
+/// The interval between rounds of probes, and the timeout of a probe.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A node's response to a liveness probe.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeReport {
+    /// The incarnation of its data directory.
+    pub incarnation: String,
+    /// Whether an operator has drained it.
+    pub is_drained: bool,
+    /// Whether its shutdown has started.
+    pub is_stopping: bool,
+    /// Whether it is fit to lead and has no corrupt log.
+    pub is_healthy: bool,
+    /// The writes that its disk accepts.
+    pub disk: DiskState,
+    /// The size of its data directory's file system.
+    pub disk_total_bytes: u64,
+    /// The free space there.
+    pub disk_free_bytes: u64,
+    /// The [`crate::RaftGroup::stored_bytes`] of each open replica.
+    pub replica_bytes: BTreeMap<BrokerGroupId, u64>,
+}
+
+/// The results of the probes.
+#[derive(Default)]
+pub(crate) struct Reports {
+    latest: Mutex<BTreeMap<NodeId, (NodeReport, Instant)>>,
+    /// The members that did not respond in the last round. It is sent after every round.
+    pub(crate) silent: watch::Sender<BTreeSet<NodeId>>,
+}
+
+impl Shared {
+    /// The last report of each member that has responded, this node included, and when it arrived.
+    pub(crate) fn reports(&self) -> BTreeMap<NodeId, (NodeReport, Instant)> {
+        self.reports.latest.lock().clone()
+    }
+
+    pub(crate) fn own_report(&self) -> proto::ReportReply {
+        let disk = self.disk_space();
+        let sizes = self.groups().map(|group| proto::ReplicaSize { group: group.id().0, bytes: group.stored_bytes() });
+        proto::ReportReply {
+            drained: self.drain.is_on(),
+            stopping: self.drain.is_stopping(),
+            healthy: self.fitness.is_fit() && self.groups().all(|group| group.log_corruption().is_none()),
+            disk: codec::disk_to_wire(disk.state).into(),
+            disk_total_bytes: disk.usage.total_bytes,
+            disk_free_bytes: disk.usage.free_bytes,
+            replicas: sizes.collect(),
+            leaderships: Some(self.leaderships()),
+            clocks: Some(codec::clocks_to_wire(self.clock.report())),
+        }
+    }
+}
+
+/// Runs until shutdown.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let (shared, incarnation) = (&shared, shared.identity.get().incarnation.0);
+    let mut tick = tokio::time::interval(PROBE_INTERVAL);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tick.tick().await;
+        let (started_at, mut peers) = (Instant::now(), shared.members());
+        peers.remove(&shared.node_id());
+        record(shared, shared.node_id(), incarnation.clone(), shared.own_report(), started_at);
+        shared.reports.latest.lock().retain(|node, _| *node == shared.node_id() || peers.contains_key(node));
+        let probes =
+            peers.into_iter().map(|(node, member)| async move { (!probe(shared, node, member).await).then_some(node) });
+        let silent = join_all(probes).await.into_iter().flatten().collect();
+        shared.routes.end_round(&shared.group_ids(), started_at);
+        shared.reports.silent.send_replace(silent);
+    }
+}
+
+/// Returns whether the node has responded.
+async fn probe(shared: &Arc<Shared>, node: NodeId, member: Member) -> bool {
+    // A response from before the notice must not cancel it.
+    let had_announced_stop = shared.peers.stopping.lock().contains(&node);
+    let mut client = shared.dialer.connect(node, &member);
+    let mut request = Request::new(proto::ReportRequest {});
+    shared.identity.sign(&mut request, node, &member.incarnation);
+    let (sent_at, sent_at_us) = (Instant::now(), monotonic_us());
+    let reply = match client::within(PROBE_INTERVAL, request, |request| client.report(request)).await {
+        Ok(reply) => reply,
+        Err(status) => {
+            // The node has another data directory, which must learn of this cluster. Or it no longer accepts this node.
+            if status.code() == Code::FailedPrecondition {
+                decommission::poll(shared, shared.dialer.address(node, &member));
+            }
+            return false;
+        }
+    };
+    if let Some(clocks) = reply.clocks {
+        shared.clock.observe(node, sent_at_us, codec::clocks_from_wire(clocks));
+    }
+    if had_announced_stop && !reply.stopping {
+        shared.peers.stopping.lock().remove(&node);
+    }
+    record(shared, node, member.incarnation, reply, sent_at);
+    true
+}
+
+fn record(shared: &Shared, node: NodeId, incarnation: String, reply: proto::ReportReply, sent_at: Instant) {
+    let report = NodeReport {
+        incarnation,
+        is_drained: reply.drained,
+        is_stopping: reply.stopping,
+        is_healthy: reply.healthy,
+        disk: codec::disk_from_wire(reply.disk()),
+        disk_total_bytes: reply.disk_total_bytes,
+        disk_free_bytes: reply.disk_free_bytes,
+        replica_bytes: reply.replicas.iter().map(|size| (BrokerGroupId(size.group), size.bytes)).collect(),
+    };
+    shared.reports.latest.lock().insert(node, (report, Instant::now()));
+    shared.routes.learn(node, reply.leaderships.unwrap_or_default(), sent_at);
+}

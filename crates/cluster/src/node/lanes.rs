@@ -1,0 +1,305 @@
+//! The follower's side of the lanes. A lane is accepted on the control runtime, and served on its group's shard.
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_raft::group::RaftGroup;
+use duolog_raft::group::shards::Shards;
+use duolog_raft::local::identity::Caller;
+use duolog_raft::transport::codec::proto::lane_response::Kind;
+use duolog_raft::transport::codec::{self, proto};
+use duolog_raft::transport::connector::{Connection, Incoming};
+use duolog_raft::transport::dialer::CALLS_MAGIC;
+use duolog_raft::transport::lane::{Event, Lane, MAGIC};
+use duolog_raft::types::type_config::{RaftVote, TypeConfig, has_records};
+use duolog_types::BrokerGroupId;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesOrdered, FuturesUnordered};
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use tokio::io::AsyncReadExt;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::unconstrained;
+use tokio::time::{Instant, timeout};
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::Status;
+use tonic::metadata::{AsciiMetadataKey, MetadataMap};
+
+use super::checks::{check_disk_space, check_fence, find_replica, verify_caller};
+use crate::control::Shared;
+
+/// Maximum bytes of appends in flight per lane. Further requests wait in the connection.
+const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
+/// A connection is closed if it has not identified its protocol and its lane in this time.
+const OPENING_TIMEOUT: Duration = Duration::from_secs(20);
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Backoff after a failed accept, so that running out of file descriptors does not cause a busy loop.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+/// How often the sender of heartbeats is checked against the membership again.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a lane ended.
+enum End {
+    Failed(io::Error),
+    Rejected(Status),
+}
+
+impl From<io::Error> for End {
+    fn from(error: io::Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<Status> for End {
+    fn from(status: Status) -> Self {
+        Self::Rejected(status)
+    }
+}
+
+/// Serves the lanes among the incoming connections, and returns the others: those for Raft's RPCs, and those for calls.
+pub(super) fn divert(shared: Arc<Shared>, shards: Shards, mut incoming: Incoming) -> [Incoming; 2] {
+    let (to_rpcs, rpcs) = mpsc::unbounded_channel();
+    let (to_calls, calls) = mpsc::unbounded_channel();
+    shared.tasks.clone().spawn("inter-node-listener", None, async move {
+        while let Some(accepted) = incoming.next().await {
+            match accepted {
+                Ok(connection) => {
+                    let opening = timeout(
+                        OPENING_TIMEOUT,
+                        open(shared.clone(), shards.clone(), connection, to_rpcs.clone(), to_calls.clone()),
+                    );
+                    shared.tasks.spawn("inter-node-connection", None, opening.map(drop));
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "failed to accept an inter-node connection");
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
+                }
+            }
+        }
+    });
+    [rpcs, calls].map(|connections| UnboundedReceiverStream::new(connections).map(Ok).boxed())
+}
+
+async fn open(
+    shared: Arc<Shared>,
+    shards: Shards,
+    mut connection: Connection,
+    to_rpcs: mpsc::UnboundedSender<Connection>,
+    to_calls: mpsc::UnboundedSender<Connection>,
+) -> io::Result<()> {
+    let mut start = [0; MAGIC.len()];
+    connection.read_exact(&mut start).await?;
+    if start != MAGIC {
+        let (server, mut unread) =
+            if start == CALLS_MAGIC { (to_calls, Vec::new()) } else { (to_rpcs, start.to_vec()) };
+        // The HTTP/2 server has no timeout until it has the whole preface.
+        if HTTP2_PREFACE.starts_with(&unread) {
+            let read_bytes = unread.len();
+            unread.resize(HTTP2_PREFACE.len(), 0);
+            connection.read_exact(&mut unread[read_bytes..]).await?;
+        }
+        connection.unread = unread;
+        // The server stops only with the node.
+        let _ = server.send(connection);
+        return Ok(());
+    }
+    let (mut lane, hello) = Lane::accept(connection).await?;
+    let mut identity = MetadataMap::new();
+    for header in &hello.identity {
+        if let (Ok(name), Ok(value)) = (header.name.parse::<AsciiMetadataKey>(), header.value.parse()) {
+            identity.insert(name, value);
+        }
+    }
+    let admit = || {
+        let caller = verify_caller(&shared, &identity)?;
+        hello
+            .replica
+            .map(|replica| find_replica(&shared, hello.group, replica))
+            .transpose()
+            .map(|group| (caller, group))
+    };
+    let id = BrokerGroupId(hello.group);
+    let (caller, group) = match admit() {
+        Ok(admitted) => admitted,
+        Err(status) => {
+            end(lane, id.0, status.into()).await;
+            return Ok(());
+        }
+    };
+    // A lane for appends ends with its replica. A lane for heartbeats belongs to none.
+    let (tasks, shard) = (group.as_ref().map_or(&shared.tasks, |group| group.tasks()).clone(), shards.of(id));
+    let serve = async move {
+        let reason = match (lane.admit(), group) {
+            (Err(error), _) => error.into(),
+            (Ok(()), None) => serve_heartbeats(&shared, &identity, &mut lane).await.unwrap_err(),
+            (Ok(()), Some(group)) => serve_appends(&shared, &caller, &group, &mut lane).await.unwrap_err(),
+        };
+        end(lane, id.0, reason).await;
+    };
+    let _on_shard = shard.runtime.enter();
+    tasks.spawn_busy("lane", id, serve.boxed());
+    Ok(())
+}
+
+async fn end(mut lane: Lane, broker_group: u32, reason: End) {
+    match reason {
+        End::Failed(error) if error.kind() == io::ErrorKind::InvalidData => {
+            tracing::warn!(broker_group, %error, "closed a connection from the leader after corrupt data; the leader sends it again");
+        }
+        End::Failed(error) => tracing::debug!(%error, "a lane has ended"),
+        End::Rejected(status) => {
+            send(&mut lane, Kind::Rejection(status.message().to_owned()));
+            lane.close().await;
+        }
+    }
+}
+
+fn send(lane: &mut Lane, kind: Kind) {
+    lane.send(&proto::LaneResponse { kind: Some(kind) }, &[]);
+}
+
+fn reply(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendReply {
+    proto::AppendReply {
+        is_full: shared.disk_monitor.is_full(),
+        rejects_votes_ms: shared.options.times.election_timeout_max_ms,
+        ..codec::response_to_wire(response)
+    }
+}
+
+/// Handles appends in order, and sends *received* marks as the log is written.
+async fn serve_appends(
+    shared: &Shared,
+    caller: &Caller,
+    group: &RaftGroup,
+    lane: &mut Lane,
+) -> Result<Infallible, End> {
+    let mut in_flight = FuturesOrdered::new();
+    let mut in_flight_bytes = 0;
+    let mut written = group.progress.written.clone();
+    // A new lane begins with the current mark.
+    written.mark_changed();
+    loop {
+        tokio::select! {
+            biased;
+            changed = written.changed(), if !shared.options.drop_received_marks => {
+                changed.map_err(|_| Status::unavailable("the log was closed"))?;
+                let mark = *written.borrow_and_update();
+                if let Some(mark) = mark {
+                    send(lane, Kind::Received(proto::LogId { term: mark.term, index: mark.index }));
+                }
+            }
+            Some((response, bytes)) = in_flight.next() => {
+                in_flight_bytes -= bytes;
+                let response: Result<_, Status> = response;
+                send(lane, Kind::Reply(reply(shared, &response?)));
+            }
+            event = lane.next(in_flight_bytes < IN_FLIGHT_BYTES_MAX) => {
+                let Event::Frame(proto::LaneRequest { append: Some(request) }, bodies) = event? else { continue };
+                // The lane of a paused leader may be older than the fence.
+                check_fence(shared, caller)?;
+                let bytes = bodies.len();
+                let request = codec::append_from_wire(request, bodies)?;
+                if request.entries.iter().any(has_records) {
+                    check_disk_space(shared, bytes)?;
+                }
+                in_flight_bytes += bytes;
+                let response = submit(group, request);
+                in_flight.push_back(response.map(move |response| (response, bytes)));
+            }
+        }
+    }
+}
+
+/// Submits a request to Raft immediately, to preserve the order. The response follows the flush.
+fn submit(
+    group: &RaftGroup,
+    request: AppendEntriesRequest<TypeConfig>,
+) -> BoxFuture<'_, Result<AppendEntriesResponse<TypeConfig>, Status>> {
+    let appended = group.raft.append_entries(request);
+    let mut response = appended.map(|result| result.map_err(|error| Status::unavailable(error.to_string()))).boxed();
+    // The first poll puts the request into the core's queue.
+    match unconstrained(&mut response).now_or_never() {
+        Some(done) => std::future::ready(done).boxed(),
+        None => response,
+    }
+}
+
+/// Handles the heartbeats of any broker group. A group whose replica is busy or missing affects no other.
+async fn serve_heartbeats(shared: &Shared, identity: &MetadataMap, lane: &mut Lane) -> Result<Infallible, End> {
+    let mut in_flight = FuturesUnordered::new();
+    let mut verified_at = Instant::now();
+    loop {
+        tokio::select! {
+            biased;
+            Some(reply) = in_flight.next() => {
+                send(lane, Kind::Reply(reply));
+                // Let the other groups respond, so that one write carries all responses.
+                if !in_flight.is_empty() {
+                    tokio::task::yield_now().await;
+                }
+            }
+            event = lane.next(true) => {
+                let Event::Frame(proto::LaneRequest { append: Some(request) }, bodies) = event? else { continue };
+                if verified_at.elapsed() >= VERIFY_INTERVAL {
+                    verify_caller(shared, identity)?;
+                    verified_at = Instant::now();
+                }
+                let (id, group) = (request.id, find_replica(shared, request.group, request.replica));
+                let in_sync = request.in_sync_replicas.iter().copied().collect();
+                let request = codec::append_from_wire(request, bodies)?;
+                let rejected = move |status: Status| {
+                    proto::AppendReply { id, rejection: Some(status.message().to_owned()), ..Default::default() }
+                };
+                match group {
+                    Ok(group) => {
+                        group.in_sync.learn(request.vote.leader_id.term, in_sync, Instant::now());
+                        in_flight.push(heartbeat(shared, group, id, request).unwrap_or_else(rejected));
+                    }
+                    Err(status) => send(lane, Kind::Reply(rejected(status))),
+                }
+            }
+        }
+    }
+}
+
+/// Responds as soon as the core has processed the heartbeat, so that a slow disk does not look like a dead node.
+/// Rejections come from Raft.
+async fn heartbeat(
+    shared: &Shared,
+    group: Arc<RaftGroup>,
+    id: u64,
+    request: AppendEntriesRequest<TypeConfig>,
+) -> Result<proto::AppendReply, Status> {
+    let vote = request.vote;
+    let response = tokio::select! {
+        biased;
+        response = submit(&group, request) => response?,
+        true = processed_under(&group, vote) => AppendEntriesResponse::Success,
+    };
+    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        *group.leader_heard_at.lock() = Some(Instant::now());
+    }
+    let written = group.progress.written.borrow().filter(|_| !shared.options.drop_received_marks);
+    let received = written.map(|mark| proto::LogId { term: mark.term, index: mark.index });
+    Ok(proto::AppendReply {
+        id,
+        received,
+        group: group.id().0,
+        replica: group.replica_id().0,
+        applied_next: group.applied_next().0,
+        ..reply(shared, &response)
+    })
+}
+
+/// Waits until the Raft core has processed all earlier messages. Returns whether it follows the leader of `vote`.
+async fn processed_under(group: &RaftGroup, vote: RaftVote) -> bool {
+    let (sender, receiver) = oneshot::channel();
+    // The core flushes a vote before it handles the next message.
+    let inspect = move |state: &openraft::RaftState<TypeConfig>| {
+        // The receiver is dropped if Raft's own response came first.
+        let _ = sender.send(*state.vote_ref() == vote);
+    };
+    group.raft.external_request(inspect).await.is_ok() && receiver.await.unwrap_or(false)
+}

@@ -1,0 +1,110 @@
+//! Opens a replica and starts its tasks, at startup and while the node runs.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use duolog_raft::group::RaftGroup;
+use duolog_raft::group::open::GroupOptions;
+use duolog_raft::group::shards::Shards;
+use duolog_raft::lifecycle;
+use duolog_raft::local::clock::ClusterClock;
+use duolog_raft::local::disk_space::DiskMonitor;
+use duolog_raft::local::identity::Identity;
+use duolog_raft::local::power_loss_guard::PowerLossGuard;
+use duolog_raft::storage::cleaning::Cleaner;
+use duolog_raft::storage::transfers::Throttle;
+use duolog_raft::transport::dialer::Dialer;
+use duolog_raft::transport::hooks::Hooks;
+use duolog_raft::types::type_config::Member;
+use duolog_raft::util::blocking::blocking;
+use duolog_raft::util::files;
+use duolog_raft::util::tasks::Tasks;
+use duolog_types::BrokerGroupId;
+use duolog_types::topology::ReplicaId;
+use futures_util::future::BoxFuture;
+use tokio::time::Instant;
+
+use crate::control::membership::member_cache;
+use crate::control::peers::routes;
+use crate::control::placement::mover;
+use crate::control::{Shared, guard_release};
+use crate::options::{ClusterOptions, PrepareReplica, ReplicaParts};
+
+/// What the replicas of a node share.
+pub(super) struct Opener {
+    pub(super) prepare: PrepareReplica,
+    pub(super) identity: Arc<Identity>,
+    pub(super) guard: Arc<PowerLossGuard>,
+    pub(super) disk_monitor: Arc<DiskMonitor>,
+    pub(super) clock: Arc<ClusterClock>,
+    pub(super) hooks: Hooks,
+    pub(super) dialer: Arc<Dialer>,
+    pub(super) shards: Shards,
+    pub(super) tasks: Tasks,
+    pub(super) throttle: Arc<Throttle>,
+    pub(super) cleaning_turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// An open replica whose Raft core does not run yet.
+pub(super) struct Opened {
+    pub(super) group: Arc<RaftGroup>,
+    on_open: Box<dyn FnOnce(Arc<RaftGroup>) + Send>,
+}
+
+impl Opener {
+    /// Recovers a replica, or creates its files. See [`GroupOptions::founders`].
+    pub(super) fn open(
+        &self,
+        options: &ClusterOptions,
+        id: BrokerGroupId,
+        replica: ReplicaId,
+        founders: BTreeMap<ReplicaId, Member>,
+    ) -> BoxFuture<'static, io::Result<Opened>> {
+        let ReplicaParts { factory, append_hook, on_open } = (self.prepare)(id);
+        let (dir, tasks) = (options.group_dir(id), self.tasks.scope());
+        let group_options = GroupOptions {
+            id,
+            replica,
+            founders,
+            node_id: options.node_id,
+            disk: options.disk.clone(),
+            log: options.log.clone(),
+            times: options.times,
+            cluster_name: options.cluster_name.clone(),
+            append_hook,
+            factory,
+            identity: self.identity.clone(),
+            guard: self.guard.clone(),
+            clock: self.clock.clone(),
+            hooks: self.hooks.clone(),
+            dialer: self.dialer.clone(),
+            tasks,
+            nodes: member_cache::nodes_to_probe(options),
+            scrub: options.scrub,
+            cleaner: Cleaner::new(options.cleaner, self.disk_monitor.clone(), self.cleaning_turn.clone()),
+            throttle: self.throttle.clone(),
+            shard: self.shards.of(id),
+        };
+        Box::pin(async move {
+            let created = dir.clone();
+            blocking(move || files::create_dir_all(&created)).await?;
+            let group = lifecycle::open(&dir, group_options).await?;
+            guard_release::update_election_flag(&group, false);
+            Ok(Opened { group, on_open })
+        })
+    }
+}
+
+impl Opened {
+    /// Starts the Raft core and the replica's tasks. The replicas of a node share `epoch`: see [`lifecycle::start_tasks`].
+    pub(super) fn launch(self, shared: &Arc<Shared>, epoch: Instant) {
+        let Self { group, on_open } = self;
+        lifecycle::start_core(&group, shared.watch_topology(), on_open);
+        shared.set_group(group.id(), Some(group.clone()));
+        lifecycle::start_tasks(&group, epoch, shared.options.times, shared.fitness.clone());
+        let (tasks, id) = (group.tasks(), Some(group.id()));
+        tasks.spawn("replica-mover", id, mover::run(shared.clone(), group.clone()));
+        tasks.spawn("leader-announcer", id, routes::announce(shared.clone(), group.clone()));
+    }
+}

@@ -1,0 +1,177 @@
+//! Creates and deletes this node's data replicas as the topology demands (ADR 0059).
+//!
+//! ```text
+//!  create:  files ─▶ list ─▶ Raft core and tasks
+//!  delete:  list ─▶ tasks and Raft core ─▶ last handle ─▶ files
+//! ```
+//!
+//! A listed replica therefore always has its files. After a crash, the files of an unlisted one are deleted: it has never
+//! voted, or its group has removed it.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_raft::group::RaftGroup;
+use duolog_raft::group::membership::MemberView;
+use duolog_raft::util::blocking::blocking;
+use duolog_types::BrokerGroupId;
+use duolog_types::topology::{Placement, ReplicaId};
+use futures_util::future::join_all;
+use tokio::sync::RwLockReadGuard;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::control::{Shared, guard_release};
+use crate::node::opener::Opener;
+use crate::replica_list::{ReplicaList, remove_files};
+
+/// The pause after a step has failed, for example on a full disk.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// How often the preferred leader of a new group asks whether the other replicas exist.
+const FOUNDER_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The data replicas of a running node.
+pub(super) struct Replicas {
+    pub(super) shared: Arc<Shared>,
+    pub(super) opener: Opener,
+    pub(super) list: ReplicaList,
+    /// The start of the heartbeat timers.
+    pub(super) epoch: Instant,
+}
+
+impl Replicas {
+    /// Runs until the node stops. Each data group gets a task, so that a slow deletion delays no other group.
+    pub(super) async fn run(self: Arc<Self>) {
+        let (mut changes, mut known) = (self.shared.watch_topology(), BTreeSet::new());
+        loop {
+            let topology = changes.borrow_and_update().clone();
+            for id in topology.data_groups().filter(|id| known.insert(*id)) {
+                self.shared.tasks.spawn("replica-placement", Some(id), self.clone().follow_placement(id));
+            }
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn follow_placement(self: Arc<Self>, id: BrokerGroupId) {
+        let (node, incarnation) = (self.shared.node_id(), self.shared.identity.get().incarnation.0);
+        let mut changes = self.shared.watch_topology();
+        loop {
+            let topology = changes.borrow_and_update().clone();
+            if topology.is_member(node, &incarnation) {
+                let local = self.shared.group(id).map(|group| group.replica_id());
+                let is_early = |replica| {
+                    self.shared.system().injected_bugs().early_deletion()
+                        && topology.groups[&id].removing().any(|old| old == replica)
+                };
+                match (local, topology.replica_on(id, node)) {
+                    (Some(replica), _) if topology.has_removed(id, replica) || is_early(replica) => {
+                        self.delete(id, replica).await;
+                        continue;
+                    }
+                    (None, Some(replica)) if self.list.is_new(id, replica) => {
+                        self.create(id, replica, &topology.groups[&id]).await;
+                    }
+                    _ => {}
+                }
+            }
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn create(self: &Arc<Self>, id: BrokerGroupId, replica: ReplicaId, placement: &Placement) {
+        let (shared, is_founder) = (&self.shared, placement.founders.contains_key(&replica));
+        let open = || async move {
+            self.blocking(move |this| remove_files(&this.shared.options, id)).await?;
+            let founders = if is_founder { placement.founders.clone() } else { Default::default() };
+            self.opener.open(&shared.options, id, replica, founders).await
+        };
+        let opened = self.step("create a replica", open).await.0;
+        let add = || self.blocking(move |this| this.list.add(id, replica));
+        let ((), _running) = self.step("add a replica to replicas.json", add).await;
+        let group = opened.group.clone();
+        group.raft.runtime_config().elect(!is_founder);
+        opened.launch(shared, self.epoch);
+        if is_founder {
+            let is_preferred = placement.replicas.first() == Some(&replica);
+            group.tasks().spawn(
+                "first-election",
+                Some(id),
+                first_election(shared.clone(), group.clone(), is_preferred),
+            );
+        }
+        tracing::info!(broker_group = %id, %replica, "created a replica");
+    }
+
+    async fn delete(self: &Arc<Self>, id: BrokerGroupId, replica: ReplicaId) {
+        let unlist = || {
+            self.blocking(move |this| {
+                this.list.delete(id, replica)?;
+                this.shared.guard.release(id)
+            })
+        };
+        let ((), running) = self.step("remove a replica from replicas.json", unlist).await;
+        let group = self.shared.set_group(id, None).expect("only this task removes the replica");
+        drop(running);
+        group.discard().await;
+        let remove = || self.blocking(move |this| remove_files(&this.shared.options, id));
+        drop(self.step("delete the files of a replica", remove).await);
+        tracing::info!(broker_group = %id, %replica, "deleted a replica that has moved away");
+    }
+
+    /// Repeats an attempt until it succeeds. A shutdown waits for the attempt and for the returned guard. After a shutdown,
+    /// this never returns.
+    async fn step<T, F: Future<Output = io::Result<T>>>(
+        &self,
+        what: &str,
+        attempt: impl Fn() -> F,
+    ) -> (T, RwLockReadGuard<'_, bool>) {
+        let mut has_failed = false;
+        loop {
+            let is_closed = self.shared.is_closed.read().await;
+            if !*is_closed {
+                match attempt().await {
+                    Ok(done) => return (done, is_closed),
+                    Err(error) if !has_failed => {
+                        tracing::error!(%error, "failed to {what}; retrying. Check the data directory and its disk")
+                    }
+                    Err(_) => {}
+                }
+                has_failed = true;
+            }
+            drop(is_closed);
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn blocking(self: &Arc<Self>, run: impl FnOnce(&Self) -> io::Result<()> + Send + 'static) -> io::Result<()> {
+        let this = self.clone();
+        blocking(move || run(&this)).await
+    }
+}
+
+/// Lets the preferred founder stand as soon as the others can vote. They stand only if it takes too long.
+async fn first_election(shared: Arc<Shared>, group: Arc<RaftGroup>, is_preferred: bool) {
+    let limit = Duration::from_millis(shared.options.times.election_timeout_max_ms);
+    if is_preferred {
+        let founders = group.members();
+        // Without a founder, a quorum may still exist.
+        let _ = timeout(limit, join_all(founders.iter().map(|view| until_open(&shared, group.id(), view)))).await;
+        // A late founder must not depose a leader, hence the pre-vote. Another task reports a stopped core.
+        let _ = group.raft.trigger().elect(founders.len() > 1).await;
+    } else {
+        let mut leadership = group.leadership();
+        let _ = timeout(2 * limit, leadership.wait_for(|now| now.leader.is_some())).await;
+    }
+    guard_release::update_election_flag(&group, false);
+}
+
+async fn until_open(shared: &Shared, group: BrokerGroupId, view: &MemberView) {
+    while shared.query_status(group, view.node_id, &view.member).await.is_none() {
+        sleep(FOUNDER_POLL_INTERVAL).await;
+    }
+}

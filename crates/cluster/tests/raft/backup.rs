@@ -1,0 +1,87 @@
+//! What a backup reuses of the previous one. After each backup, its packs are compared with the live batches.
+
+use std::collections::BTreeMap;
+
+use duolog_cluster::backup::{self, BackupRequest, GroupManifest};
+use duolog_simulator::scenario;
+use duolog_types::bucket::{BackupSummary, ObjectRef};
+
+use crate::common::{GROUP, Nodes, Settings};
+use crate::replicas::four_nodes;
+use crate::snapshot::load;
+
+/// Backups through node 1, each based on the previous one.
+#[derive(Default)]
+struct Series(Option<BackupSummary>);
+
+impl Series {
+    fn back_up(&mut self, nodes: &Nodes) -> GroupManifest {
+        let live = nodes.recorder(1).live(GROUP);
+        let request = BackupRequest { bases: Vec::from_iter(self.0.take()), ..BackupRequest::default() };
+        let summary = self.0.insert(nodes.back_up(1, request).unwrap());
+        let bucket = nodes.node(1).bucket().unwrap();
+        let group = nodes.runtime.block_on(backup::read_manifest(bucket, summary)).unwrap().groups.remove(0);
+        assert!(group.packs.is_sorted_by(|a, b| a.entries.end <= b.entries.start), "{group:?}");
+        let objects = bucket.objects(&summary.prefix);
+        let batches: BTreeMap<_, _> =
+            group.packs.iter().flat_map(|pack| nodes.runtime.block_on(pack.download(&objects)).unwrap()).collect();
+        for seen in live {
+            assert!(batches.get(&seen.location()).is_some_and(|bytes| seen.is_body(bytes)), "entry {}", seen.index);
+        }
+        group
+    }
+}
+
+fn packs(group: &GroupManifest) -> Vec<ObjectRef> {
+    group.packs.iter().map(|pack| pack.object).collect()
+}
+
+fn batch_bytes(group: &GroupManifest) -> u64 {
+    group.packs.iter().map(|pack| pack.batch_bytes).sum()
+}
+
+#[scenario]
+fn packs_are_reused_by_any_replica_unless_they_are_missing_or_half_dead() {
+    let (mut nodes, mut series) = (Nodes::led_by(1, Settings::small_segments()), Series::default());
+    for round in 0..4 {
+        load(&nodes, 1, &format!("short {round}"), 20);
+        load(&nodes, 1, &format!("kept {round}"), 1);
+    }
+    let first = series.back_up(&nodes);
+    assert!(first.packs.len() > 4, "{first:?}");
+    let unchanged = series.back_up(&nodes);
+    assert_eq!((unchanged.node_id, series.0.as_ref().unwrap().uploaded_bytes), (first.node_id, 0));
+
+    assert_ne!(first.node_id.0, 1, "a follower does the work");
+    nodes.kill(first.node_id.0);
+    load(&nodes, 1, "kept later", 1);
+    let (objects, mut expected) = (nodes.node(1).objects().unwrap(), packs(&first));
+    nodes.runtime.block_on(objects.delete(expected.remove(2).id)).unwrap();
+    let second = series.back_up(&nodes);
+    assert!(expected.iter().all(|pack| packs(&second).contains(pack)), "{first:?} {second:?}");
+
+    nodes.running().into_iter().for_each(|id| nodes.recorder(id).release("short"));
+    let live_bytes: u64 = nodes.recorder(1).live(GROUP).iter().map(|seen| u64::from(seen.location().size_bytes)).sum();
+    assert!(batch_bytes(&second) > 10 * live_bytes && batch_bytes(&series.back_up(&nodes)) < 2 * live_bytes);
+
+    // Without its manifest, the previous backup is of no use.
+    nodes.runtime.block_on(objects.delete(series.0.as_ref().unwrap().manifest.id)).unwrap();
+    assert_eq!(batch_bytes(&series.back_up(&nodes)), live_bytes);
+}
+
+#[scenario]
+fn frequent_backups_merge_their_small_packs() {
+    let (nodes, mut series) = (Nodes::led_by(1, Settings::default()), Series::default());
+    for round in 0..12 {
+        nodes.write_everywhere(&format!("round {round}"));
+        assert!(series.back_up(&nodes).packs.len() <= 9);
+    }
+}
+
+#[scenario]
+fn even_a_partial_backup_needs_a_quorum_of_the_system_group() {
+    let mut nodes = four_nodes();
+    [1, 2, 3].into_iter().for_each(|id| nodes.kill(id));
+    let rejected = nodes.back_up(4, BackupRequest::default()).unwrap_err().to_string();
+    assert!(rejected.contains("--with-uncommitted"), "{rejected}");
+}

@@ -1,0 +1,145 @@
+//! Leadership transfer that avoids unknown outcomes for in-flight requests.
+
+use std::time::Duration;
+
+use duolog_types::NodeId;
+use duolog_types::topology::ReplicaId;
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::sync::watch;
+
+use crate::group::RaftGroup;
+use crate::storage::log_store::flushed;
+use crate::types::watermarks::Watermarks;
+
+/// Time before a transfer for in-flight proposals to reach the log (minimum) and to commit (maximum).
+const DRAIN_MIN: Duration = Duration::from_millis(10);
+const DRAIN_MAX: Duration = Duration::from_millis(500);
+/// Timeout for the target to replicate the last entries.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout for the target to take over.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A disk is considered stalled if a flush takes longer.
+const STALL_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+impl RaftGroup {
+    /// Transfers leadership to another voter if this node is the leader. Waits for the transfer, with a timeout.
+    ///
+    /// The sequencer pauses ([`RaftGroup::transferring_leadership`]) while pending proposals commit. Those are acknowledged, and
+    /// later requests can be rejected as definitely not written.
+    ///
+    /// # Errors
+    /// The target does not vote or did not catch up in time, so this node stays the leader. Or the Raft core has stopped.
+    pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), String> {
+        let _transfer = self.transfer.lock().await;
+        if !self.leadership.borrow().is_self {
+            return Ok(());
+        }
+        let voter = self.member(to).filter(|view| view.voter);
+        let replica = voter.ok_or_else(|| format!("node {to} has no voting replica of the broker group"))?.replica;
+        let behind = || format!("node {to} has not caught up with the log yet");
+        // Let the target catch up before pausing producers.
+        if !self.wait_replicated(replica).await {
+            return Err(behind());
+        }
+        let _handing_over = TransferGuard::begin(&self.transferring_leadership);
+        // Let in-flight proposals reach the log.
+        tokio::time::sleep(DRAIN_MIN).await;
+        // On a busy machine, the shard thread may not have run meanwhile. After one request to the Raft core, the sequencer has
+        // ended its turn on that thread. After a second one, the core has appended the proposals of that turn.
+        for _ in 0..2 {
+            let _ = tokio::time::timeout(DRAIN_MAX, self.raft.with_raft_state(|_| ())).await;
+        }
+        let mut watermarks = self.watermarks.clone();
+        let is_drained = |marks: &Watermarks| {
+            marks.term == 0 || self.log().last().is_none_or(|(_, last)| last.0 < marks.committed_next)
+        };
+        // Proposals that do not commit in time get an unknown outcome.
+        let _ = tokio::time::timeout(DRAIN_MAX, watermarks.wait_for(is_drained)).await;
+        let has_copy = self.wait_replicated(replica).await;
+        if !self.leadership.borrow().is_self {
+            return Ok(());
+        }
+        if !has_copy {
+            return Err(behind());
+        }
+        self.lease.begin_transfer(self.leadership.borrow().term.0);
+        let triggered = self.raft.trigger().transfer_leader(replica.0).await;
+        triggered.map_err(|fatal| super::error_text::fatal(&fatal))?;
+        let mut leadership = self.leadership.clone();
+        // The transfer cannot be cancelled now: the core rejects proposals until any other node is the leader.
+        let _ = tokio::time::timeout(TRANSFER_TIMEOUT, leadership.wait_for(|now| !now.is_self)).await;
+        Ok(())
+    }
+
+    /// Whether this node's disk can persist a vote in time. openraft drops a vote that takes longer than the minimum
+    /// election timeout. If all disks are that slow, a leader can continue, but no successor can be elected.
+    pub async fn flushes_in_time(&self) -> bool {
+        matches!(tokio::time::timeout(self.flush_limit(), flushed(self.log())).await, Ok(Ok(())))
+    }
+
+    /// Whether a flush is stalled, which blocks applying committed entries. A disk that is only slow from the leader's
+    /// load must not count, or leadership would keep moving.
+    pub async fn is_disk_stalled(&self) -> bool {
+        let is_idle = self.log().last() == self.log().flushed();
+        !is_idle && tokio::time::timeout(STALL_TIMEOUT, flushed(self.log())).await.is_err()
+    }
+
+    /// Maximum flush time for [`RaftGroup::flushes_in_time`].
+    pub fn flush_limit(&self) -> Duration {
+        self.lease_length / 2
+    }
+
+    /// Transfers leadership to the first of `nodes` that catches up in time. `None` if this node stays the leader.
+    pub async fn transfer_to_any(&self, nodes: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
+        for to in nodes {
+            match self.transfer_leadership(to).await {
+                Ok(()) => return Some(to),
+                Err(error) => tracing::info!(broker_group = %self.id(), %to, %error, "leadership was not transferred"),
+            }
+        }
+        None
+    }
+
+    /// Waits until a follower has the leader's current log; `false` on timeout. Later entries are sent just before the
+    /// transfer.
+    async fn wait_replicated(&self, to: ReplicaId) -> bool {
+        let last = self.log().last().map(|(_, index)| index.0);
+        let mut metrics = self.raft.data_metrics();
+        let has_all = async {
+            loop {
+                let copied = {
+                    let metrics = metrics.borrow_watched();
+                    let Some(replication) = &metrics.replication else { return };
+                    replication.get(&to.0).and_then(|id| id.as_ref().map(|id| id.index))
+                };
+                if copied >= last || metrics.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::time::timeout(CATCH_UP_TIMEOUT, has_all).await.is_ok()
+    }
+
+    /// Watches whether a leadership transfer is in progress. Batches should wait during one.
+    #[must_use]
+    pub fn transferring_leadership(&self) -> watch::Receiver<bool> {
+        self.transferring_leadership.subscribe()
+    }
+}
+
+/// Guard that marks a leadership transfer as in progress.
+struct TransferGuard<'a>(&'a watch::Sender<bool>);
+
+impl<'a> TransferGuard<'a> {
+    fn begin(sender: &'a watch::Sender<bool>) -> Self {
+        sender.send_replace(true);
+        Self(sender)
+    }
+}
+
+impl Drop for TransferGuard<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(false);
+    }
+}

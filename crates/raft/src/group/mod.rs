@@ -1,0 +1,340 @@
+//! One replica of a broker group: its log, Raft core, state and replication progress.
+
+pub mod error_text;
+pub(crate) mod followers;
+pub(crate) mod heartbeat;
+pub(crate) mod leader_transfer;
+pub(crate) mod log_recovery;
+pub mod membership;
+pub(crate) mod network;
+pub mod open;
+pub(crate) mod progress;
+pub mod proposals;
+pub(crate) mod purge;
+pub(crate) mod repair_source;
+pub mod shards;
+pub(crate) mod state_recovery;
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use duolog_commit_log::{CommitLog, Recovered};
+use duolog_types::topology::{ReplicaId, Topology};
+use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, NodeId, Term};
+use openraft::Raft;
+use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::group::followers::in_sync::InSyncTracker;
+use crate::group::followers::lagging_replicas::LaggingReplicas;
+use crate::group::followers::lease::{Lease, Support};
+use crate::group::followers::received_marks::ReceivedMarks;
+use crate::group::repair_source::Peers;
+use crate::local::clock::ClusterClock;
+use crate::local::power_loss_guard::PowerLossGuard;
+use crate::storage::cleaning::{Cleaner, CleanerStatus};
+use crate::storage::copy::{BatchSources, LiveBatches};
+use crate::storage::log_store::LogProgress;
+use crate::storage::scrub::{Scrub, ScrubCounts, ScrubOptions};
+use crate::storage::snapshot::SnapshotSource;
+use crate::storage::state_dir::StateDir;
+use crate::storage::state_machine::StateMachine;
+use crate::storage::transfers::Transfers;
+use crate::types::injected_bugs::InjectedBugs;
+use crate::types::type_config::{RaftVote, TypeConfig};
+use crate::types::watermarks::{Mark, Watermarks};
+use crate::util::tasks::Tasks;
+use crate::util::thread_safe::ThreadSafe;
+
+pub(crate) type GroupRaft = Raft<TypeConfig, StateMachine>;
+
+/// This node's view of a broker group's leadership.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Leadership {
+    /// The term of the newest vote that this node knows.
+    pub term: Term,
+    /// The leader of that term, once it is elected.
+    pub leader: Option<NodeId>,
+    /// Whether this node is that leader.
+    pub is_self: bool,
+}
+
+/// A replica of a broker group on this node.
+pub struct RaftGroup {
+    id: BrokerGroupId,
+    replica: ReplicaId,
+    tasks: Tasks,
+    /// Set before the Raft core runs.
+    pub(crate) topology: OnceLock<watch::Receiver<Arc<Topology>>>,
+    pub(crate) shard: tokio::runtime::Handle,
+    /// The Raft core.
+    pub raft: ThreadSafe<GroupRaft>,
+    log: CommitLog,
+    clock: Arc<ClusterClock>,
+    /// How far the local log is written and flushed.
+    pub progress: LogProgress,
+    /// The applied state and its directory.
+    pub cell: Arc<StateDir>,
+    /// The node's power-loss guard.
+    pub guard: Arc<PowerLossGuard>,
+    pub(crate) lease: Arc<Lease>,
+    pub(crate) lease_length: Duration,
+    /// When the Raft core last accepted a heartbeat.
+    pub leader_heard_at: Mutex<Option<tokio::time::Instant>>,
+    pub(crate) watermarks: watch::Receiver<Watermarks>,
+    marks: Arc<ReceivedMarks>,
+    /// Which replicas are in sync.
+    pub in_sync: Arc<InSyncTracker>,
+    /// See [`RaftGroup::current_leadership`].
+    pub leadership: watch::Receiver<Leadership>,
+    recovered: Recovered,
+    caught_up: watch::Receiver<bool>,
+    /// The copies to new replicas.
+    pub transfers: Arc<Transfers>,
+    lagging_replicas: Mutex<LaggingReplicas>,
+    /// See [`GroupNetwork::purging`].
+    purging: watch::Sender<u64>,
+    /// The status of the log cleaner, and the requests for it.
+    pub cleaner: Cleaner,
+    pub(crate) peers: Arc<Peers>,
+    /// Where a copy finds intact batches.
+    pub sources: BatchSources,
+    /// What the scrubber has found.
+    pub scrub: Arc<Scrub>,
+    pub(crate) transferring_leadership: watch::Sender<bool>,
+    /// Proposals wait until this time, or until it is reset. The cut of a backup sets it.
+    pub held_until: watch::Sender<Option<tokio::time::Instant>>,
+    /// Serializes leadership transfers.
+    pub(crate) transfer: tokio::sync::Mutex<()>,
+    injected_bugs: InjectedBugs,
+}
+
+impl RaftGroup {
+    /// Spawns a supervised task on this group's shard; see [`Tasks::spawn`]. The task must never block, because the
+    /// shard's thread also serves heartbeats. Its span has the level DEBUG, so its log lines must name the broker group.
+    pub fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_in(&self.tasks, name, future);
+    }
+
+    /// As [`RaftGroup::spawn`], for a task that ends with another scope than the replica's.
+    pub fn spawn_in(&self, scope: &Tasks, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
+        let _shard = self.shard.enter();
+        scope.spawn_busy(name, self.id, Box::pin(future));
+    }
+
+    /// The supervisor of this replica's tasks. They are cancelled when the replica is deleted.
+    #[must_use]
+    pub fn tasks(&self) -> &Tasks {
+        &self.tasks
+    }
+
+    /// This replica's id in Raft.
+    #[must_use]
+    pub fn replica_id(&self) -> ReplicaId {
+        self.replica
+    }
+
+    /// The feature level that this replica has applied.
+    #[must_use]
+    pub fn applied_level(&self) -> FeatureLevel {
+        self.cell.feature_level()
+    }
+
+    /// The level at which this node writes for the group. It is the cluster's, which either replica may apply first.
+    #[must_use]
+    pub fn feature_level(&self) -> FeatureLevel {
+        self.applied_level().max(self.topology().feature_level)
+    }
+
+    /// The topology that this node has applied.
+    pub(crate) fn topology(&self) -> Arc<Topology> {
+        self.topology.get().map(|topology| topology.borrow().clone()).unwrap_or_default()
+    }
+
+    /// Reports a fatal error, which stops the node. Only the first reason is kept.
+    pub fn fail(&self, reason: String) {
+        self.tasks.fail(reason);
+    }
+
+    /// The bugs injected by a test.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn injected_bugs(&self) -> InjectedBugs {
+        self.injected_bugs
+    }
+
+    /// The node's cluster clock.
+    #[must_use]
+    pub fn clock(&self) -> &ClusterClock {
+        &self.clock
+    }
+
+    /// The group's id.
+    #[must_use]
+    pub fn id(&self) -> BrokerGroupId {
+        self.id
+    }
+
+    /// The commit log, for readers that serve consumers.
+    #[must_use]
+    pub fn log(&self) -> &CommitLog {
+        &self.log
+    }
+
+    /// Reports a corrupt or missing batch of the entry at `index`. The scrubber repairs it from another replica in the background.
+    pub fn suspect(&self, index: LogIndex) {
+        self.scrub.suspect(index);
+    }
+
+    /// The scrubber's counters.
+    #[must_use]
+    pub fn scrub_counts(&self) -> &ScrubCounts {
+        &self.scrub.counts
+    }
+
+    /// Describes a missing log file or a corrupt entry that is not repaired yet. Its records are not served.
+    #[must_use]
+    pub fn log_corruption(&self) -> Option<String> {
+        self.scrub.corruption()
+    }
+
+    /// The scrubber's options, with this group's share of the read rate.
+    #[must_use]
+    pub fn scrub_options(&self) -> ScrubOptions {
+        self.scrub.options()
+    }
+
+    /// The result of log recovery at startup.
+    #[must_use]
+    pub fn recovered(&self) -> &Recovered {
+        &self.recovered
+    }
+
+    /// Watches the four watermarks; zero while this node does not lead. For entries that are flushed at once and
+    /// acknowledged only when committed, `appended` and `received` may move as late as the flush.
+    #[must_use]
+    pub fn watermarks(&self) -> watch::Receiver<Watermarks> {
+        self.watermarks.clone()
+    }
+
+    /// The current leadership.
+    #[must_use]
+    pub fn current_leadership(&self) -> Leadership {
+        *self.leadership.borrow()
+    }
+
+    /// Watches leadership changes.
+    #[must_use]
+    /// See [`RaftGroup::current_leadership`].
+    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.leadership.clone()
+    }
+
+    /// Watches the last applied entry.
+    #[must_use]
+    pub fn applied(&self) -> watch::Receiver<Option<Mark>> {
+        self.cell.applied()
+    }
+
+    /// Number of snapshots installed since startup.
+    #[must_use]
+    pub fn installed_snapshots(&self) -> u64 {
+        self.cell.installed_snapshots()
+    }
+
+    /// Whether every entry that was in the log at startup is either applied or truncated. From then on, the state is at
+    /// least as new as before the restart.
+    #[must_use]
+    pub fn has_caught_up(&self) -> bool {
+        *self.caught_up.borrow()
+    }
+
+    /// Waits for [`RaftGroup::has_caught_up`]; `false` if the Raft core stops first.
+    pub(crate) async fn wait_caught_up(&self) -> bool {
+        self.caught_up.clone().wait_for(|caught_up| *caught_up).await.is_ok()
+    }
+
+    /// The batches that the current state points to.
+    pub fn live_batches(&self) -> LiveBatches {
+        LiveBatches { state: self.cell.files(), sources: self.sources.clone() }
+    }
+
+    /// The index of the next entry to apply.
+    pub fn applied_next(&self) -> LogIndex {
+        LogIndex(self.applied().borrow().map_or(0, |mark| mark.index + 1))
+    }
+
+    /// The size of the log's files and of the pack that it is receiving, without preallocated space. It does no I/O.
+    #[must_use]
+    pub fn stored_bytes(&self) -> u64 {
+        let file_bytes: u64 = self.log.segments().iter().map(|file| file.size_bytes).sum();
+        file_bytes + self.transfers.staged_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Watches the log's disk use and the cleaner's work.
+    #[must_use]
+    pub fn cleaner_status(&self) -> watch::Receiver<CleanerStatus> {
+        self.cleaner.status.subscribe()
+    }
+
+    /// Makes the cleaner seal the active segment and pack every file now. Returns the number that [`CleanerStatus::completed`]
+    /// reaches when it is done.
+    pub fn request_cleaning(&self) -> u64 {
+        self.cleaner.request()
+    }
+
+    /// Waits until the Raft core stops. Returns the cause, or `None` after a requested shutdown.
+    pub(crate) async fn core_failure(&self) -> Option<String> {
+        // Server metrics rarely change and close with the core. The full metrics have the cause, but change with every
+        // entry.
+        let mut seldom = self.raft.server_metrics();
+        while seldom.changed().await.is_ok() {}
+        match &self.raft.metrics().borrow_watched().running_state {
+            Err(openraft::errors::Fatal::Stopped) => None,
+            Err(other) => Some(error_text::fatal(other)),
+            // A failed core reports its error, unless it panicked.
+            Ok(()) => Some("it panicked".to_owned()),
+        }
+    }
+
+    /// The replica's current vote.
+    pub fn current_vote(&self) -> RaftVote {
+        self.raft.server_metrics().borrow_watched().vote
+    }
+
+    /// Whether this node leads `term` and a quorum has confirmed it within the minimum election timeout. If so, no
+    /// other leader can have been elected.
+    #[must_use]
+    pub fn lease_is_valid(&self, term: Term) -> bool {
+        self.has_support(term, Support::Follows)
+    }
+
+    /// Like [`RaftGroup::lease_is_valid`], but the quorum must also have free disk space. Required to acknowledge an
+    /// entry before a quorum has it.
+    #[must_use]
+    pub fn can_replicate(&self, term: Term) -> bool {
+        self.has_support(term, Support::TakesEntries)
+    }
+
+    fn has_support(&self, term: Term, support: Support) -> bool {
+        let leadership = *self.leadership.borrow();
+        leadership.is_self
+            && leadership.term == term
+            && (self.lease.is_valid(term.0, tokio::time::Instant::now(), self.lease_length, support)
+                || self.injected_bugs.leases())
+    }
+
+    /// Whether this replica has accepted a heartbeat within the minimum election timeout.
+    #[must_use]
+    pub fn hears_leader(&self) -> bool {
+        self.leader_heard_at.lock().is_some_and(|at| at.elapsed() < self.lease_length)
+    }
+
+    /// This node's id.
+    #[must_use]
+    pub fn node_id(&self) -> NodeId {
+        self.replica.node()
+    }
+}

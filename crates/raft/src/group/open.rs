@@ -1,0 +1,339 @@
+//! The start and the stop of a replica, and the settings of its Raft core.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use duolog_commit_log::{CommitLog, Disk, LogOptions};
+use duolog_types::topology::ReplicaId;
+use duolog_types::{BrokerGroupId, NodeId};
+use openraft::{Config, EntryPayload, Raft, SnapshotPolicy};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::group::followers::in_sync::InSyncTracker;
+use crate::group::followers::lagging_replicas::LaggingReplicas;
+use crate::group::followers::lease::Lease;
+use crate::group::followers::received_marks::ReceivedMarks;
+use crate::group::network::{GroupNetwork, PeerFactory};
+use crate::group::progress::ProgressTracker;
+use crate::group::repair_source::Peers;
+use crate::group::shards::Shard;
+use crate::group::{GroupRaft, Leadership, RaftGroup, error_text, heartbeat, log_recovery, state_recovery};
+use crate::local::clock::ClusterClock;
+use crate::local::identity::Identity;
+use crate::local::power_loss_guard::PowerLossGuard;
+use crate::storage::cleaning::Cleaner;
+use crate::storage::copy::BatchSources;
+use crate::storage::log_store::{AppendListener, LogStore, ProgressObserver, flushed};
+use crate::storage::scrub::{Scrub, ScrubOptions};
+use crate::storage::snapshot;
+use crate::storage::state_dir::{StateDir, StateFactory};
+use crate::storage::state_machine::StateMachine;
+use crate::storage::transfers::{Throttle, Transfers};
+use crate::transport::codec::to_log_entry;
+use crate::transport::dialer::Dialer;
+use crate::transport::hooks::Hooks;
+use crate::types::raft_times::RaftTimes;
+use crate::types::type_config::{Member, RaftEntry, raft_log_id};
+use crate::types::watermarks::{Mark, Watermarks};
+use crate::util::blocking::blocking;
+use crate::util::tasks::Tasks;
+use crate::util::thread_safe::ThreadSafe;
+
+/// How often a discarded replica checks for other handles, and after which time it reports them.
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const RELEASE_WARN_AFTER: Duration = Duration::from_secs(120);
+
+/// Options for opening a replica.
+pub struct GroupOptions {
+    /// The broker group.
+    pub id: BrokerGroupId,
+    /// This replica's id in Raft.
+    pub replica: ReplicaId,
+    /// The first membership, if the replica is being created as a founder of its group. Otherwise empty.
+    pub founders: BTreeMap<ReplicaId, Member>,
+    /// This node.
+    pub node_id: NodeId,
+    /// The file layer.
+    pub disk: Arc<dyn Disk>,
+    /// The options of the commit log.
+    pub log: LogOptions,
+    /// The Raft timeouts.
+    pub times: RaftTimes,
+    /// The name in the Raft config.
+    pub cluster_name: String,
+    /// Sees the entries that are appended.
+    pub append_hook: Arc<dyn AppendListener>,
+    /// Opens the state.
+    pub factory: Arc<dyn StateFactory>,
+    /// What each request says about this node.
+    pub identity: Arc<Identity>,
+    /// The node's power-loss guard.
+    pub guard: Arc<PowerLossGuard>,
+    /// The cluster clock.
+    pub clock: Arc<ClusterClock>,
+    /// The network, and what tests replace.
+    pub hooks: Hooks,
+    /// The connections to other nodes.
+    pub dialer: Arc<Dialer>,
+    /// A scope for this replica alone.
+    pub tasks: Tasks,
+    /// Nodes that the scrubber queries until the membership is known.
+    pub nodes: Vec<(NodeId, Member)>,
+    /// The options of the scrubber.
+    pub scrub: ScrubOptions,
+    /// The replica's log cleaner.
+    pub cleaner: Cleaner,
+    /// The node's limit on copies to new replicas.
+    pub throttle: Arc<Throttle>,
+    /// The thread of the Raft core.
+    pub shard: Shard,
+}
+
+impl RaftGroup {
+    /// Recovers the log and the state, and builds the Raft core without running it. The core reads the log while it is
+    /// built and may need a repair, so `spawn_scrubber` is called before that.
+    pub(crate) async fn open(
+        dir: &Path,
+        options: GroupOptions,
+        spawn_scrubber: impl FnOnce(Arc<StateDir>, Arc<Peers>, Arc<Scrub>),
+    ) -> io::Result<Arc<Self>> {
+        let scratch = dir.join("snapshot");
+        snapshot::clean_scratch(&scratch)?;
+        let (observer, progress) = ProgressObserver::new();
+        let (log, recovered) = log_recovery::open_log(dir, &options, observer.clone()).await?;
+        if let Some(torn) = &recovered.torn {
+            tracing::warn!(
+                broker_group = %options.id, segment = %torn.segment.display(), position_bytes = torn.position_bytes,
+                truncated_bytes = torn.bytes_cut, reason = torn.reason,
+                "truncated an incomplete write at the end of the log"
+            );
+        }
+        if !options.founders.is_empty() {
+            write_founders(&log, &options.founders).await?;
+        }
+        let cell = state_recovery::open_state(dir, &log, &options).await?;
+        observer.recovered(log.last().map(|(term, index)| Mark { term: term.0, index: index.0 }));
+        let marks = Arc::new(ReceivedMarks::new());
+        let lease = Arc::new(Lease::new(options.replica.0));
+        let election_timeout_max = Duration::from_millis(options.times.election_timeout_max_ms);
+        let in_sync = Arc::new(InSyncTracker::new(options.replica.0, election_timeout_max));
+        let scrub = Arc::new(Scrub::new(options.scrub));
+        let purging = watch::Sender::new(0);
+        let peers = Arc::new(Peers::new(&options));
+        let sources = BatchSources { log: log.clone(), peers: peers.clone(), scrub: Some(scrub.clone()) };
+        let transfers = Arc::new(Transfers::new(options.id, options.throttle.clone()));
+        let network = Arc::new(GroupNetwork {
+            group: options.id.0,
+            clock: options.clock.clone(),
+            identity: options.identity.clone(),
+            marks: marks.clone(),
+            lease: lease.clone(),
+            in_sync: in_sync.clone(),
+            log_observer: observer.clone(),
+            lease_length: Duration::from_millis(options.times.election_timeout_min_ms),
+            snapshots: cell.clone(),
+            transfers: transfers.clone(),
+            sources: sources.clone(),
+            dialer: options.dialer.clone(),
+            heartbeat_lanes: options.shard.heartbeat_lanes.clone(),
+            tasks: options.tasks.of_node(),
+            purging: purging.clone(),
+        });
+        spawn_scrubber(cell.clone(), peers.clone(), scrub.clone());
+        let config = raft_config(&options.cluster_name, options.times, &options.hooks).map_err(io::Error::other)?;
+        let (leadership_tx, leadership) = watch::channel(Leadership::default());
+        let known = leadership.clone();
+        let is_follower = move || matches!(*known.borrow(), Leadership { leader: Some(_), is_self: false, .. });
+        let state_machine = StateMachine::new(
+            cell.clone(),
+            progress.clone(),
+            Box::new(is_follower.clone()),
+            options.hooks.injected_bugs,
+        );
+        options.tasks.spawn("state-flusher", Some(options.id), state_machine.flusher());
+        let log_store = LogStore::new(
+            log.clone(),
+            observer,
+            options.append_hook,
+            options.guard.clone(),
+            scrub.clone(),
+            Arc::new(is_follower),
+        );
+        let shard = options.shard.runtime;
+        // openraft spawns the task that applies entries on the runtime that builds it.
+        let building = Raft::build(options.replica.0, Arc::new(config), PeerFactory(network), log_store, state_machine);
+        let raft = shard.spawn(building).await?.map_err(|error| io::Error::other(error_text::fatal(&error)))?;
+        let (watermarks_tx, watermarks) = watch::channel(Watermarks::default());
+        let tracker = ProgressTracker {
+            replica: options.replica,
+            raft: raft.clone(),
+            progress: progress.clone(),
+            marks: marks.clone(),
+            lease: lease.clone(),
+            transfers: transfers.clone(),
+            watermarks: watermarks_tx,
+            leadership: leadership_tx,
+            injected_bugs: options.hooks.injected_bugs,
+        };
+        let (caught_up_tx, caught_up) = watch::channel(false);
+        options.tasks.spawn("recovery-watcher", Some(options.id), watch_recovery(raft.clone(), caught_up_tx));
+        let group = Arc::new(Self {
+            id: options.id,
+            clock: options.clock,
+            replica: options.replica,
+            tasks: options.tasks,
+            topology: OnceLock::new(),
+            shard,
+            raft: ThreadSafe::new(raft),
+            log,
+            progress,
+            cell,
+            guard: options.guard,
+            lease,
+            lease_length: Duration::from_millis(options.times.election_timeout_min_ms),
+            leader_heard_at: Mutex::default(),
+            watermarks,
+            marks,
+            in_sync,
+            leadership,
+            recovered,
+            caught_up,
+            lagging_replicas: Mutex::new(
+                options.hooks.behind_bytes_max.map_or_else(LaggingReplicas::default, LaggingReplicas::new),
+            ),
+            transfers,
+            purging,
+            cleaner: options.cleaner,
+            peers,
+            sources,
+            scrub,
+            transferring_leadership: watch::channel(false).0,
+            held_until: watch::Sender::new(None),
+            transfer: tokio::sync::Mutex::default(),
+            injected_bugs: options.hooks.injected_bugs,
+        });
+        // This is the only writer.
+        let _ = group.peers.group.set(Arc::downgrade(&group));
+        // It ends with the Raft core and not with the other tasks, because it must publish that nobody leads.
+        let on_shard = group.shard.enter();
+        group.tasks.of_node().spawn_busy("progress-tracker", group.id, Box::pin(tracker.run()));
+        drop(on_shard);
+        Ok(group)
+    }
+
+    /// Stops the Raft core and closes the log; everything is flushed when this returns.
+    pub async fn close(&self) -> io::Result<()> {
+        self.raft.shutdown().await.map_err(io::Error::other)?;
+        let (cell, log) = (self.cell.clone(), self.log.clone());
+        let close = move || {
+            cell.make_durable()?;
+            log.close().map_err(io::Error::other)
+        };
+        blocking(close).await
+    }
+
+    /// Stops a replica that its group has removed. Returns when its log and its state are closed, so that nothing touches its
+    /// directory again. That needs all other handles to be dropped.
+    pub async fn discard(self: Arc<Self>) {
+        self.tasks.end().await;
+        // Errors no longer matter, here and below: the data is deleted.
+        let _ = self.raft.shutdown().await;
+        let (broker_group, cell, log) = (self.id, self.cell.clone(), self.log.clone());
+        drop(self);
+        // Requests in flight still read both. The last handles are dropped on a blocking thread, because closing does I/O.
+        until_released(broker_group, || Arc::strong_count(&cell) == 1).await;
+        let close_state = move || {
+            drop(cell);
+            Ok(())
+        };
+        let _ = blocking(close_state).await;
+        until_released(broker_group, || log.is_last_handle()).await;
+        let _ = blocking(move || log.close().map_err(io::Error::other)).await;
+    }
+}
+
+/// Builds the openraft configuration. `docs/adr/0002-openraft.md` explains the settings.
+pub(crate) fn raft_config(cluster_name: &str, times: RaftTimes, hooks: &Hooks) -> Result<Config, String> {
+    let mut config = Config {
+        cluster_name: cluster_name.to_owned(),
+        // See `heartbeat`.
+        heartbeat_interval: heartbeat::timeout_ms(times),
+        enable_heartbeat: false,
+        election_timeout_min: times.election_timeout_min_ms,
+        election_timeout_max: times.election_timeout_max_ms,
+        // A leader restored in the same term may lack entries that a quorum committed in that term.
+        enable_leader_restore: Some(false),
+        enable_pre_vote: Some(true),
+        // The cleaner purges the log and triggers the snapshots.
+        snapshot_policy: SnapshotPolicy::Never,
+        // A snapshot must not trigger a purge. Only `purge_log` purges, and never past the slowest voter.
+        max_in_snapshot_log_to_keep: u64::MAX,
+        replication_lag_threshold: u64::MAX / 2,
+        max_payload_entries: 1_024,
+        backoff: "20ms 50ms 100ms ...500ms".to_owned(),
+        ..Config::default()
+    };
+    if let Some(configure) = hooks.configure {
+        configure(&mut config);
+    }
+    if !hooks.skip_config_check {
+        check_raft_config(&config)?;
+    }
+    config.validate().map_err(|error| error.to_string())
+}
+
+/// Rejects settings that can lose acknowledged writes.
+pub(crate) fn check_raft_config(config: &Config) -> Result<(), String> {
+    if config.enable_leader_restore != Some(false) {
+        return Err(
+            "enable_leader_restore must be off: with it a restarted leader can overwrite committed entries".to_owned()
+        );
+    }
+    if config.enable_pre_vote != Some(true) {
+        return Err("enable_pre_vote must be on: without it a rejoining node disrupts a healthy leader".to_owned());
+    }
+    if config.snapshot_policy != SnapshotPolicy::Never {
+        return Err("snapshot_policy must be Never: the log cleaner decides when the log is purged".to_owned());
+    }
+    if config.max_in_snapshot_log_to_keep != u64::MAX {
+        return Err(
+            "max_in_snapshot_log_to_keep must be unlimited: the log cleaner decides how much of the log is purged"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+async fn until_released(broker_group: BrokerGroupId, is_released: impl Fn() -> bool) {
+    let mut warn_at = Some(tokio::time::Instant::now() + RELEASE_WARN_AFTER);
+    while !is_released() {
+        if warn_at.take_if(|at| *at <= tokio::time::Instant::now()).is_some() {
+            tracing::warn!(%broker_group, "a request still uses a replica that has moved away; its files stay until it ends or the node restarts");
+        }
+        tokio::time::sleep(RELEASE_POLL_INTERVAL).await;
+    }
+}
+
+/// Writes the entry with which openraft initializes a group. Every founder writes the same one before it can vote. openraft
+/// would refuse to initialize a replica that has voted, and the group would then depend on the candidate alone.
+async fn write_founders(log: &CommitLog, founders: &BTreeMap<ReplicaId, Member>) -> io::Result<()> {
+    let members: BTreeMap<u64, Member> = founders.iter().map(|(id, member)| (id.0, member.clone())).collect();
+    let entry = RaftEntry { log_id: raft_log_id(0, 0), payload: EntryPayload::Membership(members.into()) };
+    log.append(vec![to_log_entry(&entry)], None).map_err(io::Error::other)?;
+    flushed(log).await
+}
+
+/// After a restart the state lags the log. It has caught up once it has applied a commit that covers the log.
+async fn watch_recovery(raft: GroupRaft, caught_up: watch::Sender<bool>) {
+    // Wait only once: the target is the end of the log when the call starts.
+    tokio::select! {
+        recovered = raft.wait_for_recovery(None) => if recovered.is_ok() {
+            caught_up.send_replace(true);
+        },
+        () = caught_up.closed() => {}
+    }
+}

@@ -1,0 +1,254 @@
+//! The copy routine of the cleaner, repairs, snapshots and backups. It is driven by the state's rows, not by files.
+//!
+//! It reads the live batches of a range of entries from this replica's files, or else from another replica, and verifies each
+//! against its row. A live batch that no replica can provide is an error. Memory: one page of rows and batches.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use duolog_commit_log::{CommitLog, PackSize, PackWriter, WrittenPack};
+use duolog_state::reader::StoredBatch;
+use duolog_types::{BatchLocation, LogIndex};
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+
+use crate::storage::scrub::Scrub;
+use crate::storage::state_dir::StateFiles;
+use crate::util::blocking::blocking;
+
+/// Limits of one page. It has at least one batch.
+const PAGE_ROWS: usize = 1_024;
+const PAGE_BYTES: u64 = 1 << 20;
+/// Rows that a measurement reads at a time.
+const MEASURED_ROWS: usize = 4_096;
+
+/// Verified batches in the order of their locations. An empty batch is one that a restored backup lacked.
+pub(crate) type Page = Vec<(BatchLocation, Bytes)>;
+
+/// The other replicas of a broker group.
+pub(crate) trait BatchPeers: Send + Sync {
+    /// Requests batches from all of them. Yields each response, unverified, with one item per location.
+    fn fetch(&self, locations: Vec<BatchLocation>) -> BoxStream<'_, Vec<Option<Bytes>>>;
+}
+
+/// Where a replica finds batches.
+#[derive(Clone)]
+pub struct BatchSources {
+    /// The local log.
+    pub log: CommitLog,
+    pub(crate) peers: Arc<dyn BatchPeers>,
+    /// Is told about local corruption, unless the copy itself is the repair.
+    pub(crate) scrub: Option<Arc<Scrub>>,
+}
+
+/// The live batches of one state.
+#[derive(Clone)]
+pub struct LiveBatches {
+    /// The state that lists them.
+    pub state: Arc<dyn StateFiles>,
+    /// Where their bytes are read.
+    pub sources: BatchSources,
+}
+
+impl LiveBatches {
+    /// The size of a pack of `range`. Stops early once it exceeds `bytes_max`.
+    pub async fn measure(&self, range: Range<LogIndex>, bytes_max: u64) -> io::Result<PackSize> {
+        let (mut size, mut after) = (PackSize::default(), None);
+        loop {
+            let (state, range) = (self.state.clone(), range.clone());
+            let rows = blocking(move || state.live_batches(range, after, MEASURED_ROWS)).await?;
+            for row in &rows {
+                size.add(&row.location);
+            }
+            if rows.len() < MEASURED_ROWS || size.file_bytes() > bytes_max {
+                return Ok(size);
+            }
+            after = rows.last().map(|row| row.location);
+        }
+    }
+
+    /// The space to plan for a copy of the live batches of `entries`. The rows are read only if the files that hold them would take
+    /// over half of `room_bytes`, and only until the result exceeds it.
+    pub(crate) async fn copy_bytes(&self, entries: &[Range<LogIndex>], room_bytes: u64) -> io::Result<u64> {
+        let mut files = self.sources.log.segments();
+        files.retain(|file| entries.iter().any(|range| file.range.start < range.end && range.start < file.range.end));
+        let file_bytes: u64 = files.iter().map(|file| file.size_bytes).sum();
+        if file_bytes <= room_bytes / 2 {
+            return Ok(file_bytes);
+        }
+        let end = files.iter().map(|file| file.range.end).fold(LogIndex(0), Ord::max);
+        let mut bytes = 0;
+        for range in entries {
+            let stored = range.start.min(end)..range.end.min(end);
+            bytes += self.measure(stored, room_bytes.saturating_sub(bytes)).await?.file_bytes();
+        }
+        Ok(bytes)
+    }
+
+    /// The range and the bytes of the first pack of `range`: a prefix that fits a segment, or one entry. `None` without a live batch.
+    pub(crate) async fn next_pack(&self, range: Range<LogIndex>) -> io::Result<Option<(Range<LogIndex>, u64)>> {
+        self.next_pack_within(range, self.sources.log.segment_size_bytes()).await
+    }
+
+    /// As [`Self::next_pack`], with another size limit.
+    pub async fn next_pack_within(
+        &self,
+        range: Range<LogIndex>,
+        bytes_max: u64,
+    ) -> io::Result<Option<(Range<LogIndex>, u64)>> {
+        let mut prefix = range.clone();
+        while !prefix.is_empty() {
+            let entries = prefix.end.0 - prefix.start.0;
+            let size = self.measure(prefix.clone(), if entries == 1 { u64::MAX } else { bytes_max }).await?;
+            match size.file_bytes() {
+                0 => prefix = prefix.end..range.end,
+                bytes if bytes <= bytes_max || entries == 1 => return Ok(Some((prefix, bytes))),
+                _ => prefix.end = LogIndex(prefix.start.0 + entries / 2),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Splits `range` at the ends of this replica's files, so that most parts fit one pack.
+    pub(crate) fn split_by_files(&self, range: Range<LogIndex>) -> Vec<Range<LogIndex>> {
+        let ends = self.sources.log.segments().into_iter().map(|file| file.range.end).filter(|end| range.contains(end));
+        let mut bounds: Vec<LogIndex> = ends.chain([range.start, range.end.max(range.start)]).collect();
+        bounds.sort_unstable();
+        bounds.dedup();
+        bounds.windows(2).map(|pair| pair[0]..pair[1]).collect()
+    }
+
+    /// Starts reading the batches of `range`.
+    pub fn read(&self, range: Range<LogIndex>) -> BatchReader<'_> {
+        BatchReader { live: self, range, after: None, rows_max: 16, lost: None }
+    }
+
+    /// The entry of a live batch in `range` that this replica's files cannot provide, and the reason. `None` if they have all.
+    pub(crate) async fn find_unreadable(&self, range: Range<LogIndex>) -> io::Result<Option<(LogIndex, String)>> {
+        let mut reader = self.read(range);
+        while let Some(reads) = reader.read_locally().await? {
+            if let Some((batch, Err(cause))) = reads.into_iter().find(|(_, read)| read.is_err()) {
+                return Ok(Some((batch.location.index, describe(&batch, &cause))));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// A live batch with its bytes, or the reason why this replica's files lack them.
+type LocalRead = (StoredBatch, Result<Bytes, String>);
+
+/// Reads the live batches of a range, page by page.
+pub struct BatchReader<'a> {
+    live: &'a LiveBatches,
+    range: Range<LogIndex>,
+    after: Option<BatchLocation>,
+    /// Follows the number of rows that fit a page.
+    rows_max: usize,
+    /// If set, a batch that no replica has is listed here and read as empty.
+    pub lost: Option<Vec<BatchLocation>>,
+}
+
+impl BatchReader<'_> {
+    /// The next page; `None` at the end.
+    ///
+    /// # Errors
+    /// The state is unreadable, or no replica provides a live batch.
+    pub async fn next(&mut self) -> io::Result<Option<Page>> {
+        let Some(mut reads) = self.read_locally().await? else { return Ok(None) };
+        self.read_from_peers(&mut reads).await;
+        let mut page = Vec::with_capacity(reads.len());
+        for (batch, read) in reads {
+            let bytes = match (read, &mut self.lost) {
+                (Ok(bytes), _) => bytes,
+                (Err(_), Some(lost)) => {
+                    lost.push(batch.location);
+                    Bytes::new()
+                }
+                (Err(cause), None) => {
+                    let reason = format!("{}; no other node provides it", describe(&batch, &cause));
+                    return Err(io::Error::new(io::ErrorKind::NotFound, reason));
+                }
+            };
+            page.push((batch.location, bytes));
+        }
+        Ok(Some(page))
+    }
+
+    async fn read_locally(&mut self) -> io::Result<Option<Vec<LocalRead>>> {
+        let (live, range, after, rows_max) = (self.live.clone(), self.range.clone(), self.after, self.rows_max);
+        let read = move || {
+            let mut rows = live.state.live_batches(range.clone(), after, rows_max)?;
+            let mut bytes = 0;
+            rows.retain(|row| {
+                let before = bytes;
+                bytes += u64::from(row.location.size_bytes);
+                before < PAGE_BYTES
+            });
+            let locations: Vec<_> = rows.iter().map(|row| row.location).collect();
+            let mut reads = Vec::with_capacity(rows.len());
+            for (row, read) in rows.into_iter().zip(live.sources.log.read_batches(&locations)) {
+                let read = read.map_err(|error| error.to_string());
+                let read = read.and_then(|bytes| bytes.ok_or_else(|| "no file holds it".to_owned()));
+                reads.push((row, read.and_then(|bytes| verified(&*live.state, &row, bytes))));
+            }
+            if reads.iter().any(|(_, read)| read.is_err()) {
+                // The cleaner may have deleted batches that died after their rows were read.
+                let still_live = live.state.live_batches(range, after, reads.len())?;
+                reads.retain(|(row, _)| still_live.binary_search_by_key(&row.location, |row| row.location).is_ok());
+            }
+            Ok((locations.last().copied(), reads))
+        };
+        let (last, reads) = blocking(read).await?;
+        self.after = last.or(self.after);
+        self.rows_max = (2 * reads.len()).clamp(16, PAGE_ROWS);
+        Ok(last.map(|_| reads))
+    }
+
+    async fn read_from_peers(&self, reads: &mut [LocalRead]) {
+        let mut unreadable: Vec<&mut LocalRead> = reads.iter_mut().filter(|(_, read)| read.is_err()).collect();
+        let Some((first, _)) = unreadable.first() else { return };
+        let BatchSources { peers, scrub, .. } = &self.live.sources;
+        if let Some(scrub) = scrub {
+            scrub.suspect(first.location.index);
+        }
+        let mut responses = peers.fetch(unreadable.iter().map(|(batch, _)| batch.location).collect());
+        while unreadable.iter().any(|(_, read)| read.is_err()) {
+            let Some(response) = responses.next().await else { return };
+            for ((batch, read), bytes) in unreadable.iter_mut().map(|read| &mut **read).zip(response) {
+                if let Some(bytes) = bytes.and_then(|bytes| verified(&*self.live.state, batch, bytes).ok()) {
+                    *read = Ok(bytes);
+                }
+            }
+        }
+    }
+}
+
+fn verified(state: &dyn StateFiles, batch: &StoredBatch, bytes: Bytes) -> Result<Bytes, String> {
+    if bytes.is_empty() { Ok(bytes) } else { state.verify(batch, &bytes).map(|()| bytes) }
+}
+
+fn describe(StoredBatch { location, .. }: &StoredBatch, cause: &str) -> String {
+    format!("a batch of {} in log entry {} is unreadable: {cause}", location.partition, location.index)
+}
+
+/// The bytes of the batches of a page.
+pub fn page_bytes(page: &Page) -> u64 {
+    page.iter().map(|(_, batch)| batch.len() as u64).sum()
+}
+
+/// Appends a page to a pack on a blocking thread.
+pub async fn write_page(mut writer: PackWriter, page: Page) -> io::Result<PackWriter> {
+    blocking(move || {
+        page.iter().try_for_each(|(location, batch)| writer.append(*location, batch)).map_err(io::Error::other)?;
+        Ok(writer)
+    })
+    .await
+}
+
+/// Completes a pack on a blocking thread. `None` if it has no batch.
+pub async fn finish_pack(writer: PackWriter) -> io::Result<Option<WrittenPack>> {
+    blocking(move || writer.finish().map_err(io::Error::other)).await
+}

@@ -1,0 +1,12 @@
+//! openraft's log storage, state machine and snapshots, on the commit log and the state directory.
+
+pub mod cleaning;
+pub mod copy;
+pub mod log_store;
+pub(crate) mod page_eviction;
+pub(crate) mod repair_queue;
+pub mod scrub;
+pub mod snapshot;
+pub mod state_dir;
+pub mod state_machine;
+pub mod transfers;
