@@ -94,7 +94,7 @@ pub struct RaftGroup {
     /// The copies to new replicas.
     pub transfers: Arc<Transfers>,
     lagging_replicas: Mutex<LaggingReplicas>,
-    /// See [`GroupNetwork::purging`].
+    /// See [`crate::group::network::GroupNetwork::purging`].
     purging: watch::Sender<u64>,
     /// The status of the log cleaner, and the requests for it.
     pub cleaner: Cleaner,

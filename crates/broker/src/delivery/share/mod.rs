@@ -67,7 +67,7 @@ pub struct ShareRequest {
     pub group: GroupId,
     /// The member. As in Kafka, the leader of a partition does not check that it is in the group.
     pub member: MemberId,
-    /// [`OPEN_SESSION_EPOCH`], [`CLOSE_SESSION_EPOCH`], or one more than in the previous request.
+    /// [`crate::delivery::share::sessions::OPEN_SESSION_EPOCH`], [`crate::delivery::share::sessions::CLOSE_SESSION_EPOCH`], or one more than in the previous request.
     pub session_epoch: i32,
     /// Partitions with their acknowledgements, if any. A fetch adds them to the session.
     pub partitions: Vec<(SharePartition, Vec<AcknowledgementBatch>)>,
