@@ -1,4 +1,4 @@
-//! The balancer's task on the leader of the system group. It observes the nodes, and commits what `model::balancer` decides.
+//! The balancer's task on the leader of the system group. It observes the nodes, and commits what `balancer` decides.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -23,7 +23,7 @@ const BELOW: &[(&str, &[&str])] = &[
     ("net", &[]),
     ("http-client", &[]),
     ("security", &["types", "net", "http-client"]),
-    ("raft", &["commit-log", "state-store", "security"]),
+    ("raft", &["commit-log", "state-store", "security", "rate-limiter"]),
     ("cluster", &["raft", "bucket"]),
     ("broker", &["leader", "cluster"]),
     ("test-broker", &["broker", "local-cluster", "simulator"]),

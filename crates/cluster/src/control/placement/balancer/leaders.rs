@@ -1,4 +1,4 @@
-//! The choice of preferred leaders. `cluster::leader_balancer` transfers leadership to them.
+//! The choice of preferred leaders. `placement::leader_balancer` transfers leadership to them.
 
 use std::collections::{BTreeSet, VecDeque};
 
