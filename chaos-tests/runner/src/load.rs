@@ -30,11 +30,16 @@ impl Load {
         Ok(if is_quick { Self::Light } else { Self::Full })
     }
 
+    /// How many times less often clients poll and send than under the full load.
+    pub fn slowdown(self) -> u32 {
+        match self {
+            Self::Full => 1,
+            Self::Light => SLOWDOWN,
+        }
+    }
+
     /// Scales an interval of the full load.
     pub fn interval(self, full: Duration) -> Duration {
-        match self {
-            Self::Full => full,
-            Self::Light => full * SLOWDOWN,
-        }
+        full * self.slowdown()
     }
 }

@@ -51,7 +51,7 @@ fn read(source: &Shared, node: &RestoredNode, reads: &[ReadBack]) -> Result<Vec<
         bootstrap: node.bootstrap(),
         topics,
         message_topics,
-        recorder: Recorder::start(),
+        recorder: Arc::new(Recorder::start()),
         ..*source
     });
     let mut threads = Threads::default();

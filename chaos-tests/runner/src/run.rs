@@ -18,7 +18,7 @@ use crate::observe::{self, Leaders};
 use crate::report::ReportNotes;
 use crate::restore::{self, ReadBack};
 use crate::workload::check_back::{self, CheckBack};
-use crate::workload::messages::{self, Brokers, Messages};
+use crate::workload::messages::{self, Messages};
 use crate::workload::shares::{self, Shares};
 use crate::workload::topics::ConfigNames;
 use crate::workload::transactions::{self, Transactions};
@@ -116,7 +116,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         },
         load: settings.load,
         with_bucket: settings.with_bucket,
-        recorder: Recorder::start(),
+        recorder: Arc::new(Recorder::start()),
     });
     topics::create(
         &shared.bootstrap,
@@ -339,7 +339,7 @@ pub fn start_readers(shared: &Arc<Shared>, has_consumer_protocol: bool) -> Resul
 
 fn start_messages(shared: &Arc<Shared>, cluster: &Cluster) -> Result<Messages> {
     let groups = cluster.broker_groups_of(&messages::topics::remoting().name, START_LIMIT)?;
-    Messages::start(shared, cluster.rocketmq_ports(), Brokers { name_servers: cluster.remoting_ports(), groups })
+    Messages::start(shared, &cluster.rocketmq_ports(), &cluster.remoting_ports(), groups)
 }
 
 fn start_observers(shared: &Arc<Shared>, leaders: &Arc<Leaders>) -> Threads {

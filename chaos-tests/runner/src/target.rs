@@ -51,7 +51,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str)) -> Result<Outcome> {
         message_topics: Vec::new(),
         load: settings.load,
         with_bucket: false,
-        recorder: Recorder::start(),
+        recorder: Arc::new(Recorder::start()),
     });
     progress(&format!("creating topics {prefix}-… at {}", settings.bootstrap));
     topics::create(&shared.bootstrap, &shared.topics, settings.config_names, &[], false).with_context(|| {

@@ -38,7 +38,7 @@ pub struct Shared {
     pub load: Load,
     /// Whether the run has tiered topics and backups.
     pub with_bucket: bool,
-    pub recorder: Recorder,
+    pub recorder: Arc<Recorder>,
 }
 
 impl Shared {

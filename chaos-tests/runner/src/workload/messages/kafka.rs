@@ -7,11 +7,11 @@ use anyhow::{Context, Result};
 use duolog_checker::history::messages::{MessageEvent, MessagePosition};
 use duolog_checker::history::{Event, Value};
 use duolog_checker::recorder::wait_until;
+use duolog_workloads::value_of_record;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::{Offset, TopicPartitionList};
 
-use super::codec;
 use crate::client;
 use crate::workload::{Shared, Stop};
 
@@ -92,7 +92,7 @@ fn assign(consumer: &BaseConsumer, topic: &str, next: &BTreeMap<i32, i64>) -> Re
 }
 
 fn value(message: &BorrowedMessage<'_>) -> Value {
-    codec::value_of_record(message.payload().unwrap_or_default(), |name| header(message, name))
+    value_of_record(message.payload().unwrap_or_default(), |name| header(message, name))
 }
 
 fn header<'a>(message: &'a BorrowedMessage<'_>, name: &str) -> Option<&'a [u8]> {

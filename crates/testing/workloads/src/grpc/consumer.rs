@@ -6,11 +6,8 @@
 //! broadcasting group behave the same, but each receives every message.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::client::{CALL_LIMIT, Client, Failure, PAUSE, outcome, perhaps_done};
-use super::codec;
-use super::{Context, Phase};
 use duolog_checker::decisions;
 use duolog_checker::history::Value;
 use duolog_checker::history::messages::{Kind, MessageEvent, MessagePosition, MessageTopic, Outcome, SUBSCRIBED_TAG};
@@ -23,6 +20,11 @@ use duolog_rocketmq::proto::{
     SubscriptionEntry,
 };
 use duolog_types::fnv1a;
+use tokio::time::Instant;
+
+use super::client::{Client, Failure, outcome, perhaps_done};
+use crate::codec;
+use crate::context::{CALL_LIMIT, Context, PAUSE, Phase};
 
 const BATCH: i32 = 16;
 const POLL: Duration = Duration::from_secs(2);
@@ -78,14 +80,14 @@ impl Role {
 
 /// A member of the topic's group.
 pub async fn run(context: Arc<Context>, topic: u16, member: usize) {
-    let client = Client::new(format!("consumer-{topic}-{member}"), &context.ports, usize::from(topic) + member);
+    let client = Client::new(format!("consumer-{topic}-{member}"), &context, usize::from(topic) + member);
     let (group, role) = (context.topic(topic).group.clone(), Role::Reader(10 * u32::from(topic) + member as u32));
     consume(Consumer { context, client, topic, group, role }, member > 0).await;
 }
 
 /// A member of the topic's broadcasting group.
 pub async fn run_copies(context: Arc<Context>, topic: u16, member: u32) {
-    let client = Client::new(format!("copier-{topic}-{member}"), &context.ports, member as usize);
+    let client = Client::new(format!("copier-{topic}-{member}"), &context, member as usize);
     let group = context.topic(topic).broadcasting_group();
     consume(Consumer { context, client, topic, group, role: Role::Copier(member) }, member > 0).await;
 }

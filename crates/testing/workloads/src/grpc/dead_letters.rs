@@ -7,9 +7,10 @@ use duolog_checker::history::messages::{MessageEvent, MessagePosition};
 use duolog_checker::ledger::Obligation;
 use duolog_rocketmq::proto::{AckMessageEntry, AckMessageRequest, Message, MessageQueue, ReceiveMessageRequest};
 
-use super::client::{CALL_LIMIT, Client, PAUSE};
+use super::client::Client;
 use super::consumer::{everything, receive};
-use super::{Context, Phase, codec};
+use crate::codec;
+use crate::context::{CALL_LIMIT, Context, PAUSE, Phase};
 
 const BATCH: i32 = 32;
 const POLL: Duration = Duration::from_secs(1);
@@ -19,7 +20,7 @@ const GROUP: &str = "readers-of-dead-letters";
 /// Reads the dead-letter topic, which is created with the first dead letter.
 pub async fn read(context: Arc<Context>, topic: u16) {
     let name = format!("%DLQ%{}", context.topic(topic).group);
-    let mut client = Client::new(format!("reader of dead letters {topic}"), &context.ports, usize::from(topic));
+    let mut client = Client::new(format!("reader of dead letters {topic}"), &context, usize::from(topic));
     while context.phase() != Phase::Over {
         let request = ReceiveMessageRequest {
             group: Some(codec::resource(GROUP)),

@@ -4,7 +4,7 @@
 //! only on the message, so any producer can respond to a check.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use duolog_checker::decisions;
 use duolog_checker::history::Value;
@@ -18,20 +18,19 @@ use duolog_rocketmq::proto::{
 use duolog_types::fnv1a;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
-use super::client::{CALL_LIMIT, CheckSender, Client, Failure, PAUSE, outcome};
-use super::codec;
-use super::send::{Attempt, goes_on, pace, send};
-use super::{Context, Phase};
+use super::client::{CheckSender, Client, Failure, outcome};
+use super::send::{Attempt, send};
+use crate::codec;
+use crate::context::{CALL_LIMIT, Context, PAUSE, Phase};
+use crate::pace::{EndRetries, Pace};
 
 const PRODUCERS_PER_TOPIC: u32 = 7;
 const PER_SECOND: u64 = 3;
 const LIFE: Duration = Duration::from_secs(5);
 /// The delay before the first transaction check.
 const CHECK_AFTER: Duration = Duration::from_millis(1_500);
-/// How long an EndTransaction request with an unknown outcome is retried after the load has ended. Under load it is retried without
-/// limit: the broker does not check a transaction that an unacknowledged request has ended.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An open transaction.
 struct Open {
@@ -43,22 +42,21 @@ struct Open {
 }
 
 pub fn spawn(context: &Arc<Context>, topic: u16, checks: &CheckSender, producers: &mut JoinSet<()>) {
-    for i in 0..PRODUCERS_PER_TOPIC {
+    for i in 0..PRODUCERS_PER_TOPIC / context.setup.producers_divisor {
         let producer = 50_000 + u32::from(topic) * PRODUCERS_PER_TOPIC + i;
         producers.spawn(produce(Arc::clone(context), topic, producer, checks.clone()));
     }
 }
 
 async fn produce(context: Arc<Context>, topic: u16, producer: u32, checks: CheckSender) {
-    let mut pace = pace(&context, PER_SECOND);
+    let mut pace = Pace::new(&context, PER_SECOND);
     let mut sequence = 0;
-    while goes_on(&context) {
+    while context.phase() == Phase::Load {
         let name = format!("producer-{producer}-{}", context.number());
-        let mut client = Client::new(name, &context.ports, producer as usize);
+        let mut client = Client::new(name, &context, producer as usize);
         client.describe(&settings(&[context.topic(topic).name.as_str()]), Some(&checks));
         let born = Instant::now();
-        while goes_on(&context) && born.elapsed() < LIFE {
-            pace.tick().await;
+        while born.elapsed() < LIFE && pace.tick().await {
             let value = Value::Sent { producer, sequence };
             sequence += 1;
             one(&context, &mut client, topic, value).await;
@@ -89,15 +87,14 @@ pub async fn respond_to_checks(
     checks: CheckSender,
     checked: Arc<Mutex<mpsc::UnboundedReceiver<RecoverOrphanedTransactionCommand>>>,
 ) {
-    let topics = || (0..).zip(&context.shared.message_topics).filter(|(_, topic)| topic.kind == Kind::Transaction);
+    let topics = || (0..).zip(&context.setup.topics).filter(|(_, topic)| topic.kind == Kind::Transaction);
     let names: Vec<&str> = topics().map(|(_, topic)| topic.name.as_str()).collect();
-    let mut client = Client::new(format!("checker-{number}"), &context.ports, number);
+    let mut client = Client::new(format!("checker-{number}"), &context, number);
     client.describe(&settings(&names), Some(&checks));
-    let mut phase = context.phase.clone();
     loop {
         let check_request = tokio::select! {
             check_request = async { checked.lock().await.recv().await } => check_request,
-            _ = phase.wait_for(|phase| *phase == Phase::Over) => return,
+            () = context.reached(Phase::Over) => return,
         };
         let Some(RecoverOrphanedTransactionCommand { message: Some(message), transaction_id }) = check_request else {
             continue;
@@ -147,7 +144,7 @@ async fn finish(context: &Context, client: &mut Client, open: Open) {
             }
         };
         if outcome == Outcome::Ok {
-            note_ended(context, value, end);
+            context.note_ended(value, end);
         }
         let is_open = matches!(outcome, Outcome::Open(_));
         let time_ms = context.now_ms();
@@ -158,32 +155,6 @@ async fn finish(context: &Context, client: &mut Client, open: Open) {
         client.turn();
         tokio::time::sleep(PAUSE).await;
     }
-}
-
-/// The time for the attempts to end one transaction. See [`RETRY_TIMEOUT`].
-pub struct EndRetries {
-    under_load_at: Instant,
-}
-
-impl EndRetries {
-    pub fn begin() -> EndRetries {
-        EndRetries { under_load_at: Instant::now() }
-    }
-
-    pub fn allow_attempt(&mut self, context: &Context) -> bool {
-        if goes_on(context) {
-            self.under_load_at = Instant::now();
-        }
-        self.under_load_at.elapsed() < RETRY_TIMEOUT
-    }
-}
-
-/// Updates the ledger after the end of a transaction was acknowledged.
-pub fn note_ended(context: &Context, value: Value, end: End) {
-    if end == End::Commit {
-        context.ledger.owe(Obligation::Message, value);
-    }
-    context.ledger.pay(Obligation::End, value);
 }
 
 fn settings(topics: &[&str]) -> Settings {

@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use duolog_checker::decisions;
 use duolog_checker::history::messages::{MessageEvent, MessagePosition};
@@ -18,11 +18,12 @@ use duolog_checker::history::{PartitionKey, Value};
 use duolog_checker::ledger::Obligation;
 use duolog_rocketmq::testing::{Frame, PulledMessage, SUCCESS};
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Queue;
 use super::client::{Client, number, outcome};
-use crate::workload::messages::{Context, Phase, codec};
+use crate::codec;
+use crate::context::{Context, Phase};
 
 const QUERY_CONSUMER_OFFSET: i32 = 14;
 const UPDATE_CONSUMER_OFFSET: i32 = 15;

@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use duolog_checker::decisions;
 use duolog_checker::history::Value;
-use duolog_checker::history::messages::Form;
+use duolog_checker::history::messages::{Form, Kind};
 use duolog_checker::ledger::Obligation;
 use tokio::task::JoinSet;
 
 use super::client::Client;
-use super::codec;
-use super::send::{Attempt, goes_on, pace, send};
-use super::{Context, Kind};
+use super::send::{Attempt, send};
+use crate::codec;
+use crate::context::Context;
+use crate::pace::Pace;
 
 /// A producer waits for each response, so a slow cluster needs several to reach the rate that the checker requires.
 const PRODUCERS_PER_TOPIC: u32 = 5;
@@ -21,19 +22,18 @@ const LETTERS_PER_SECOND: u64 = 4;
 const SPOILED_PERCENT: u64 = 1;
 
 pub fn spawn(context: &Arc<Context>, topic: u16, producers: &mut JoinSet<()>) {
-    for i in 0..PRODUCERS_PER_TOPIC {
+    for i in 0..PRODUCERS_PER_TOPIC / context.setup.producers_divisor {
         let producer = 20_000 + u32::from(topic) * PRODUCERS_PER_TOPIC + i;
         producers.spawn(produce(Arc::clone(context), topic, producer));
     }
 }
 
 async fn produce(context: Arc<Context>, topic: u16, producer: u32) {
-    let mut client = Client::new(format!("producer-{producer}"), &context.ports, producer as usize);
+    let mut client = Client::new(format!("producer-{producer}"), &context, producer as usize);
     let is_letter = context.topic(topic).kind == Kind::Letters;
-    let mut pace = pace(&context, if is_letter { LETTERS_PER_SECOND } else { PER_SECOND });
+    let mut pace = Pace::new(&context, if is_letter { LETTERS_PER_SECOND } else { PER_SECOND });
     let mut sequence = 0;
-    while goes_on(&context) {
-        pace.tick().await;
+    while pace.tick().await {
         let value = Value::Sent { producer, sequence };
         sequence += 1;
         let mut message = codec::message(&context.topic(topic).name, value);

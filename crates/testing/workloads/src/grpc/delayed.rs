@@ -1,7 +1,7 @@
 //! Producers of delayed messages. Some messages are recalled, most of them before they are due.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use duolog_checker::decisions;
 use duolog_checker::history::Value;
@@ -10,11 +10,13 @@ use duolog_checker::ledger::Obligation;
 use duolog_rocketmq::proto::RecallMessageRequest;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
-use super::Context;
-use super::client::{CALL_LIMIT, Client, Failure, PAUSE, outcome, perhaps_done};
-use super::codec;
-use super::send::{Attempt, goes_on, pace, send};
+use super::client::{Client, Failure, outcome, perhaps_done};
+use super::send::{Attempt, send};
+use crate::codec;
+use crate::context::{CALL_LIMIT, Context, PAUSE};
+use crate::pace::Pace;
 
 const PRODUCERS_PER_TOPIC: u32 = 7;
 const PER_SECOND: u64 = 3;
@@ -34,7 +36,7 @@ struct Recall {
 }
 
 pub fn spawn(context: &Arc<Context>, topic: u16, producers: &mut JoinSet<()>) {
-    for i in 0..PRODUCERS_PER_TOPIC {
+    for i in 0..PRODUCERS_PER_TOPIC / context.setup.producers_divisor {
         let producer = 40_000 + u32::from(topic) * PRODUCERS_PER_TOPIC + i;
         // A recall takes as long as a send. On a slow cluster, one task could not keep up with several producers.
         let (recalls, requests) = mpsc::unbounded_channel();
@@ -44,11 +46,10 @@ pub fn spawn(context: &Arc<Context>, topic: u16, producers: &mut JoinSet<()>) {
 }
 
 async fn produce(context: Arc<Context>, topic: u16, producer: u32, recalls: mpsc::UnboundedSender<Recall>) {
-    let mut client = Client::new(format!("producer-{producer}"), &context.ports, producer as usize);
-    let mut pace = pace(&context, PER_SECOND);
+    let mut client = Client::new(format!("producer-{producer}"), &context, producer as usize);
+    let mut pace = Pace::new(&context, PER_SECOND);
     let mut sequence = 0;
-    while goes_on(&context) {
-        pace.tick().await;
+    while pace.tick().await {
         let value = Value::Sent { producer, sequence };
         sequence += 1;
         let delay = Duration::from_millis(DELAY_MS_MIN + DELAY_MS_PER_PERCENT * decisions::percent(value, "delay"));
@@ -74,14 +75,14 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32, recalls: mpsc
 
 /// Runs until the producer has stopped and no recall is pending.
 async fn recall_all(context: Arc<Context>, topic: u16, producer: u32, mut requests: mpsc::UnboundedReceiver<Recall>) {
-    let mut client = Client::new(format!("recaller-{producer}"), &context.ports, producer as usize + 1);
+    let mut client = Client::new(format!("recaller-{producer}"), &context, producer as usize + 1);
     let mut waiting: Vec<Recall> = Vec::new();
     loop {
         let next = waiting.iter().map(|recall| recall.at).min();
         let until = next.unwrap_or_else(|| Instant::now() + PAUSE);
         tokio::select! {
             more = requests.recv(), if !requests.is_closed() || !requests.is_empty() => waiting.extend(more),
-            () = tokio::time::sleep_until(until.into()) => {}
+            () = tokio::time::sleep_until(until) => {}
         }
         let now = Instant::now();
         for due in waiting.extract_if(.., |recall| recall.at <= now).collect::<Vec<_>>() {

@@ -1,14 +1,11 @@
-//! A single send attempt, and rate limiting for producers.
-
-use std::time::Duration;
+//! A single send attempt.
 
 use duolog_checker::history::Value;
 use duolog_checker::history::messages::{Form, MessageEvent, Outcome};
 use duolog_rocketmq::proto::{Message, SendMessageRequest, SendResultEntry};
-use tokio::time::{Interval, MissedTickBehavior, interval};
 
-use super::client::{CALL_LIMIT, Client, Failure, PAUSE, outcome};
-use super::{Context, Phase};
+use super::client::{Client, Failure, outcome};
+use crate::context::{CALL_LIMIT, Context, PAUSE};
 
 /// The result of a send attempt.
 pub enum Attempt {
@@ -54,16 +51,4 @@ pub async fn send(
             Attempt::Open
         }
     }
-}
-
-/// A rate limiter that does not catch up on missed ticks. `per_second` is the rate of the full load.
-pub fn pace(context: &Context, per_second: u64) -> Interval {
-    let mut pace = interval(context.shared.load.interval(Duration::from_millis(1_000 / per_second)));
-    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    pace
-}
-
-/// Whether producers should continue.
-pub fn goes_on(context: &Context) -> bool {
-    context.phase() == Phase::Load
 }

@@ -4,18 +4,18 @@
 //! uses the broker's VIP port on the next node. In both cases a node must forward its requests.
 
 use std::io;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use duolog_checker::history::messages::Outcome;
+use duolog_net::{Network, Socket};
 use duolog_rocketmq::testing::{Frame, SUCCESS};
 use duolog_types::{BrokerGroupId, BrokerPorts};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Queue;
-use crate::workload::messages::Context;
-use crate::workload::messages::client::{CALL_LIMIT, PAUSE};
+use crate::context::{CALL_LIMIT, Context, Node, PAUSE};
 
 /// Half of the Java client's interval, so that a short run refreshes its routes during the faults.
 const ROUTE_INTERVAL: Duration = Duration::from_secs(15);
@@ -26,20 +26,20 @@ const ROUTE_LIMIT: Duration = Duration::from_secs(1);
 const EMPTY_RESULTS: std::ops::RangeInclusive<i32> = 19..=22;
 
 pub struct Client {
-    name_servers: Vec<u16>,
+    context: Arc<Context>,
     topic: String,
     queue: Queue,
     /// Selects the next node to try.
     turn: usize,
     /// The broker's address, and the time of the last route request. `None` before the first route.
     route: Option<(String, Instant)>,
-    socket: Option<TcpStream>,
+    socket: Option<Socket>,
 }
 
 impl Client {
-    pub fn new(context: &Context, topic: &str, queue: Queue) -> Client {
-        let (name_servers, turn) = (context.brokers.name_servers.clone(), context.number() as usize);
-        Client { name_servers, topic: topic.to_owned(), queue, turn, route: None, socket: None }
+    pub fn new(context: &Arc<Context>, topic: &str, queue: Queue) -> Client {
+        let (context, turn) = (Arc::clone(context), context.number() as usize);
+        Client { context, topic: topic.to_owned(), queue, turn, route: None, socket: None }
     }
 
     /// Sends one request to one node.
@@ -52,14 +52,16 @@ impl Client {
             sleep(PAUSE).await;
             return Err("no name server gave a route".to_owned());
         };
-        let error = match timeout(CALL_LIMIT, exchange(&mut self.socket, &address, request)).await {
-            Ok(Ok(response)) if response.code == SUCCESS || EMPTY_RESULTS.contains(&response.code) => {
-                return Ok(response);
-            }
-            Ok(Ok(response)) => format!("code {}: {}", response.code, response.remark),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no response in {} ms", CALL_LIMIT.as_millis()),
-        };
+        let error =
+            match timeout(CALL_LIMIT, exchange(&self.context.setup.network, &mut self.socket, &address, request)).await
+            {
+                Ok(Ok(response)) if response.code == SUCCESS || EMPTY_RESULTS.contains(&response.code) => {
+                    return Ok(response);
+                }
+                Ok(Ok(response)) => format!("code {}: {}", response.code, response.remark),
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => format!("no response in {} ms", CALL_LIMIT.as_millis()),
+            };
         self.socket = None;
         self.route = Some((self.next_address(self.queue.broker_group), routed_at));
         sleep(PAUSE).await;
@@ -72,7 +74,12 @@ impl Client {
             return;
         }
         let (name_server, request, mut socket) = (self.next_address(0), Frame::route(&self.topic), None);
-        let found = match timeout(ROUTE_LIMIT, exchange(&mut socket, &name_server, &request)).await {
+        let found = match timeout(
+            ROUTE_LIMIT,
+            exchange(&self.context.setup.network, &mut socket, &name_server, &request),
+        )
+        .await
+        {
             Ok(Ok(route)) if route.code == SUCCESS => broker_address(&route, &self.queue.broker_name()),
             _ => None,
         };
@@ -84,8 +91,8 @@ impl Client {
     /// A broker group's VIP port on the next node. That of group 0 is the name server's.
     fn next_address(&mut self, broker_group: u16) -> String {
         self.turn += 1;
-        let first = self.name_servers[self.turn % self.name_servers.len()];
-        format!("127.0.0.1:{}", BrokerPorts::of(first, BrokerGroupId(broker_group.into())).vip)
+        let Node { host, remoting_port, .. } = &self.context.setup.nodes[self.context.node_at(self.turn)];
+        format!("{host}:{}", BrokerPorts::of(*remoting_port, BrokerGroupId(broker_group.into())).vip)
     }
 }
 
@@ -110,9 +117,10 @@ fn broker_address(route: &Frame, name: &str) -> Option<String> {
 }
 
 /// Connects if necessary. The caller must drop the socket after an error or a timeout.
-async fn exchange(socket: &mut Option<TcpStream>, address: &str, request: &Frame) -> io::Result<Frame> {
+async fn exchange(network: &Network, socket: &mut Option<Socket>, address: &str, request: &Frame) -> io::Result<Frame> {
     if socket.is_none() {
-        *socket = Some(TcpStream::connect(address).await?);
+        let (host, port) = address.rsplit_once(':').expect("an address has a port");
+        *socket = Some(network.connect(host, port.parse().expect("a port is a number")).await?);
     }
     let socket = socket.as_mut().expect("it is connected");
     socket.write_all(&request.encode()).await?;

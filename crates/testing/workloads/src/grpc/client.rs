@@ -1,16 +1,20 @@
 //! A RocketMQ client. It fails over to the next node on an error and keeps a telemetry stream to each node.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_checker::history::messages::Outcome;
 use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
 use duolog_rocketmq::proto::telemetry_command::Command;
 use duolog_rocketmq::proto::{Code, RecoverOrphanedTransactionCommand, Settings, Status, TelemetryCommand};
+use hyper_util::rt::TokioIo;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response};
+
+use crate::context::{CALL_LIMIT, Context, Node, PAUSE};
 
 pub type Stub = MessagingServiceClient<Channel>;
 
@@ -18,23 +22,16 @@ pub type Stub = MessagingServiceClient<Channel>;
 pub type CheckSender = mpsc::UnboundedSender<RecoverOrphanedTransactionCommand>;
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
-/// The broker waits up to three seconds for a leader before it responds.
-pub const CALL_LIMIT: Duration = Duration::from_secs(4);
-/// The backoff before reopening a stream or retrying a request.
-pub const PAUSE: Duration = Duration::from_millis(200);
 
 pub struct Client {
     id: String,
-    nodes: Vec<Node>,
-    /// The index of the node in use.
-    current: usize,
+    context: Arc<Context>,
+    /// The connections, by node.
+    stubs: Vec<Option<Stub>>,
+    /// Selects the node in use.
+    turn: usize,
     /// The telemetry streams. Dropped with the client.
     streams: JoinSet<()>,
-}
-
-struct Node {
-    port: u16,
-    stub: Option<Stub>,
 }
 
 /// A request without a response.
@@ -63,19 +60,22 @@ impl std::fmt::Display for Failure {
 
 impl Client {
     /// `first` selects the node to use first.
-    pub fn new(id: String, ports: &[u16], first: usize) -> Client {
-        let nodes = ports.iter().map(|port| Node { port: *port, stub: None }).collect();
-        Client { id, nodes, current: first % ports.len(), streams: JoinSet::new() }
+    pub fn new(id: String, context: &Arc<Context>, first: usize) -> Client {
+        let stubs = vec![None; context.setup.nodes.len()];
+        Client { id, context: Arc::clone(context), stubs, turn: first, streams: JoinSet::new() }
     }
 
     /// Sends the settings to each node, and resends them after a reconnect.
     pub fn describe(&mut self, settings: &Settings, checks: Option<&CheckSender>) {
-        for node in &self.nodes {
-            let (id, port, settings, checks) = (self.id.clone(), node.port, settings.clone(), checks.cloned());
+        for node in 0..self.stubs.len() {
+            let (id, context, settings, checks) =
+                (self.id.clone(), Arc::clone(&self.context), settings.clone(), checks.cloned());
             self.streams.spawn(async move {
                 loop {
-                    // The stream breaks when the node is killed. Reopen it.
-                    let _ = follow(&id, port, &settings, checks.as_ref()).await;
+                    if (context.setup.is_present)(node) {
+                        // The stream breaks when the node is killed. Reopen it.
+                        let _ = follow(&context, node, &id, &settings, checks.as_ref()).await;
+                    }
                     tokio::time::sleep(PAUSE).await;
                 }
             });
@@ -95,7 +95,11 @@ impl Client {
     where
         F: Future<Output = Result<Response<A>, tonic::Status>>,
     {
-        let Some(stub) = self.stub().await else {
+        let node = self.context.node_at(self.turn);
+        if self.stubs[node].is_none() {
+            self.stubs[node] = connect(&self.context, node).await;
+        }
+        let Some(stub) = self.stubs[node].clone() else {
             self.turn();
             return Err(Failure::NotSent);
         };
@@ -105,22 +109,14 @@ impl Client {
             Ok(Err(status)) => Failure::of(&status),
             Err(_) => Failure::Lost(format!("no response in {} ms", limit.as_millis())),
         };
-        self.nodes[self.current].stub = None;
+        self.stubs[node] = None;
         self.turn();
         Err(failure)
     }
 
     /// Switches to the next node.
     pub fn turn(&mut self) {
-        self.current = (self.current + 1) % self.nodes.len();
-    }
-
-    async fn stub(&mut self) -> Option<Stub> {
-        let node = &mut self.nodes[self.current];
-        if node.stub.is_none() {
-            node.stub = connect(node.port).await;
-        }
-        node.stub.clone()
+        self.turn += 1;
     }
 }
 
@@ -145,9 +141,18 @@ pub fn perhaps_done(outcome: Outcome) -> Outcome {
     }
 }
 
-async fn connect(port: u16) -> Option<Stub> {
-    let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{port}")).expect("an address of loopback");
-    let channel = endpoint.connect_timeout(CONNECT_LIMIT).tcp_nodelay(true).connect().await.ok()?;
+async fn connect(context: &Arc<Context>, node: usize) -> Option<Stub> {
+    let Node { host, grpc_port, .. } = &context.setup.nodes[node];
+    let endpoint = Endpoint::from_shared(format!("http://{host}:{grpc_port}")).expect("a node has a valid address");
+    let context = Arc::clone(context);
+    let connector = tower::service_fn(move |_| {
+        let context = Arc::clone(&context);
+        async move {
+            let Node { host, grpc_port, .. } = &context.setup.nodes[node];
+            context.setup.network.connect(host, *grpc_port).await.map(TokioIo::new)
+        }
+    });
+    let channel = endpoint.connect_timeout(CONNECT_LIMIT).connect_with_connector(connector).await.ok()?;
     Some(MessagingServiceClient::new(channel))
 }
 
@@ -159,8 +164,14 @@ fn named<R>(id: &str, request: R, limit: Duration) -> Request<R> {
 }
 
 /// Runs one telemetry stream until it closes.
-async fn follow(id: &str, port: u16, settings: &Settings, checks: Option<&CheckSender>) -> Option<()> {
-    let mut stub = connect(port).await?;
+async fn follow(
+    context: &Arc<Context>,
+    node: usize,
+    id: &str,
+    settings: &Settings,
+    checks: Option<&CheckSender>,
+) -> Option<()> {
+    let mut stub = connect(context, node).await?;
     let (to_node, commands) = mpsc::channel(4);
     let command = TelemetryCommand { status: None, command: Some(Command::Settings(settings.clone())) };
     to_node.send(command).await.ok()?;

@@ -2,17 +2,19 @@
 //! next is sent, so the order is known.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use duolog_checker::history::Value;
 use duolog_checker::history::messages::{Form, Kind};
 use duolog_checker::ledger::Obligation;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
-use super::Context;
 use super::client::Client;
-use super::codec;
-use super::send::{Attempt, goes_on, pace, send};
+use super::send::{Attempt, send};
+use crate::codec;
+use crate::context::Context;
+use crate::pace::Pace;
 
 const ORDERS_PER_TOPIC: u32 = 8;
 const PER_SECOND: u64 = 5;
@@ -20,7 +22,7 @@ const PER_SECOND: u64 = 5;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub fn spawn(context: &Arc<Context>, topic: u16, producers: &mut JoinSet<()>) {
-    for i in 0..ORDERS_PER_TOPIC {
+    for i in 0..ORDERS_PER_TOPIC / context.setup.producers_divisor {
         let producer = 30_000 + u32::from(topic) * ORDERS_PER_TOPIC + i;
         producers.spawn(produce(Arc::clone(context), topic, producer));
     }
@@ -28,11 +30,10 @@ pub fn spawn(context: &Arc<Context>, topic: u16, producers: &mut JoinSet<()>) {
 
 /// The producer's number is also the message group.
 async fn produce(context: Arc<Context>, topic: u16, producer: u32) {
-    let mut client = Client::new(format!("producer-{producer}"), &context.ports, producer as usize);
-    let mut pace = pace(&context, PER_SECOND);
+    let mut client = Client::new(format!("producer-{producer}"), &context, producer as usize);
+    let mut pace = Pace::new(&context, PER_SECOND);
     let mut sequence = 0;
-    while goes_on(&context) {
-        pace.tick().await;
+    while pace.tick().await {
         let value = Value::Sent { producer, sequence };
         sequence += 1;
         let mut message = codec::message(&context.topic(topic).name, value);

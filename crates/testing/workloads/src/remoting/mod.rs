@@ -11,17 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
 use duolog_checker::history::PartitionKey;
+use duolog_checker::history::messages::Kind;
 use tokio::task::JoinSet;
 
-use super::{CONSUMERS_PER_TOPIC, Context};
-
-/// Where remoting clients find their topic.
-pub struct Brokers {
-    /// The nodes' first ports for the remoting protocol.
-    pub name_servers: Vec<u16>,
-    /// The broker group of each partition.
-    pub groups: Vec<u16>,
-}
+use crate::context::{CONSUMERS_PER_TOPIC, Context};
 
 /// A partition as the remoting protocol addresses it.
 #[derive(Clone, Copy)]
@@ -38,8 +31,9 @@ impl Queue {
     }
 }
 
-pub(super) fn spawn(context: &Arc<Context>, topic: u16, producers: &mut JoinSet<()>, others: &mut JoinSet<()>) {
-    let groups = &context.brokers.groups;
+pub fn spawn(context: &Arc<Context>, producers: &mut JoinSet<()>, others: &mut JoinSet<()>) {
+    let Some((topic, _)) = (0..).zip(&context.setup.topics).find(|(_, of)| of.kind == Kind::Remoting) else { return };
+    let groups = &context.setup.remoting_groups;
     for (at, &broker_group) in groups.iter().enumerate() {
         let id = groups[..at].iter().filter(|group| **group == broker_group).count();
         let queue = Queue { partition_key: PartitionKey { topic, partition: at as i32 }, broker_group, id };

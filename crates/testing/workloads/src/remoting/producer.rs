@@ -11,9 +11,9 @@ use duolog_rocketmq::testing::Frame;
 
 use super::Queue;
 use super::client::{Client, number, outcome};
-use crate::workload::messages::send::{goes_on, pace};
-use crate::workload::messages::transactions::{EndRetries, note_ended};
-use crate::workload::messages::{Context, codec};
+use crate::codec;
+use crate::context::Context;
+use crate::pace::{EndRetries, Pace};
 
 const END_TRANSACTION: i32 = 37;
 /// The values of the field `commitOrRollback`.
@@ -27,9 +27,8 @@ const HALVES_PER_SECOND: u64 = 1;
 pub async fn send_ordered(context: Arc<Context>, queue: Queue) {
     let mut client = Client::new(&context, &context.topic(queue.partition_key.topic).name, queue);
     let order = queue.partition_key.partition.cast_unsigned();
-    let (mut pace, mut sequence) = (pace(&context, ORDERED_PER_SECOND), 0);
-    while goes_on(&context) {
-        pace.tick().await;
+    let (mut pace, mut sequence) = (Pace::new(&context, ORDERED_PER_SECOND), 0);
+    while pace.tick().await {
         let value = Value::Sent { producer: 60_000 + order, sequence };
         if send(&context, &mut client, queue, value, Form::Ordered { order }).await.is_some() {
             context.ledger.owe(Obligation::Message, value);
@@ -41,9 +40,8 @@ pub async fn send_ordered(context: Arc<Context>, queue: Queue) {
 /// Nobody responds to transaction checks, so a half message whose send failed must stay invisible.
 pub async fn send_halves(context: Arc<Context>, queue: Queue) {
     let mut client = Client::new(&context, &context.topic(queue.partition_key.topic).name, queue);
-    let (mut pace, mut sequence) = (pace(&context, HALVES_PER_SECOND), 0);
-    while goes_on(&context) {
-        pace.tick().await;
+    let (mut pace, mut sequence) = (Pace::new(&context, HALVES_PER_SECOND), 0);
+    while pace.tick().await {
         let value = Value::Sent { producer: 61_000 + queue.partition_key.partition.cast_unsigned(), sequence };
         sequence += 1;
         let (end, _) = decisions::decided(value);
@@ -85,7 +83,7 @@ async fn finish(context: &Context, client: &mut Client, topic: u16, value: Value
         let (time_ms, checked, outcome) = (context.now_ms(), false, outcome(&response));
         context.record(MessageEvent::Ended { start_ms, time_ms, topic, value, transaction, end, checked, outcome });
         if response.is_ok() {
-            note_ended(context, value, end);
+            context.note_ended(value, end);
             return;
         }
     }
