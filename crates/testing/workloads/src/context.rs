@@ -33,7 +33,7 @@ pub struct Setup {
     pub producers_divisor: u32,
     /// Divides the rate of each producer.
     pub slowdown: u32,
-    /// The invisible time that consumers request.
+    /// The invisible time that consumers request. The delays of messages are in proportion to it.
     pub invisible: Duration,
     /// The maximum error of a node's cluster time.
     pub skew: Duration,
@@ -73,6 +73,11 @@ impl Context {
 
     pub fn record(&self, event: MessageEvent) {
         self.setup.recorder.record(Event::Message(event));
+    }
+
+    /// Records a violation that needs no other event as evidence.
+    pub fn report(&self, topic: u16, text: String) {
+        self.record(MessageEvent::WrongResponse { time_ms: self.now_ms(), topic, text });
     }
 
     pub fn topic(&self, topic: u16) -> &MessageTopic {

@@ -163,6 +163,8 @@ pub enum MessageEvent {
     FinalEnd { topic: u16, partition: i32, high_watermark: i64, read_all: bool },
     /// A record in the group's dead-letter topic, with its reported `origin`.
     DeadLetter { origin: MessagePosition, value: Value },
+    /// A client got a response that is wrong in any history.
+    WrongResponse { time_ms: u64, topic: u16, text: String },
     /// The drain phase, which follows the faults, finished after `waited_ms` with `owed` items outstanding.
     Drained { waited_ms: u64, owed: u64 },
     /// An event of a remoting consumer. The JSON object has a `step` field next to `message`.

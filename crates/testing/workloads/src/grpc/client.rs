@@ -114,8 +114,13 @@ impl Client {
         Err(failure)
     }
 
-    /// Switches to the next node.
-    pub fn turn(&mut self) {
+    /// Switches to the next node, and waits for the backoff.
+    pub async fn fail_over(&mut self) {
+        self.turn();
+        tokio::time::sleep(PAUSE).await;
+    }
+
+    fn turn(&mut self) {
         self.turn += 1;
     }
 }
@@ -131,6 +136,11 @@ pub fn outcome(status: Option<&Status>) -> Outcome {
         code if (40_000..50_000).contains(&i32::from(code)) => Outcome::Rejected(text),
         _ => Outcome::Open(text),
     }
+}
+
+/// Whether the node has found no leader. The request had no effect, and another node may serve it.
+pub fn lacks_leader(status: Option<&Status>) -> bool {
+    status.is_some_and(|status| status.code() == Code::HaNotAvailable)
 }
 
 /// Treats a rejection as an unknown outcome, because an earlier attempt may have consumed the handle.

@@ -1,7 +1,7 @@
 //! Producers of delayed messages. Some messages are recalled, most of them before they are due.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use duolog_checker::decisions;
 use duolog_checker::history::Value;
@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::client::{Client, Failure, outcome, perhaps_done};
+use super::client::{Client, Failure, lacks_leader, outcome, perhaps_done};
 use super::send::{Attempt, send};
 use crate::codec;
 use crate::context::{CALL_LIMIT, Context, PAUSE};
@@ -20,8 +20,8 @@ use crate::pace::Pace;
 
 const PRODUCERS_PER_TOPIC: u32 = 7;
 const PER_SECOND: u64 = 3;
-const DELAY_MS_MIN: u64 = 1_000;
-const DELAY_MS_PER_PERCENT: u64 = 50;
+/// The shortest delay, as a percentage of the invisible time. The longest has 100 more.
+const DELAY_PERCENT_MIN: u64 = 20;
 const RECALLED_PERCENT: u64 = 20;
 /// The percentage of recalls that are sent when the message is due.
 const LATE_PERCENT: u64 = 25;
@@ -52,9 +52,11 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32, recalls: mpsc
     while pace.tick().await {
         let value = Value::Sent { producer, sequence };
         sequence += 1;
-        let delay = Duration::from_millis(DELAY_MS_MIN + DELAY_MS_PER_PERCENT * decisions::percent(value, "delay"));
+        let delay = context.setup.invisible * (DELAY_PERCENT_MIN + decisions::percent(value, "delay")) as u32 / 100;
         // Read the history's clock first, so that its due time is not later than the broker's.
         let (due_ms, now) = (context.now_ms() + delay.as_millis() as u64, Instant::now());
+        // The clocks of a quorum may be ahead.
+        let due_ms = due_ms.saturating_sub(context.setup.skew.as_millis() as u64);
         let mut message = codec::message(&context.topic(topic).name, value);
         let system = message.system_properties.get_or_insert_default();
         system.delivery_timestamp = Some(codec::timestamp(SystemTime::now() + delay));
@@ -105,6 +107,10 @@ async fn recall(context: &Context, client: &mut Client, topic: u16, Recall { han
         let response =
             client.call(request, CALL_LIMIT, |mut stub, request| async move { stub.recall_message(request).await });
         let attempt_outcome = match response.await {
+            Ok(response) if lacks_leader(response.status.as_ref()) => {
+                client.fail_over().await;
+                continue;
+            }
             Ok(response) => outcome(response.status.as_ref()),
             Err(Failure::Lost(error)) => Outcome::Open(error),
             Err(Failure::NotSent) => {
@@ -123,7 +129,6 @@ async fn recall(context: &Context, client: &mut Client, topic: u16, Recall { han
             return;
         }
         is_first = false;
-        client.turn();
-        tokio::time::sleep(PAUSE).await;
+        client.fail_over().await;
     }
 }

@@ -12,15 +12,15 @@ use duolog_checker::history::messages::{End, Form, Kind, MessageEvent, Outcome};
 use duolog_checker::ledger::Obligation;
 use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::{
-    ClientType, EndTransactionRequest, Publishing, RecoverOrphanedTransactionCommand, Settings, TransactionResolution,
-    TransactionSource,
+    ClientType, EndTransactionRequest, EndTransactionResponse, Publishing, RecoverOrphanedTransactionCommand, Settings,
+    TransactionResolution, TransactionSource,
 };
 use duolog_types::fnv1a;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::client::{CheckSender, Client, Failure, outcome};
+use super::client::{CheckSender, Client, Failure, lacks_leader, outcome};
 use super::send::{Attempt, send};
 use crate::codec;
 use crate::context::{CALL_LIMIT, Context, PAUSE, Phase};
@@ -31,6 +31,8 @@ const PER_SECOND: u64 = 3;
 const LIFE: Duration = Duration::from_secs(5);
 /// The delay before the first transaction check.
 const CHECK_AFTER: Duration = Duration::from_millis(1_500);
+/// The percentage of ended transactions that then get the opposite resolution.
+const CONTRADICTED_PERCENT: u64 = 25;
 
 /// An open transaction.
 struct Open {
@@ -117,25 +119,12 @@ async fn finish(context: &Context, client: &mut Client, open: Open) {
     let transaction = fnv1a(open.transaction_id.as_bytes());
     let mut retries = EndRetries::begin();
     while context.phase() != Phase::Over && retries.allow_attempt(context) {
-        let mut request = EndTransactionRequest {
-            topic: Some(codec::resource(&context.topic(topic).name)),
-            message_id: open.message_id.clone(),
-            transaction_id: open.transaction_id.clone(),
-            ..EndTransactionRequest::default()
-        };
-        request.set_resolution(match end {
-            End::Commit => TransactionResolution::Commit,
-            End::RollBack => TransactionResolution::Rollback,
-        });
-        request.set_source(if checked {
-            TransactionSource::SourceServerCheck
-        } else {
-            TransactionSource::SourceClient
-        });
         let start_ms = context.now_ms();
-        let response =
-            client.call(request, CALL_LIMIT, |mut stub, request| async move { stub.end_transaction(request).await });
-        let outcome = match response.await {
+        let outcome = match send_end(context, client, &open, end).await {
+            Ok(response) if lacks_leader(response.status.as_ref()) => {
+                client.fail_over().await;
+                continue;
+            }
             Ok(response) => outcome(response.status.as_ref()),
             Err(Failure::Lost(error)) => Outcome::Open(error),
             Err(Failure::NotSent) => {
@@ -146,15 +135,50 @@ async fn finish(context: &Context, client: &mut Client, open: Open) {
         if outcome == Outcome::Ok {
             context.note_ended(value, end);
         }
-        let is_open = matches!(outcome, Outcome::Open(_));
+        let (is_done, is_open) = (outcome == Outcome::Ok, matches!(outcome, Outcome::Open(_)));
         let time_ms = context.now_ms();
         context.record(MessageEvent::Ended { start_ms, time_ms, topic, value, transaction, end, checked, outcome });
+        if is_done && decisions::percent(value, "contradict") < CONTRADICTED_PERCENT {
+            contradict(context, client, &open, end).await;
+        }
         if !is_open {
             return;
         }
-        client.turn();
-        tokio::time::sleep(PAUSE).await;
+        client.fail_over().await;
     }
+}
+
+/// Checks that an ended transaction cannot get the opposite resolution.
+async fn contradict(context: &Context, client: &mut Client, open: &Open, end: End) {
+    let opposite = if end == End::Commit { End::RollBack } else { End::Commit };
+    let response = send_end(context, client, open, opposite).await;
+    if response.is_ok_and(|response| outcome(response.status.as_ref()) == Outcome::Ok) {
+        context.report(open.topic, format!("the transaction of {} was both committed and rolled back", open.value));
+    }
+}
+
+async fn send_end(
+    context: &Context,
+    client: &mut Client,
+    open: &Open,
+    end: End,
+) -> Result<EndTransactionResponse, Failure> {
+    let mut request = EndTransactionRequest {
+        topic: Some(codec::resource(&context.topic(open.topic).name)),
+        message_id: open.message_id.clone(),
+        transaction_id: open.transaction_id.clone(),
+        ..EndTransactionRequest::default()
+    };
+    request.set_resolution(match end {
+        End::Commit => TransactionResolution::Commit,
+        End::RollBack => TransactionResolution::Rollback,
+    });
+    request.set_source(if open.checked {
+        TransactionSource::SourceServerCheck
+    } else {
+        TransactionSource::SourceClient
+    });
+    client.call(request, CALL_LIMIT, |mut stub, request| async move { stub.end_transaction(request).await }).await
 }
 
 fn settings(topics: &[&str]) -> Settings {

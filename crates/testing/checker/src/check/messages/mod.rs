@@ -13,6 +13,7 @@ mod lost;
 mod order;
 mod recalls;
 mod remoting;
+mod responses;
 mod transactions;
 mod view;
 
@@ -44,6 +45,7 @@ pub fn check(history: &History, findings: &mut Findings) {
     filtered::check(&view, findings);
     copies::check(&view, findings);
     remoting::check(&view, findings);
+    responses::check(history, &view, findings);
     drained::check(&view, findings);
     enough::check(&view, findings);
 }

@@ -206,6 +206,7 @@ impl<'a> MessageView<'a> {
                 ends_read.insert((topic, partition), read_all);
             }
             MessageEvent::DeadLetter { origin, value } => drop(self.dead_letters.insert(origin, value)),
+            MessageEvent::WrongResponse { .. } => {}
             MessageEvent::Drained { waited_ms, owed } => self.drained = Some((waited_ms, owed)),
             MessageEvent::Remoting(ref event) => {
                 if let RemotingEvent::Pulled { time_ms, spot, value, .. } = *event {
