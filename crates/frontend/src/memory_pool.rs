@@ -16,6 +16,7 @@ use crate::metrics::Gauge;
 #[derive(Debug, Clone)]
 pub struct MemoryPool {
     free: Arc<Semaphore>,
+    bytes: usize,
     permit_bytes_max: u32,
 }
 
@@ -28,7 +29,7 @@ impl MemoryPool {
     pub fn new(bytes: usize) -> Self {
         let bytes = bytes.clamp(4, u32::MAX as usize);
         let permit_bytes_max = u32::try_from(bytes / 4 * 3).expect("three quarters of a number that fits in 32 bits");
-        Self { free: Arc::new(Semaphore::new(bytes)), permit_bytes_max }
+        Self { free: Arc::new(Semaphore::new(bytes)), bytes, permit_bytes_max }
     }
 
     /// Waits for a permit to read a request of `request_bytes`.
@@ -47,6 +48,12 @@ impl MemoryPool {
     #[must_use]
     pub fn try_admit(&self, request_bytes: usize) -> Option<MemoryPermit> {
         self.free.clone().try_acquire_many_owned(self.permit_bytes(request_bytes)).ok()
+    }
+
+    /// The bytes of all permits that are held.
+    #[must_use]
+    pub fn reserved_bytes(&self) -> usize {
+        self.bytes - self.free.available_permits()
     }
 
     fn permit_bytes(&self, request_bytes: usize) -> u32 {

@@ -21,9 +21,13 @@ const RESPONSE_BYTES_MIN: usize = 64 << 10;
 pub(crate) struct UnwrittenResponses(Gauge);
 
 impl UnwrittenResponses {
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.get() as usize
+    }
+
     /// Current size limit for a new fetch response.
     pub(crate) fn response_bytes_max(&self) -> usize {
-        let left = UNWRITTEN_BYTES.saturating_sub(self.0.get() as usize);
+        let left = UNWRITTEN_BYTES.saturating_sub(self.bytes());
         (left / 2).max(RESPONSE_BYTES_MIN)
     }
 

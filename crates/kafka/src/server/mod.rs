@@ -38,6 +38,12 @@ impl KafkaServer {
         self.state.metrics.clone()
     }
 
+    /// The memory that requests and unwritten responses hold. It is 0 without clients.
+    #[must_use]
+    pub fn reserved_bytes(&self) -> usize {
+        self.budget.reserved_bytes() + self.state.unwritten.bytes()
+    }
+
     /// Serves until `shutdown` resolves. It then stops accepting and reading, writes pending responses for up to
     /// [`KafkaConfig::shutdown_grace_ms`], and closes all connections.
     pub fn serve(&self, ports: Vec<Port>, shutdown: BoxFuture<'static, ()>) -> BoxFuture<'_, ()> {

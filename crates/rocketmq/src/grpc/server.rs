@@ -65,6 +65,12 @@ impl RocketmqServer {
         self.state.metrics.clone()
     }
 
+    /// The memory that requests, forwarded requests and unread responses hold.
+    pub(crate) fn reserved_bytes(&self) -> usize {
+        let forwarded: usize = self.state.forwarded_budgets.lock().values().map(|pool| pool.reserved_bytes()).sum();
+        self.state.metrics.requests_bytes.get() as usize + forwarded + self.state.responses.bytes()
+    }
+
     /// Returns the gRPC producers of all nodes, for [`crate::check_transactions`].
     #[must_use]
     pub fn producers(&self) -> Arc<dyn Producers> {

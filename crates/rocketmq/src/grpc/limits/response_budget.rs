@@ -86,6 +86,10 @@ impl UnreadResponses {
         Self { idle_timeout, bytes: Mutex::default(), open: Mutex::default(), next: AtomicU64::new(0) }
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.lock().all
+    }
+
     /// Whether a client may get more messages.
     pub(crate) fn has_capacity(&self, context: &RequestContext) -> bool {
         let bytes = self.bytes.lock();
