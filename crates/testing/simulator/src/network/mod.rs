@@ -52,6 +52,11 @@ impl Links {
         self.0.lock().window_bytes = window_bytes;
     }
 
+    /// Like [`Self::set_window_bytes`], for the data that `from` sends to `to`.
+    pub fn set_window_bytes_between(&self, from: u32, to: u32, window_bytes: usize) {
+        self.change(from, to, |link| link.window_bytes = Some(window_bytes));
+    }
+
     /// Holds the data that `from` sends to `to`. It arrives after the release, like retransmitted segments.
     pub fn hold(&self, from: u32, to: u32) {
         self.change(from, to, |link| link.is_held = true);

@@ -38,7 +38,8 @@ impl SimSocket {
     fn free_bytes(&self, state: &State) -> io::Result<usize> {
         let end = state.ends.get(&self.id).ok_or(ErrorKind::ConnectionReset)?;
         if let Some(receiver) = state.ends.get(&other(self.id)) {
-            return Ok(state.window_bytes.saturating_sub(receiver.inbox_bytes));
+            let window_bytes = state.link(end.host, end.peer).window_bytes.unwrap_or(state.window_bytes);
+            return Ok(window_bytes.saturating_sub(receiver.inbox_bytes));
         }
         let has_ended = end.inbox.back().is_some_and(|(arrival, segment)| segment.is_empty() && *arrival <= now());
         if has_ended && !state.link(end.peer, end.host).is_held {

@@ -40,6 +40,7 @@ pub(super) struct Link {
     pub is_cut: bool,
     pub refused_count: u64,
     pub latency: Option<Duration>,
+    pub window_bytes: Option<usize>,
 }
 
 /// Identifies one end of a connection. The end that has connected is even, and the other one follows it.
