@@ -98,10 +98,10 @@ impl PartitionService {
     /// # Errors
     /// `RequestTimedOut`: the records may or may not be kept.
     pub fn confirm(&self, produced: Produced) -> ItemResult<Produced> {
+        let Some(lease) = produced.lease else { return Ok(produced) };
         // A replica that has moved away may have passed the records on, so `NotLeader` would be wrong.
-        let is_valid = produced.lease.is_none_or(|lease| {
-            self.replicas.local(lease.broker_group).is_some_and(|replica| replica.group().can_replicate(lease.term))
-        });
+        let replica = self.replicas.local(lease.broker_group).ok_or_else(outcome_unknown)?;
+        let is_valid = replica.group().can_replicate(lease.term) || replica.group().injected_bugs().unconfirmed_acks();
         if is_valid { Ok(produced) } else { Err(outcome_unknown()) }
     }
 }
@@ -363,6 +363,9 @@ pub(crate) fn submit(replica: &Replica, item: Item, size_bytes: usize) -> ItemRe
 /// Waits for the result of [`submit`].
 pub(crate) async fn wait(replica: &Replica, response: PendingResponse, deadline: Instant) -> ItemResult<Sequenced> {
     match tokio::time::timeout_at(deadline, response).await {
+        Ok(Ok(Err(BrokerError::RequestTimedOut(_)))) if replica.group().injected_bugs().false_rejections() => {
+            Err(replica.not_leader())
+        }
         Ok(Ok(result)) => result,
         Ok(Err(_)) => Err(replica.not_leader()),
         Err(_) => Err(BrokerError::RequestTimedOut("the ack point was not reached in time".to_owned())),

@@ -40,6 +40,10 @@ injected_bugs! {
     deliveries,
     /// A leader serves requests without a valid lease.
     leases,
+    /// The lease is not checked again before an acknowledgement is written.
+    unconfirmed_acks,
+    /// A write with an unknown outcome is reported as rejected by a node that is not the leader.
+    false_rejections,
     /// A node takes its own wall clock for the cluster time.
     wall_clocks,
     /// An unfit node keeps its leaderships.

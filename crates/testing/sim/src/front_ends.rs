@@ -28,13 +28,20 @@ pub fn endpoints(host: &str) -> Vec<Endpoint> {
 }
 
 /// The front ends of a running node.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Running {
+    kafka: Arc<KafkaServer>,
+    rocketmq: Arc<FrontEnds>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
 impl Running {
+    /// The memory that requests and responses hold, of Kafka and of RocketMQ.
+    pub fn reserved_bytes(&self) -> [usize; 2] {
+        [self.kafka.reserved_bytes(), self.rocketmq.reserved_bytes()]
+    }
+
     /// Closes the ports, and waits until the requests in flight have their responses.
     pub async fn stop(self) {
         self.stop.cancel();
@@ -44,14 +51,21 @@ impl Running {
 }
 
 /// Starts the front ends on the current runtime. Their ports open when the metadata is loaded.
-pub fn start(broker: &Broker, host: &str, network: Network) -> Running {
-    let kafka = KafkaServer::new(broker.clone(), KafkaConfig::default());
-    let rocketmq = FrontEnds::new(
+pub fn start(broker: &Broker, host: &str, network: Network, request_budget_bytes: usize) -> Running {
+    let kafka =
+        Arc::new(KafkaServer::new(broker.clone(), KafkaConfig { request_budget_bytes, ..KafkaConfig::default() }));
+    let (own_address, cluster_name) = (format!("{host}:{ROCKETMQ_PORT}"), "sim".to_owned());
+    let rocketmq = Arc::new(FrontEnds::new(
         broker.clone(),
-        Some(RocketmqConfig { own_address: format!("{host}:{ROCKETMQ_PORT}"), ..RocketmqConfig::default() }),
-        Some(RemotingConfig { cluster_name: "sim".to_owned(), ..RemotingConfig::default() }),
-    );
-    let running = Running::default();
+        Some(RocketmqConfig { own_address, request_budget_bytes, ..RocketmqConfig::default() }),
+        Some(RemotingConfig { cluster_name, request_budget_bytes, ..RemotingConfig::default() }),
+    ));
+    let running = Running {
+        kafka: kafka.clone(),
+        rocketmq: rocketmq.clone(),
+        stop: CancellationToken::new(),
+        tasks: TaskTracker::new(),
+    };
     let (broker, stop) = (broker.clone(), running.stop.clone());
     running.tasks.spawn(async move {
         stop.run_until_cancelled(broker.wait_until_loaded(METADATA_LOAD_TIMEOUT)).await;
@@ -68,15 +82,17 @@ pub fn start(broker: &Broker, host: &str, network: Network) -> Running {
     running
 }
 
-/// Opens the main remoting port of each broker group, as the topology gains them.
+/// Opens the remoting ports of each broker group, as the topology gains them.
 async fn open_group_ports(broker: &Broker, network: &Network, opened: mpsc::Sender<Port>) {
     let mut topology = broker.replication().watch_topology();
     for group in (0..).map(BrokerGroupId) {
-        let exists = topology.wait_for(|topology| topology.groups.contains_key(&group)).await.is_ok();
-        if !exists
-            || opened.send(listen(network, BrokerPorts::of(REMOTING_PORT, group).main, group).await).await.is_err()
-        {
+        if topology.wait_for(|topology| topology.groups.contains_key(&group)).await.is_err() {
             return;
+        }
+        let BrokerPorts { main, vip } = BrokerPorts::of(REMOTING_PORT, group);
+        for port in [main, vip].into_iter().filter(|port| *port != REMOTING_PORT) {
+            // The receiver is gone if the node stops.
+            let _ = opened.send(listen(network, port, group).await).await;
         }
     }
 }

@@ -32,6 +32,10 @@ pub enum InjectedBug {
     EarlyDelivery,
     /// A leader serves requests without a valid lease.
     EarlyLease,
+    /// The lease is not checked again before an acknowledgement is written.
+    UnconfirmedAck,
+    /// A write with an unknown outcome is reported as rejected by a node that is not the leader.
+    FalseRejection,
     /// A node takes its own wall clock for the cluster time.
     WallClock,
     /// A node with a full disk keeps its leaderships.
@@ -117,19 +121,19 @@ pub enum InjectedBug {
 impl InjectedBug {
     /// The theme without which the bug rarely has an effect.
     pub fn theme(self) -> Option<Theme> {
-        let needs_moves = matches!(
-            self,
+        match self {
             Self::EarlyChange
-                | Self::StaleRoutes
-                | Self::ReusedReplicaIds
-                | Self::EarlyDeletion
-                | Self::RenamedQueues
-                | Self::LocalMarkers
-                | Self::EndlessCancellation
-                | Self::RestlessBalancer
-        );
-        let needs_rebuild = matches!(self, Self::UnfencedRebuild | Self::WorstSurvivor);
-        needs_moves.then_some(Theme::Scale).or(needs_rebuild.then_some(Theme::LostQuorum))
+            | Self::StaleRoutes
+            | Self::ReusedReplicaIds
+            | Self::EarlyDeletion
+            | Self::RenamedQueues
+            | Self::LocalMarkers
+            | Self::EndlessCancellation
+            | Self::RestlessBalancer => Some(Theme::Scale),
+            Self::UnfencedRebuild | Self::WorstSurvivor => Some(Theme::LostQuorum),
+            Self::UnconfirmedAck => Some(Theme::Modes),
+            _ => None,
+        }
     }
 
     /// The workload without which the bug has no effect.
@@ -171,6 +175,8 @@ impl InjectedBug {
             deliveries: bug == Some(Self::EarlyDelivery),
             deferred_batches: bug == Some(Self::LostDeferredBatches),
             leases: bug == Some(Self::EarlyLease),
+            unconfirmed_acks: bug == Some(Self::UnconfirmedAck),
+            false_rejections: bug == Some(Self::FalseRejection),
             unfit_leaders: bug == Some(Self::UnfitLeader),
             wall_clocks: bug == Some(Self::WallClock),
             changes: bug == Some(Self::EarlyChange),

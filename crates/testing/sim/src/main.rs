@@ -1,8 +1,8 @@
 //! `duolog-sim`: deterministic simulation of a cluster with faults, on one thread in virtual time.
 //!
 //! ```text
-//!  workload ─▶ Broker ×3 ─▶ sequencer, openraft, apply, commit log ─▶ SimDisk      clocks and randomness: the simulator
-//!                 └────────── gRPC over simulated links ────────────────┘          verdict: the checkers of the chaos tests
+//!  workloads ─▶ Kafka, gRPC, remoting ─▶ Broker ×3 ─▶ sequencer, openraft, apply, commit log ─▶ SimDisk
+//!      └─▶ history ─▶ the checkers of the chaos tests          clocks, randomness and network: duolog-simulator
 //! ```
 
 mod bucket;
@@ -46,7 +46,7 @@ use crate::world::{Outcome, Plan};
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Simulates one cluster per seed and reports the seeds that violate a guarantee.
-#[derive(Debug, Parser)]
+#[derive(Debug, Clone, Parser)]
 struct Arguments {
     /// The number of seeds. Default: 100, or 1 with `--seed`.
     #[arg(long)]
@@ -72,6 +72,12 @@ struct Arguments {
     /// Inject a bug, and stop at the first seed that finds it.
     #[arg(long)]
     inject: Option<InjectedBug>,
+    /// Like `--inject`, for one bug after another.
+    #[arg(long, conflicts_with = "inject")]
+    inject_all: bool,
+    /// Run each seed twice. It fails unless the history and the bytes that clients read are equal.
+    #[arg(long)]
+    twice: bool,
     /// The number of seeds to run in parallel. Default: one per processor.
     #[arg(long)]
     jobs: Option<usize>,
@@ -106,7 +112,24 @@ fn options(plan: Plan) -> String {
 
 fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
-    if arguments.alone { simulate(&arguments) } else { run(&arguments) }
+    if arguments.alone {
+        simulate(&arguments)
+    } else if arguments.inject_all {
+        inject_all(&arguments)
+    } else {
+        run(&arguments)
+    }
+}
+
+fn inject_all(arguments: &Arguments) -> Result<ExitCode> {
+    let (bugs, mut missed) = (InjectedBug::value_variants(), Vec::new());
+    for &bug in bugs {
+        if run(&Arguments { inject: Some(bug), ..arguments.clone() })? != ExitCode::SUCCESS {
+            missed.push(bug);
+        }
+    }
+    println!("{} injected bugs, {} not found {missed:?}", bugs.len(), missed.len());
+    Ok(if missed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Runs each seed in its own process, because libraries keep counters in static variables.
@@ -128,6 +151,10 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
             let plan = plans.get(next.fetch_add(1, Ordering::Relaxed) as usize);
             let Some(plan) = plan.copied().filter(|_| !is_found.load(Ordering::Relaxed)) else { return Ok(failed) };
             let (has_passed, text) = run_in_child(arguments, plan)?;
+            if arguments.twice && has_passed && run_in_child(arguments, plan)?.1 != text {
+                println!("seed {} FAILED: its second run differs: {}", plan.seed, options(plan));
+                failed.push(plan.seed);
+            }
             add(&mut sums.lock(), counted(&text));
             if !has_passed {
                 failed.push(plan.seed);
@@ -260,6 +287,8 @@ fn counts(outcome: &Outcome) -> Vec<(&'static str, u64)> {
         ("delayed messages", of(|counts| counts.delayed)),
         ("recalls", of(|counts| counts.recalled)),
         ("late recalls", of(|counts| counts.recalled_late)),
+        ("queue locks granted", of(|counts| counts.locks_granted)),
+        ("messages sent back", of(|counts| counts.sent_back)),
         ("dead letters", of(|counts| counts.dead_letters)),
         ("Kafka transactions begun", transactions.began),
         ("Kafka transactions committed", transactions.committed),
@@ -353,7 +382,7 @@ fn print_outcome(outcome: &Outcome, has_passed: bool) {
         history.run.seed,
         if has_passed { "passed" } else { "FAILED" },
         history.events.len(),
-        digest(history),
+        digest(history) ^ outcome.wire_digest,
     );
     for (what, count) in counts(outcome) {
         println!("{COUNTED}{what}: {count}");

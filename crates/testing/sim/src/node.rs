@@ -42,6 +42,8 @@ pub struct Setup {
     pub auto_join: bool,
     /// `None` in a seed without a bucket.
     pub bucket: Option<BucketSetup>,
+    /// The memory of each front end for requests in flight.
+    pub request_budget_bytes: usize,
     pub profile: LoadProfile,
     pub bug: Option<InjectedBug>,
 }
@@ -272,7 +274,12 @@ impl SimNode {
             Ok(broker) => {
                 self.check_logs_reach(&broker, &applied);
                 let mut fatal = broker.fatal();
-                let front_ends = front_ends::start(&broker, &host(self.id), self.links.network(self.id));
+                let front_ends = front_ends::start(
+                    &broker,
+                    &host(self.id),
+                    self.links.network(self.id),
+                    self.setup.request_budget_bytes,
+                );
                 *self.life.lock() = Some(NodeProcess { broker, runtime: Handle::current(), front_ends });
                 let reason = fatal.wait_for(Option::is_some).await;
                 reason.expect("the broker lives as long as this process").clone().unwrap_or_default()
@@ -390,6 +397,11 @@ impl SimNode {
     /// The incarnation of its data directory; `None` if the node is down.
     pub fn incarnation(&self) -> Option<String> {
         self.inspect(|broker| broker.replication().own_member().incarnation)
+    }
+
+    /// See [`front_ends::Running::reserved_bytes`]. Zero if the node is down.
+    pub fn reserved_bytes(&self) -> [usize; 2] {
+        self.life.lock().as_ref().map(|life| life.front_ends.reserved_bytes()).unwrap_or_default()
     }
 
     /// Number of data groups with a purged log.

@@ -1,25 +1,29 @@
 //! The clients' view of the simulated cluster.
+//!
+//! [`kafka`] sends requests over the network. The operator, and the few clients without a wire protocol, call a node's broker directly.
+
+pub mod kafka;
+pub mod links;
 
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use duolog_broker::api::{
-    Acks, EpochCheck, EpochEnd, Fetch, FetchPartition, Fetched, GroupError, ItemResult, NewTopic, ProducePartition,
-    Produced, TopicRef,
-};
+use duolog_broker::api::{GroupError, ItemResult, NewTopic};
 use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::messages::{Kind, MessageTopic};
 use duolog_checker::history::{PartitionKey, Topic, Value};
-use duolog_record::{Record, RecordBatch};
+use duolog_record::Record;
+use duolog_simulator::Random;
+use duolog_types::BrokerGroupId;
 use duolog_types::topology::Topology;
-use duolog_types::{BrokerGroupId, IsolationLevel, LeaderEpoch, Offset, TransactionError};
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::bucket::SimBucket;
 use crate::node::{MembershipStatus, SimNode, node_id};
+use kafka::IdleConnections;
+use links::ClientLinks;
 
 /// A client retries if no response arrives in this time.
 const CALL_TIMEOUT: Duration = Duration::from_millis(3_000);
@@ -38,34 +42,19 @@ pub struct SimCluster {
     pub message_topics: Arc<Vec<MessageTopic>>,
     /// The topics of Kafka transactions. Empty in a seed without them.
     pub transaction_topics: Arc<Vec<Topic>>,
+    pub links: ClientLinks,
+    pub idle: Arc<Mutex<IdleConnections>>,
 }
 
-/// The reason why an attempt failed.
+/// The reason why a direct call failed.
 #[derive(Debug)]
 pub enum Failure {
     /// The request certainly had no effect.
     Rejected,
     /// The request may have taken effect.
-    Unknown(String),
+    Unknown(#[expect(dead_code, reason = "violations print it")] String),
     /// The broker returned a non-retriable error.
     Final(BrokerError),
-}
-
-/// The result of a fetch from a partition's leader.
-pub struct Read {
-    /// The point at which the log diverges from the reader's.
-    pub diverging: Option<EpochEnd>,
-    /// The records with their leader epochs. Empty at the end of the log.
-    pub records: Vec<(Record, LeaderEpoch)>,
-    pub high_watermark: i64,
-    pub log_start_offset: i64,
-}
-
-impl Read {
-    /// Offsets and values.
-    pub fn values(&self) -> impl Iterator<Item = (i64, Value)> + '_ {
-        self.records.iter().map(|(record, _)| (record.offset.0, value_of(record)))
-    }
 }
 
 /// The value that a record carries.
@@ -89,8 +78,10 @@ impl SimCluster {
 
     /// Makes a topic tiered if the seed has a bucket.
     pub fn tier(&self, mut topic: NewTopic) -> NewTopic {
-        let has_half_messages =
-            self.message_topics.iter().any(|of| of.name == topic.name && of.kind == Kind::Transaction);
+        let has_half_messages = self
+            .message_topics
+            .iter()
+            .any(|of| of.name == topic.name && matches!(of.kind, Kind::Transaction | Kind::Remoting));
         topic
             .configs
             .extend(self.nodes[0].setup.bucket.into_iter().flat_map(|bucket| bucket.topic_configs(has_half_messages)));
@@ -113,7 +104,7 @@ impl SimCluster {
         self.nodes.iter().filter(move |node| self.holds(node, group))
     }
 
-    /// One attempt at one node.
+    /// One direct call of one node.
     pub async fn attempt<T, F>(&self, node: usize, call: impl FnOnce(Broker) -> F) -> Result<T, Failure>
     where
         T: Send + 'static,
@@ -137,7 +128,6 @@ impl SimCluster {
         loop {
             let result = self.attempt(*node, call.clone()).await;
             match &result {
-                Err(Failure::Final(BrokerError::Transaction(TransactionError::Concurrent))) => {}
                 Ok(_) | Err(Failure::Final(_)) => return result,
                 Err(Failure::Rejected | Failure::Unknown(_)) => *node = self.after(*node),
             }
@@ -156,16 +146,15 @@ impl SimCluster {
         matches!(self.retry(&mut 0, create).await, Ok(_) | Err(Failure::Final(BrokerError::TopicExists(_))))
     }
 
-    /// Like `produce_to`, with the attempts of [`Self::retry`].
-    pub async fn retry_produce(
-        &self,
-        node: &mut usize,
-        topic: &str,
-        partition: i32,
-        records: Bytes,
-    ) -> Result<Offset, Failure> {
-        let batch = ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition, records };
-        self.retry(node, |broker| produce(broker, batch)).await
+    /// The nodes that clients may call.
+    pub fn present(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|node| self.nodes[*node].is_present()).collect()
+    }
+
+    /// A random node that is present.
+    pub fn some_node(&self, random: &mut Random) -> usize {
+        let present = self.present();
+        present[random.below(present.len() as u64) as usize]
     }
 
     /// The next node that is present.
@@ -173,100 +162,6 @@ impl SimCluster {
         let all = 1..=self.nodes.len();
         let next = all.map(|step| (node + step) % self.nodes.len()).find(|next| self.nodes[*next].is_present());
         next.expect("some node is present")
-    }
-
-    /// Sends a batch to a node once and returns its base offset.
-    pub async fn produce(&self, node: usize, partition_key: PartitionKey, records: Bytes) -> Result<Offset, Failure> {
-        self.produce_to(node, self.topic_name(partition_key), partition_key.partition, records).await
-    }
-
-    /// Like `produce`, for any topic.
-    pub async fn produce_to(
-        &self,
-        node: usize,
-        topic: &str,
-        partition: i32,
-        records: Bytes,
-    ) -> Result<Offset, Failure> {
-        let batch = ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition, records };
-        self.attempt(node, |broker| produce(broker, batch)).await
-    }
-
-    /// Reads a partition of one of the run's topics, if this node leads it.
-    pub async fn read(&self, node: usize, partition_key: PartitionKey, from: i64) -> Result<Read, Failure> {
-        self.read_topic(node, self.topic_name(partition_key), partition_key.partition, from).await
-    }
-
-    /// Like `read`, with the leader epoch of the previous record.
-    pub async fn read_after(
-        &self,
-        node: usize,
-        partition_key: PartitionKey,
-        from: i64,
-        epoch: Option<LeaderEpoch>,
-    ) -> Result<Read, Failure> {
-        self.fetch(node, self.topic_name(partition_key), partition_key.partition, from, epoch).await
-    }
-
-    /// Reads a partition of any topic, if this node leads it.
-    pub async fn read_topic(&self, node: usize, topic: &str, partition: i32, from: i64) -> Result<Read, Failure> {
-        self.fetch(node, topic, partition, from, None).await
-    }
-
-    /// One fetch of a partition, if this node leads it.
-    pub async fn fetch_batches(
-        &self,
-        node: usize,
-        topic: &str,
-        partition: i32,
-        from: i64,
-        last_fetched_epoch: Option<LeaderEpoch>,
-        isolation: IsolationLevel,
-    ) -> Result<Fetched, Failure> {
-        let topic = TopicRef::Name(topic.to_owned());
-        self.attempt(node, move |broker| async move {
-            let partition = FetchPartition {
-                topic,
-                partition,
-                fetch_offset: Offset(from),
-                bytes_max: 1 << 20,
-                epoch: EpochCheck::default(),
-                last_fetched_epoch,
-            };
-            let fetch = Fetch {
-                partitions: vec![partition],
-                bytes_min: 1,
-                bytes_max: 1 << 20,
-                wait_max: Duration::from_millis(200),
-                isolation,
-            };
-            broker.partitions().fetch(fetch).await.remove(0)
-        })
-        .await
-    }
-
-    async fn fetch(
-        &self,
-        node: usize,
-        topic: &str,
-        partition: i32,
-        from: i64,
-        epoch: Option<LeaderEpoch>,
-    ) -> Result<Read, Failure> {
-        let fetched = self.fetch_batches(node, topic, partition, from, epoch, IsolationLevel::ReadUncommitted).await?;
-        let mut records = Vec::new();
-        for bytes in fetched.records {
-            let batch = RecordBatch::parse(bytes).expect("a batch that was stored");
-            let epoch = batch.view().leader_epoch();
-            for record in batch.records(1 << 20).expect("a batch that was stored") {
-                let record = record.expect("a record that was stored");
-                if record.offset.0 >= from {
-                    records.push((record, epoch));
-                }
-            }
-        }
-        let (high_watermark, log_start_offset) = (fetched.high_watermark.0, fetched.log_start_offset.0);
-        Ok(Read { records, high_watermark, log_start_offset, diverging: fetched.diverging })
     }
 
     /// Creates the topics, trying one node after another.
@@ -310,13 +205,6 @@ impl SimCluster {
             sleep(PAUSE).await;
         }
     }
-}
-
-async fn produce(broker: Broker, batch: ProducePartition) -> ItemResult<Offset> {
-    let acks = Acks::All { timeout: Duration::from_secs(2) };
-    let produced: Produced = broker.partitions().produce(vec![batch], acks).await.remove(0)?;
-    // No await may come between this and the acknowledgement.
-    broker.partitions().confirm(produced).map(|produced| produced.base_offset)
 }
 
 pub fn new_topic(name: &str, partitions: i32, mode: String, message_type: Option<&str>) -> NewTopic {

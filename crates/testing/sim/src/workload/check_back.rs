@@ -5,8 +5,6 @@
 
 use std::rc::Rc;
 
-use duolog_broker::Broker;
-use duolog_broker::api::ProducerIdentity;
 use duolog_checker::check::check_back::is_drained;
 use duolog_checker::database::Database;
 use duolog_checker::history::check_back::{CheckBackEvent, PLAIN_PRODUCER, prepared_value};
@@ -17,14 +15,15 @@ use duolog_record::check_back::{
 };
 use duolog_record::{BatchBuilder, Compression, RecordHeader};
 use duolog_simulator::Random;
-use duolog_types::TimestampMs;
+use duolog_types::{ProducerIdentity, TimestampMs};
 use futures_util::future::join_all;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use super::extra::{Tail, eventually, header};
 use super::{Clients, Phase, RECOVERY};
-use crate::cluster::{Failure, PAUSE, new_topic, value_of};
+use crate::cluster::kafka::Failure;
+use crate::cluster::{PAUSE, new_topic, value_of};
 use crate::theme::Theme;
 
 const TOPIC: &str = "orders";
@@ -87,8 +86,8 @@ impl Application<'_> {
     /// Runs one process after another.
     async fn run(mut self) {
         while self.clients.phase.get() == Phase::Load {
-            let init = |broker: Broker| async move { broker.controller().init_producer_id().await };
-            if let Ok(identity) = self.clients.cluster.retry(&mut self.node, init).await
+            let init = async |node| self.clients.cluster.init_producer(node).await;
+            if let Ok(identity) = self.clients.cluster.retry_request(&mut self.node, init).await
                 && let Err(Failure::Final(error)) = self.run_process(identity).await
             {
                 self.clients.report(format!("{TOPIC}: a valid batch was refused: {error}"));

@@ -5,24 +5,21 @@
 //! per key, so every seed compacts.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::Broker;
-use duolog_broker::api::{Acks, Fetched, ProducePartition, TopicRef, TransactionalProducer};
-use duolog_record::{BatchBuilder, Compression, RecordBatch};
+use duolog_record::{BatchBuilder, Compression, Record};
 use duolog_simulator::Random;
-use duolog_types::{IsolationLevel, TimestampMs, TransactionOutcome, TransactionVersion, TransactionalId};
+use duolog_types::{TimestampMs, TransactionOutcome};
 use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase, RECOVERY};
-use crate::cluster::{Failure, PAUSE, new_topic};
+use crate::cluster::kafka::{Failure, Fetched};
+use crate::cluster::{PAUSE, new_topic};
 
 const NAME: &str = "compacted";
 /// Keys in use at a time. The range advances, so that old keys stay as they are.
 const KEYS: u64 = 6;
 const WRITES_PER_KEY: u64 = 8;
-const ACKS: Acks = Acks::All { timeout: Duration::from_secs(2) };
 
 /// A key, and a unique value or a tombstone.
 type Pair = (u64, Option<u64>);
@@ -61,14 +58,14 @@ impl Model {
 
     /// Checks all committed records below the last stable offset.
     fn check(&mut self, records: &[(i64, Pair)], fetched: &Fetched) -> Result<(), String> {
-        let (before, now) = (self.high_watermark, fetched.high_watermark.0);
+        let (before, now) = (self.high_watermark, fetched.high_watermark);
         self.high_watermark = now;
-        if now < before || fetched.log_start_offset.0 != 0 || !records.is_sorted_by(|a, b| a.0 < b.0) {
+        if now < before || fetched.log_start_offset != 0 || !records.is_sorted_by(|a, b| a.0 < b.0) {
             return Err(format!("offsets {}..{now} after 0..{before}: {records:?}", fetched.log_start_offset));
         }
         records.iter().try_for_each(|(offset, pair)| self.learn(*offset, *pair))?;
         let found: BTreeMap<u64, i64> = records.iter().map(|(offset, (key, _))| (*key, *offset)).collect();
-        let stable = self.committed.range(..fetched.last_stable_offset.0);
+        let stable = self.committed.range(..fetched.last_stable_offset);
         let last = stable.clone().next_back().map(|(offset, _)| *offset);
         if let Some(last) = last.filter(|last| records.last().is_none_or(|(offset, _)| offset < last)) {
             return Err(format!("the last committed record, at offset {last}, is gone: {records:?}"));
@@ -102,19 +99,10 @@ struct Client {
 }
 
 pub async fn run(clients: Clients, random: Random) {
-    clients.is_compacting.set(true);
     let mut client =
         Client { clients: clients.clone(), random, leader: 0, coordinator: 0, writes: 0, model: Model::default() };
     if let Err(violation) = client.run().await {
         clients.report(format!("{NAME}: {violation}"));
-    }
-    clients.is_compacting.set(false);
-}
-
-/// Waits for the end of [`run`], whose waits are all limited.
-pub async fn drain(clients: &Clients) {
-    while clients.is_compacting.get() {
-        sleep(PAUSE).await;
     }
 }
 
@@ -182,76 +170,53 @@ impl Client {
     /// Sends a batch once.
     async fn write(&mut self) -> Result<(), String> {
         let (pairs, records) = self.batch(BatchBuilder::new());
-        match self.clients.cluster.produce_to(self.leader, NAME, 0, records).await {
+        match self.clients.cluster.produce(self.leader, NAME, 0, records).await {
             Ok(base_offset) => self.model.written(&pairs, Some(base_offset.0)),
             Err(Failure::Rejected) => Ok(()),
-            Err(Failure::Unknown(_) | Failure::Final(_)) => self.model.written(&pairs, None),
+            Err(_) => self.model.written(&pairs, None),
         }
     }
 
     /// Writes a batch in a transaction that stays open across checks for compaction. After a failure, the next
     /// transaction or the timeout aborts it.
     async fn transact(&mut self) -> Result<(), String> {
-        let (id, version) = (TransactionalId(NAME.to_owned()), TransactionVersion::V2);
-        let name = id.clone();
-        let init = |broker: Broker| async move { broker.transactions().init_txn_producer(name, 3_000, None).await };
-        let Ok(identity) = self.clients.cluster.retry(&mut self.coordinator, init).await else { return Ok(()) };
-        let (pairs, records) = self.batch(BatchBuilder::new().producer(identity.id, identity.epoch, 0).transactional());
+        let cluster = self.clients.cluster.clone();
+        let init = async |node| cluster.init_transactions(node, NAME, 3_000, None).await;
+        let Ok(producer) = cluster.retry_request(&mut self.coordinator, init).await else { return Ok(()) };
+        let (pairs, records) = self.batch(producer.batch_builder(0));
         let values = || pairs.iter().filter_map(|(_, value)| *value);
         self.model.uncommitted.extend(values());
-        let (name, partition) =
-            (id.clone(), ProducePartition { topic: TopicRef::Name(NAME.to_owned()), partition: 0, records });
-        let produce = move |broker: Broker| async move {
-            broker
-                .partitions()
-                .confirm(broker.transactions().produce_in_txn(name, version, vec![partition], ACKS).await.remove(0)?)
-        };
-        let Ok(produced) = self.clients.cluster.retry(&mut self.leader, produce).await else { return Ok(()) };
+        let produce = async |node| producer.produce(node, NAME, 0, &records).await;
+        let Ok(base_offset) = cluster.retry_request(&mut self.leader, produce).await else { return Ok(()) };
         sleep(self.random.ms(0..700)).await;
         self.read().await?;
         let outcome = if self.random.one_in(2) { TransactionOutcome::Commit } else { TransactionOutcome::Abort };
-        let producer = TransactionalProducer { id, identity };
-        let end = move |broker: Broker| async move { broker.transactions().end_txn(producer, outcome, version).await };
-        let ended = self.clients.cluster.retry(&mut self.coordinator, end).await;
+        let ended = cluster.retry_request(&mut self.coordinator, async |node| producer.end(node, outcome).await).await;
         if outcome == TransactionOutcome::Abort {
             return Ok(());
         }
         for value in values() {
             self.model.uncommitted.remove(&value);
         }
-        self.model.written(&pairs, ended.ok().map(|_| produced.base_offset.0))
+        self.model.written(&pairs, ended.ok().map(|_| base_offset.0))
     }
 
     /// Reads and checks the partition, and returns its records if no transaction is open. Only a single fetch is
     /// checked, because a slower reader may miss a tombstone.
     async fn read(&mut self) -> Result<Option<Vec<(i64, Pair)>>, String> {
         let cluster = &self.clients.cluster;
-        let Ok(fetched) = cluster.fetch_batches(self.leader, NAME, 0, 0, None, IsolationLevel::ReadCommitted).await
-        else {
+        let Ok(fetched) = cluster.read_committed(self.leader, NAME, 0, 0).await else {
             self.leader = cluster.after(self.leader);
             return Ok(None);
         };
-        let number = |bytes: Bytes| u64::from_be_bytes(bytes[..].try_into().expect("eight bytes"));
-        let (mut records, mut end) = (Vec::new(), 0);
-        for bytes in &fetched.records {
-            let batch = RecordBatch::parse(bytes.clone()).expect("a batch that was stored");
-            let view = batch.view();
-            end = batch.end_offset().0;
-            let mut aborted = fetched.aborted.iter().filter(|aborted| aborted.producer_id == view.producer_id());
-            if view.is_control() || aborted.any(|of| (of.first_offset..of.marker_offset).contains(&view.base_offset()))
-            {
-                continue;
-            }
-            for record in batch.records(1 << 20).expect("a batch that was stored") {
-                let record = record.expect("a record that was stored");
-                records.push((record.offset.0, (number(record.key.expect("a key")), record.value.map(number))));
-            }
-        }
+        let number = |bytes: &Bytes| u64::from_be_bytes(bytes[..].try_into().expect("eight bytes"));
+        let pair = |record: &Record| (number(record.key.as_ref().expect("a key")), record.value.as_ref().map(number));
+        let records: Vec<_> = fetched.records.iter().map(|record| (record.offset.0, pair(record))).collect();
         // A corrupt batch ends a fetch early.
-        if end < fetched.last_stable_offset.0 {
+        if fetched.end_offset < fetched.last_stable_offset {
             return Ok(None);
         }
         self.model.check(&records, &fetched)?;
-        Ok((end == fetched.high_watermark.0).then_some(records))
+        Ok((fetched.end_offset == fetched.high_watermark).then_some(records))
     }
 }

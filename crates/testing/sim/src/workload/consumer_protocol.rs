@@ -5,20 +5,22 @@
 //! successful heartbeat.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
-use duolog_broker::api::{
-    Assignor, ConfigEdit, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, GroupId, LEAVE_EPOCH, MemberId, Partitions,
-};
+use duolog_broker::api::{Assignor, ConfigEdit, GroupId, LEAVE_EPOCH};
 use duolog_simulator::Random;
+use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
 
 use super::{Clients, Phase};
-use crate::cluster::{Failure, PAUSE};
+use crate::cluster::PAUSE;
+use crate::cluster::kafka::{Failure, check, text};
 
 const GROUP: &str = "consumer-protocol";
 const MEMBERS: u32 = 3;
@@ -33,8 +35,10 @@ const LEAVES_ONE_IN: u64 = 12;
 /// It crashes instead once in this many times.
 const CRASHES_ONE_IN: u64 = 30;
 
+/// Topic ids and partition numbers.
+type Partitions = BTreeSet<(Uuid, i32)>;
 /// The partitions of each member, and the end of its ownership.
-type Owners = Rc<RefCell<BTreeMap<MemberId, (Partitions, Instant)>>>;
+type Owners = Rc<RefCell<BTreeMap<String, (Partitions, Instant)>>>;
 
 pub fn spawn(clients: &Clients, random: &mut Random) -> Vec<JoinHandle<()>> {
     let owners = Owners::default();
@@ -61,9 +65,9 @@ async fn configure(clients: Clients) {
 async fn run_members(clients: Clients, owners: Owners, mut random: Random) {
     let mut node = random.below(clients.cluster.nodes.len() as u64) as usize;
     while clients.phase.get() == Phase::Load {
-        let id = MemberId(format!("member-{}", clients.number()));
+        let id = format!("member-{}", clients.number());
         let assignor = Assignor::ALL[random.below(Assignor::ALL.len() as u64) as usize];
-        let mut member = Member { clients: &clients, owners: &owners, node, id, assignor, epoch: 0 };
+        let mut member = Member { clients: &clients, owners: &owners, node, id, assignor, epoch: 0, lost_count: 0 };
         member.run(&mut random).await;
         owners.borrow_mut().remove(&member.id);
         if !random.one_in(CRASHES_ONE_IN) {
@@ -79,9 +83,11 @@ struct Member<'a> {
     clients: &'a Clients,
     owners: &'a Owners,
     node: usize,
-    id: MemberId,
+    id: String,
     assignor: Assignor,
     epoch: i32,
+    /// The responses that were lost since the last successful heartbeat.
+    lost_count: u32,
 }
 
 impl Member<'_> {
@@ -92,13 +98,18 @@ impl Member<'_> {
         while self.clients.phase.get() == Phase::Load {
             let sent = Instant::now();
             let Some(response) = self.send(self.epoch, owned.clone()).await else { return };
-            if Instant::now() >= end {
+            // A coordinator accepts the previous epoch, but none before it.
+            if Instant::now() >= end || self.lost_count > 1 {
                 return;
             }
             match response {
                 Ok(reply) => {
-                    (self.epoch, end) = (reply.member_epoch, sent + OWNERSHIP);
-                    assigned = reply.assignment.unwrap_or(assigned);
+                    (self.epoch, self.lost_count, end) = (reply.member_epoch, 0, sent + OWNERSHIP);
+                    if let Some(assignment) = reply.assignment {
+                        let topics = assignment.topic_partitions.iter();
+                        assigned =
+                            topics.flat_map(|of| of.partitions.iter().map(|index| (of.topic_id, *index))).collect();
+                    }
                     // Revoking may take several heartbeats.
                     if random.one_in(2) {
                         owned.clear();
@@ -113,26 +124,37 @@ impl Member<'_> {
                 Err(Failure::Final(error)) => {
                     return self.clients.report(format!("{} was rejected in epoch {}: {error}", self.id, self.epoch));
                 }
-                Err(Failure::Rejected | Failure::Unknown(_)) => sleep(PAUSE).await,
+                Err(_) => sleep(PAUSE).await,
             }
         }
     }
 
     /// Sends a heartbeat with all fields. Returns `None` without a response. Switches to another node after a failure.
-    async fn send(&mut self, member_epoch: i32, owned: Partitions) -> Option<Result<ConsumerHeartbeatReply, Failure>> {
+    async fn send(
+        &mut self,
+        member_epoch: i32,
+        owned: Partitions,
+    ) -> Option<Result<ConsumerGroupHeartbeatResponse, Failure>> {
         let cluster = &self.clients.cluster;
-        let request = ConsumerHeartbeatRequest {
-            group: GroupId(GROUP.to_owned()),
-            member_id: self.id.clone(),
-            member_epoch,
-            rebalance_timeout_ms: Some(60_000),
-            topics: Some(cluster.topics.iter().map(|topic| topic.name.clone()).collect()),
-            assignor: Some(self.assignor.name().to_owned()),
-            owned: Some(owned),
-            ..ConsumerHeartbeatRequest::default()
+        let owned = Vec::from_iter(owned);
+        let owned = owned.chunk_by(|a, b| a.0 == b.0).map(|of_topic| {
+            let partitions = of_topic.iter().map(|(_, index)| *index).collect();
+            TopicPartitions::default().with_topic_id(of_topic[0].0).with_partitions(partitions)
+        });
+        let request = ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(text(GROUP))
+            .with_member_id(text(&self.id))
+            .with_member_epoch(member_epoch)
+            .with_rebalance_timeout_ms(60_000)
+            .with_subscribed_topic_names(Some(cluster.topics.iter().map(|topic| text(&topic.name)).collect()))
+            .with_server_assignor(Some(text(self.assignor.name())))
+            .with_topic_partitions(Some(owned.collect()));
+        let attempt = async {
+            let response = cluster.call(self.node, 1, &request).await;
+            self.lost_count += u32::from(matches!(response, Err(Failure::Unknown(_))));
+            let response = response?;
+            check(response.error_code).map(|()| response)
         };
-        let attempt =
-            cluster.attempt(self.node, |broker| async move { broker.groups().consumer_heartbeat(request).await });
         let response = timeout(RESPONSE_TIMEOUT, attempt).await.ok();
         if !matches!(response, Some(Ok(_) | Err(Failure::Final(_)))) {
             self.node = cluster.after(self.node);

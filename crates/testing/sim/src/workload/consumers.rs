@@ -1,13 +1,13 @@
 //! Consumers of the topics of all modes.
 
-use duolog_broker::BrokerError;
 use duolog_checker::history::{Event, PartitionKey, Sync, WatermarkSource};
 use duolog_simulator::Random;
 use tokio::time::sleep;
 
 use super::deletions::Deletions;
 use super::{Clients, Phase};
-use crate::cluster::{Failure, PAUSE};
+use crate::cluster::PAUSE;
+use crate::cluster::kafka::Failure;
 use crate::theme::Theme;
 
 /// Follows a partition. Like Kafka clients, it sends the last record's leader epoch so that the leader can report
@@ -48,8 +48,8 @@ pub async fn consume(clients: Clients, partition_key: PartitionKey, reader: u32,
                     (position, epoch) = (offset + 1, Some(*of_record));
                 }
             }
-            Err(Failure::Final(BrokerError::OffsetOutOfRange { found, start, end_inclusive })) => {
-                reset(format!("{found} is not in {start}..={end_inclusive}"));
+            Err(Failure::OutOfRange { start }) => {
+                reset(format!("offset {position} is not in the log, which starts at {start}"));
                 (position, epoch) = (0, None);
             }
             Err(_) => {

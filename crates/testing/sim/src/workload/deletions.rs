@@ -13,6 +13,7 @@ use duolog_simulator::Random;
 use duolog_types::{Offset, TimestampMs};
 use tokio::time::{Instant, sleep};
 
+use super::extra::eventually;
 use super::{Clients, Phase, batch, groups, wall_now};
 
 const EVERY: Duration = Duration::from_secs(1);
@@ -55,6 +56,9 @@ pub async fn delay(clients: Clients, mut random: Random) {
     }
     // Let a message whose response was lost become visible before the final read.
     sleep(Duration::from_millis(DELAY_MS_MAX) + 2 * clients.skew).await;
+    if !eventually(async || clients.ledger.owed() == 0).await {
+        clients.report(format!("{} delayed messages were not delivered", clients.ledger.owed()));
+    }
 }
 
 /// The deleted range of a partition.

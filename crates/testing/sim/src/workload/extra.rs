@@ -37,13 +37,6 @@ impl Tail {
     }
 }
 
-/// Waits for the end of the workload, whose waits are all limited.
-pub async fn drain(clients: &Clients) {
-    while clients.has_extra_clients.get() {
-        sleep(PAUSE).await;
-    }
-}
-
 /// Returns whether the condition became true within [`RECOVERY`].
 pub async fn eventually(mut condition: impl AsyncFnMut() -> bool) -> bool {
     let end = Instant::now() + RECOVERY;

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use duolog_broker::BrokerError;
 use duolog_checker::history::{Event, PartitionKey, Value};
 use tokio::time::{Instant, sleep};
 
-use super::{Clients, Phase, RECOVERY, batch, groups, log_files, messages, replicas, transactions};
-use crate::cluster::{Failure, PAUSE, Read, SimCluster};
+use super::extra::eventually;
+use super::{Clients, Phase, RECOVERY, batch, groups, log_files, messages, replicas, single_attempts};
+use crate::cluster::kafka::{Failure, Read};
+use crate::cluster::{PAUSE, SimCluster};
 use crate::node::MembershipStatus;
 
 /// The interval between polls of the replica states.
@@ -22,11 +23,12 @@ pub async fn final_read(clients: &Clients) {
         recorder.record(Event::NodeNotReady { node, waited_ms: RECOVERY.as_millis() as u64 });
     }
     messages::drain(clients).await;
+    // All their waits are limited.
+    while clients.awaited_count.get() > 0 {
+        sleep(PAUSE).await;
+    }
     groups::drain(clients).await;
-    transactions::drain(clients).await;
-    super::compaction::drain(clients).await;
     super::retention::drain(clients).await;
-    super::extra::drain(clients).await;
     super::backups::drain(clients).await;
     clients.phase.set(Phase::Over);
     messages::read_back(clients).await;
@@ -48,10 +50,22 @@ pub async fn final_read(clients: &Clients) {
         let acked = taken.iter().all(Option::is_some);
         recorder.record(Event::Probe { topic, waited_ms: started_at.elapsed().as_millis() as u64, acked, seen });
     }
+    single_attempts::check(clients);
     // This comes first, because a reader reports the corruption that it meets.
     log_files::check(clients).await;
     replicas::read_from_each(clients).await;
     record_states(clients).await;
+    check_memory(clients).await;
+}
+
+/// Checks that all memory permits have returned. No request is in flight.
+async fn check_memory(clients: &Clients) {
+    for node in clients.cluster.nodes.iter() {
+        if !eventually(async || node.reserved_bytes() == [0, 0]).await {
+            let ([kafka, rocketmq], id) = (node.reserved_bytes(), node.id);
+            clients.report(format!("the idle node {id} reserves {kafka} bytes for Kafka and {rocketmq} for RocketMQ"));
+        }
+    }
 }
 
 /// Records the replica states once each broker group has one applied index.
@@ -105,7 +119,9 @@ async fn probe(cluster: &SimCluster, partition_key: PartitionKey) -> Option<i64>
     let end = Instant::now() + RECOVERY;
     for turn in 0.. {
         let node = turn % cluster.nodes.len();
-        if let Ok(offset) = cluster.produce(node, partition_key, batch(value)).await {
+        if let Ok(offset) =
+            cluster.produce(node, cluster.topic_name(partition_key), partition_key.partition, batch(value)).await
+        {
             return Some(offset.0);
         }
         if Instant::now() >= end {
@@ -146,9 +162,7 @@ async fn read_all(clients: &Clients, partition_key: PartitionKey, probe: Option<
                     return seen;
                 }
             }
-            Err(Failure::Final(BrokerError::OffsetOutOfRange { start, .. }))
-                if position == 0 && start <= deleted.below =>
-            {
+            Err(Failure::OutOfRange { start }) if position == 0 && start <= deleted.below => {
                 for (offset, value) in deleted.before(start) {
                     recorder.record(Event::FinalRecord { partition_key, offset, value });
                 }

@@ -5,28 +5,33 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
-use duolog_broker::BrokerError;
-use duolog_broker::api::{
-    GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, LeavingMember, MemberId,
-    MemberProtocol, OffsetCommits, PartitionOffset, SyncRequest, TopicRef,
-};
 use duolog_checker::history::{Event, PartitionKey};
 use duolog_checker::ledger::Obligation;
 use duolog_simulator::Random;
-use duolog_types::{LeaderEpoch, Offset};
+use duolog_types::LeaderEpoch;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kafka_protocol::messages::{
+    GroupId, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest,
+    SyncGroupRequest,
+};
+use kafka_protocol::protocol::{Request, StrBytes};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase};
-use crate::cluster::{Failure, PAUSE};
+use crate::cluster::PAUSE;
+use crate::cluster::kafka::{Failure, check, text};
 use crate::load_profile::LoadProfile;
 
 const MEMBERS_PER_GROUP: u32 = 2;
 /// The first reader number of members. Lower numbers belong to partition readers.
 const FIRST_MEMBER: u32 = 1_000;
 /// The minimum allowed.
-const SESSION_TIMEOUT_MS: u32 = 6_000;
+const SESSION_TIMEOUT_MS: i32 = 6_000;
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(500);
 const COMMIT_EVERY: Duration = Duration::from_millis(300);
 const REQUEST_INTERVAL: Duration = Duration::from_millis(1_000);
@@ -43,7 +48,7 @@ pub fn spawn(clients: &Clients, topic: u16, random: &mut Random) -> Vec<JoinHand
 }
 
 fn group_of(topic: u16) -> GroupId {
-    GroupId(format!("group-{topic}"))
+    text(&format!("group-{topic}"))
 }
 
 struct Member {
@@ -53,7 +58,7 @@ struct Member {
     /// Unique in the run, even across restarts of a member.
     reader: u32,
     node: usize,
-    id: Option<MemberId>,
+    id: Option<StrBytes>,
     generation: i32,
     positions: BTreeMap<i32, Position>,
 }
@@ -113,13 +118,15 @@ impl Member {
         self.positions.clear();
     }
 
-    /// Sends one request to the presumed coordinator. Switches to another node after a failure.
-    async fn send_request<T, F>(&mut self, call: impl FnOnce(duolog_broker::Broker) -> F) -> Result<T, Failure>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T, BrokerError>> + Send + 'static,
-    {
-        let response = self.clients.cluster.attempt(self.node, call).await;
+    /// Sends one request to the presumed coordinator. `code` finds the error code in the response. Switches to another node after a failure.
+    async fn send_request<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+        code: impl FnOnce(&R::Response) -> i16,
+    ) -> Result<R::Response, Failure> {
+        let response = self.clients.cluster.call(self.node, version, request).await;
+        let response = response.and_then(|response| check(code(&response)).map(|()| response));
         if let Err(Failure::Rejected | Failure::Unknown(_)) = &response {
             self.node = self.clients.cluster.after(self.node);
             sleep(PAUSE).await;
@@ -130,18 +137,16 @@ impl Member {
     /// Joins the group, gets an assignment and fetches the start offsets.
     async fn join(&mut self) -> Result<(), Stop> {
         let joined = self.enter().await?;
-        self.generation = joined.generation;
+        self.generation = joined.generation_id;
         let assignments = if joined.leader == joined.member_id { self.assign_round_robin(&joined) } else { Vec::new() };
-        let request = SyncRequest {
-            group: self.group.clone(),
-            member_id: joined.member_id,
-            instance_id: None,
-            generation: joined.generation,
-            protocol_type: None,
-            protocol_name: None,
-            assignments,
-        };
-        let synced = self.send_request(|broker| async move { broker.groups().sync_group(request, None).await }).await;
+        let request = SyncGroupRequest::default()
+            .with_group_id(self.group.clone())
+            .with_member_id(joined.member_id)
+            .with_generation_id(self.generation)
+            .with_protocol_type(joined.protocol_type)
+            .with_protocol_name(joined.protocol_name)
+            .with_assignments(assignments);
+        let synced = self.send_request(5, &request, |response| response.error_code).await;
         let assignment = synced.map_err(stop_of)?.assignment;
         let recorder = self.clients.recorder.clone();
         let partitions: Vec<i32> =
@@ -154,50 +159,36 @@ impl Member {
     }
 
     /// Sends JoinGroup until it succeeds with the member's id.
-    async fn enter(&mut self) -> Result<JoinReply, Stop> {
+    async fn enter(&mut self) -> Result<JoinGroupResponse, Stop> {
         while self.goes_on() {
-            let protocol = MemberProtocol { name: "sim".to_owned(), metadata: Bytes::new() };
-            let request = JoinRequest {
-                group: self.group.clone(),
-                member_id: self.id.clone(),
-                instance_id: None,
-                client_id: format!("member-{}", self.reader),
-                client_host: "client".to_owned(),
-                session_timeout_ms: SESSION_TIMEOUT_MS,
-                rebalance_timeout_ms: 1_500,
-                protocol_type: "consumer".to_owned(),
-                protocols: vec![protocol],
-                uuid: String::new(),
-                requires_member_id: true,
-                supports_skipping_assignment: true,
+            let request = JoinGroupRequest::default()
+                .with_group_id(self.group.clone())
+                .with_member_id(self.id.clone().unwrap_or_default())
+                .with_session_timeout_ms(SESSION_TIMEOUT_MS)
+                .with_rebalance_timeout_ms(1_500)
+                .with_protocol_type(text("consumer"))
+                .with_protocols(vec![JoinGroupRequestProtocol::default().with_name(text("sim"))]);
+            let mut id = None;
+            let code = |response: &JoinGroupResponse| {
+                id = Some(response.member_id.clone());
+                response.error_code
             };
-            let joined =
-                self.send_request(|broker| async move { Ok(broker.groups().join_group(request, None).await) }).await;
-            match joined {
-                Ok(Ok(reply)) => {
-                    self.id = Some(reply.member_id.clone());
-                    return Ok(reply);
+            match self.send_request(9, &request, code).await {
+                Ok(response) => {
+                    self.id = id;
+                    return Ok(response);
                 }
-                Ok(Err(rejection)) => {
-                    if rejection.error == BrokerError::Group(GroupError::MemberIdRequired) {
-                        self.id = rejection.member_id;
-                        continue;
-                    }
-                    if rejection.error == BrokerError::Group(GroupError::UnknownMemberId) {
-                        self.id = None;
-                    }
-                    self.node = self.clients.cluster.after(self.node);
-                    sleep(PAUSE).await;
-                }
-                Err(_) => {}
+                Err(Failure::Final(ResponseError::MemberIdRequired)) => self.id = id,
+                Err(Failure::Final(ResponseError::UnknownMemberId)) => self.id = None,
+                Err(_) => sleep(PAUSE).await,
             }
         }
         Err(Stop::Over)
     }
 
     /// Assigns the partitions round-robin.
-    fn assign_round_robin(&self, joined: &JoinReply) -> Vec<(MemberId, Bytes)> {
-        let mut shares: Vec<(MemberId, Vec<u8>)> =
+    fn assign_round_robin(&self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
+        let mut shares: Vec<(StrBytes, Vec<u8>)> =
             joined.members.iter().map(|member| (member.member_id.clone(), Vec::new())).collect();
         let count = shares.len().max(1);
         for partition in 0..self.clients.cluster.topics[usize::from(self.topic)].partition_count {
@@ -206,7 +197,12 @@ impl Member {
                 share.extend_from_slice(&partition.to_le_bytes());
             }
         }
-        shares.into_iter().map(|(member, share)| (member, Bytes::from(share))).collect()
+        shares
+            .into_iter()
+            .map(|(member, share)| {
+                SyncGroupRequestAssignment::default().with_member_id(member).with_assignment(share.into())
+            })
+            .collect()
     }
 
     async fn find_positions(&mut self, partitions: Vec<i32>) -> Result<(), Stop> {
@@ -287,11 +283,13 @@ impl Member {
 
     async fn heartbeat(&mut self) -> Result<(), Stop> {
         let Some(member_id) = self.id.clone() else { return Err(Stop::Lost) };
-        let (group, generation) = (self.group.clone(), self.generation);
-        let request = HeartbeatRequest { group, member_id, instance_id: None, generation };
-        match self.send_request(|broker| async move { broker.groups().heartbeat(request).await }).await {
+        let request = HeartbeatRequest::default()
+            .with_group_id(self.group.clone())
+            .with_member_id(member_id)
+            .with_generation_id(self.generation);
+        match self.send_request(4, &request, |response| response.error_code).await {
             Err(Failure::Final(error)) => Err(stop_of(Failure::Final(error))),
-            Ok(()) | Err(_) => Ok(()),
+            Ok(_) | Err(_) => Ok(()),
         }
     }
 
@@ -306,29 +304,23 @@ impl Member {
         if offsets.is_empty() {
             return Ok(());
         }
-        let partition = |(partition, offset): &(i32, i64)| PartitionOffset {
-            topic: TopicRef::Name(self.clients.cluster.topics[usize::from(self.topic)].name.clone()),
-            partition: *partition,
-            offset: Offset(*offset),
-            leader_epoch: self.positions[partition].epoch,
-            metadata: String::new(),
+        let partition = |(partition, offset): &(i32, i64)| {
+            OffsetCommitRequestPartition::default()
+                .with_partition_index(*partition)
+                .with_committed_offset(*offset)
+                .with_committed_leader_epoch(self.positions[partition].epoch.map_or(-1, |epoch| epoch.0))
         };
-        let request = OffsetCommits {
-            retention_ms: None,
-            group: self.group.clone(),
-            member_id: self.id.clone(),
-            instance_id: None,
-            generation: self.generation,
-            supports_member_epochs: false,
-            partitions: offsets.iter().map(partition).collect(),
-        };
+        let topic = OffsetCommitRequestTopic::default()
+            .with_name(text(&self.clients.cluster.topics[usize::from(self.topic)].name))
+            .with_partitions(offsets.iter().map(partition).collect());
+        let request = OffsetCommitRequest::default()
+            .with_group_id(self.group.clone())
+            .with_member_id(self.id.clone().unwrap_or_default())
+            .with_generation_id_or_member_epoch(self.generation)
+            .with_topics(vec![topic]);
         let start_ms = recorder.now_ms();
-        let responses = self.send_request(|broker| async move {
-            let results = broker.groups().commit_offsets(request).await;
-            // All or none of a group's offsets are committed.
-            results.into_iter().collect::<Result<Vec<()>, BrokerError>>()
-        });
-        let responses = responses.await;
+        // All or none of a group's offsets are committed.
+        let responses = self.send_request(8, &request, |response| response.topics[0].partitions[0].error_code).await;
         let time_ms = recorder.now_ms();
         for (partition, offset) in offsets {
             let partition_key = PartitionKey { topic: self.topic, partition };
@@ -354,17 +346,17 @@ impl Member {
 
     async fn leave(&mut self) {
         let Some(id) = self.id.take() else { return };
-        let member = LeavingMember { member_id: Some(id), instance_id: None };
-        let request = LeaveRequest { group: self.group.clone(), members: vec![member] };
+        let member = MemberIdentity::default().with_member_id(id);
+        let request = LeaveGroupRequest::default().with_group_id(self.group.clone()).with_members(vec![member]);
         // If the request is lost, the session timeout removes the member.
-        let _ = self.send_request(|broker| async move { broker.groups().leave_group(request).await }).await;
+        let _ = self.send_request(5, &request, |response| response.error_code).await;
     }
 }
 
 /// Maps a failure to the member's reaction.
 fn stop_of(failure: Failure) -> Stop {
     match failure {
-        Failure::Final(BrokerError::Group(GroupError::UnknownMemberId)) => Stop::Lost,
+        Failure::Final(ResponseError::UnknownMemberId) => Stop::Lost,
         _ => Stop::Rejoin,
     }
 }
@@ -377,20 +369,13 @@ pub(super) async fn send_request(
     partitions: &[i32],
 ) -> Option<Vec<Option<i64>>> {
     let Clients { cluster, recorder, .. } = clients;
-    let (group, name) = (group_of(topic), cluster.topics[usize::from(topic)].name.clone());
-    let requested = partitions.iter().map(|partition| (TopicRef::Name(name.clone()), *partition)).collect();
-    let start_ms = recorder.now_ms();
-    let response = cluster
-        .attempt(*node, move |broker| async move { broker.groups().fetch_offsets(group, Some(requested)).await })
-        .await;
-    let Ok(response) = response else {
+    let (name, start_ms) = (&cluster.topics[usize::from(topic)].name, recorder.now_ms());
+    let Ok(offsets) = cluster.committed_offsets(*node, &group_of(topic), name, partitions).await else {
         *node = cluster.after(*node);
         sleep(PAUSE).await;
         return None;
     };
     let time_ms = recorder.now_ms();
-    let offsets: Vec<Option<i64>> =
-        response.into_iter().map(|found| found.committed.map(|committed| committed.offset.0)).collect();
     for (partition, offset) in partitions.iter().zip(&offsets) {
         let partition_key = PartitionKey { topic, partition: *partition };
         recorder.record(Event::CommittedRead { start_ms, time_ms, partition_key, offset: *offset });

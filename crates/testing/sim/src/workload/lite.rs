@@ -130,7 +130,7 @@ async fn produce(clients: &Clients, random: &mut Random) -> Vec<u64> {
         }
         let (records, leader) =
             (builder.build().expect("a small batch").into_bytes(), &mut leaders[partition as usize]);
-        if clients.cluster.produce_to(*leader, NAME, partition as i32, records).await.is_ok() {
+        if clients.cluster.produce(*leader, NAME, partition as i32, records).await.is_ok() {
             sent.extend(values);
             clients.rest(random.ms(0..500)).await;
         } else {

@@ -6,20 +6,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
-use duolog_broker::api::{Acks, GroupId, ItemResult, ProducePartition, TopicRef, TransactionalProducer};
+use duolog_broker::api::{GroupId, ItemResult, TopicRef};
 use duolog_checker::history::{PartitionKey, Value};
-use duolog_record::BatchBuilder;
 use duolog_state::reader;
 use duolog_state::rows::TopicRow;
-use duolog_types::{
-    BrokerGroupId, LeaderEpoch, Offset, TimestampMs, TopicPartition, TransactionOutcome, TransactionVersion,
-    TransactionalId,
-};
+use duolog_types::{BrokerGroupId, LeaderEpoch, Offset, TimestampMs, TopicPartition, TransactionOutcome};
 use futures_util::future::{join_all, join3};
 use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase, RECOVERY, batch, partition_keys, replicas};
-use crate::cluster::{Failure, PAUSE, SimCluster, new_topic};
+use crate::cluster::kafka::Failure;
+use crate::cluster::{PAUSE, SimCluster, new_topic};
 use crate::node::SimNode;
 
 /// The topic of the transactions. The other topics have a plain producer per partition.
@@ -121,31 +118,19 @@ async fn produce_and_commit(clients: &Clients, key: PartitionKey, before: &RefCe
 }
 
 async fn transact(clients: &Clients, worker: u32) -> Result<(), Failure> {
-    let (cluster, id, version) =
-        (&clients.cluster, TransactionalId(format!("worker-{worker}")), TransactionVersion::V2);
-    let (own, mut coordinator) = (id.clone(), cluster.after(0));
-    let init = |broker: Broker| async move {
-        broker.transactions().init_txn_producer(own, TRANSACTION_TIMEOUT_MS, None).await
-    };
-    let identity = cluster.retry(&mut coordinator, init).await?;
+    let (cluster, id) = (&clients.cluster, format!("worker-{worker}"));
+    let mut coordinator = cluster.after(0);
+    let init = async |node| cluster.init_transactions(node, &id, TRANSACTION_TIMEOUT_MS, None).await;
+    let producer = cluster.retry_request(&mut coordinator, init).await?;
     for key in partition_keys(cluster).filter(|key| key.topic == TRANSACTION_TOPIC) {
-        let mut builder = BatchBuilder::new().producer(identity.id, identity.epoch, 0).transactional();
+        let mut builder = producer.batch_builder(0);
         builder.push(TimestampMs(-1), None, Some(b"in a transaction")).expect("a small record");
-        let (topic, records) =
-            (TopicRef::Name(cluster.topic_name(key).to_owned()), builder.build().expect("a small batch"));
-        let (id, batch) =
-            (id.clone(), ProducePartition { topic, partition: key.partition, records: records.into_bytes() });
-        let produce = move |broker: Broker| async move {
-            let acks = Acks::All { timeout: Duration::from_secs(2) };
-            broker.transactions().produce_in_txn(id, version, vec![batch], acks).await.remove(0).map(drop)
-        };
-        cluster.retry(&mut cluster.after(0), produce).await?;
+        let records = builder.build().expect("a small batch").into_bytes();
+        let produce = async |node| producer.produce(node, cluster.topic_name(key), key.partition, &records).await;
+        cluster.retry_request(&mut cluster.after(0), produce).await?;
     }
-    let producer = TransactionalProducer { id, identity };
-    let end = move |broker: Broker| async move {
-        broker.transactions().end_txn(producer, TransactionOutcome::Commit, version).await
-    };
-    cluster.retry(&mut coordinator, end).await.map(drop)
+    let end = async |node| producer.end(node, TransactionOutcome::Commit).await;
+    cluster.retry_request(&mut coordinator, end).await.map(drop)
 }
 
 /// Checks the rebuilt cluster. Returns the number of acknowledged records that it has lost.

@@ -1,4 +1,4 @@
-//! The clients of a simulation. They are tasks on one host, and their requests run on the nodes.
+//! The clients of a simulation. They are tasks on one host.
 //!
 //! ```text
 //!   Load ─────────────────────▶ Drain ─────────────────────▶ Over
@@ -16,6 +16,7 @@ mod consumer_protocol;
 mod consumers;
 mod deletions;
 mod extra;
+mod fetch_sessions;
 mod final_read;
 mod groups;
 mod lite;
@@ -29,6 +30,7 @@ mod restored;
 mod retention;
 mod shares;
 mod short_lived;
+mod single_attempts;
 mod transactions;
 
 use std::cell::{Cell, RefCell};
@@ -41,10 +43,10 @@ use bytes::Bytes;
 use duolog_checker::history::{PartitionKey, Value};
 use duolog_checker::ledger::Ledger;
 use duolog_checker::recorder::Recorder;
-use duolog_net::Network;
 use duolog_record::BatchBuilder;
 use duolog_simulator::Random;
 use duolog_types::{ProducerId, TimestampMs};
+use duolog_workloads::MessageClients;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
@@ -73,7 +75,6 @@ pub enum Phase {
 #[derive(Clone)]
 pub struct Clients {
     pub cluster: SimCluster,
-    pub network: Network,
     pub recorder: Arc<Recorder>,
     pub phase: Rc<Cell<Phase>>,
     /// Whether the faults have ended. The load goes on for a while.
@@ -91,14 +92,18 @@ pub struct Clients {
     pub call_rounds: Rc<Cell<u64>>,
     /// The producer ids assigned so far.
     producer_ids: Rc<RefCell<BTreeSet<ProducerId>>>,
-    /// The broker's outstanding work for RocketMQ clients.
+    /// The records whose only attempt has certainly failed.
+    pub rejected: Rc<RefCell<BTreeSet<Value>>>,
+    /// How often a fetch session has omitted a partition from a response.
+    pub omitted_count: Rc<Cell<u64>>,
+    /// The RocketMQ clients, until they are drained.
+    messages: Rc<RefCell<Option<MessageClients>>>,
+    /// The delayed messages of the theme `deletions` that no group has read.
     ledger: Rc<Ledger>,
-    /// The number of running message producers.
-    producers: Rc<Cell<usize>>,
+    /// The number of running clients that the final read must wait for.
+    awaited_count: Rc<Cell<usize>>,
     /// Whether the clients of Kafka transactions are running.
     is_transacting: Rc<Cell<bool>>,
-    /// Whether the client of the compacted topic is running.
-    is_compacting: Rc<Cell<bool>>,
     /// Whether the clients of the seed's [`Extra`] are running.
     has_extra_clients: Rc<Cell<bool>>,
     next_number: Rc<Cell<u64>>,
@@ -111,7 +116,6 @@ pub struct Clients {
 impl Clients {
     pub fn new(
         cluster: SimCluster,
-        network: Network,
         recorder: Arc<Recorder>,
         skew: Duration,
         theme: Theme,
@@ -119,7 +123,6 @@ impl Clients {
     ) -> Self {
         Self {
             cluster,
-            network,
             recorder,
             phase: Rc::new(Cell::new(Phase::Load)),
             theme,
@@ -132,9 +135,11 @@ impl Clients {
             call_rounds: Rc::default(),
             producer_ids: Rc::default(),
             ledger: Rc::new(Ledger::new()),
-            producers: Rc::default(),
+            rejected: Rc::default(),
+            omitted_count: Rc::default(),
+            messages: Rc::default(),
+            awaited_count: Rc::default(),
             is_transacting: Rc::default(),
-            is_compacting: Rc::default(),
             has_extra_clients: Rc::default(),
             next_number: Rc::default(),
             broken: Rc::default(),
@@ -150,6 +155,16 @@ impl Clients {
                 return;
             }
         }
+    }
+
+    /// Spawns a client that must finish before the final read.
+    fn spawn_awaited(&self, work: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
+        let awaited_count = self.awaited_count.clone();
+        awaited_count.update(|count| count + 1);
+        spawn_local(async move {
+            work.await;
+            awaited_count.update(|count| count - 1);
+        })
     }
 
     fn report(&self, broken: String) {
@@ -171,29 +186,28 @@ impl Clients {
 pub async fn run(clients: Clients, mut random: Random) -> duolog_simulator::Result {
     let mut tasks: Vec<JoinHandle<()>> = Vec::new();
     for (partition_key, number) in partition_keys(&clients.cluster).zip(0_u32..) {
-        tasks.push(spawn_local(producers::produce(clients.clone(), partition_key, number, random.fork())));
+        tasks.push(clients.spawn_awaited(producers::produce(clients.clone(), partition_key, number, random.fork())));
         tasks.push(spawn_local(consumers::consume(clients.clone(), partition_key, number, random.fork())));
     }
     for topic in 0..clients.cluster.topics.len() as u16 {
         tasks.extend(groups::spawn(&clients, topic, &mut random));
     }
-    for topic in 0..clients.cluster.message_topics.len() as u16 {
-        tasks.extend(messages::spawn(&clients, topic, &mut random));
-    }
-    tasks.push(spawn_local(messages::respond_to_checks(clients.clone(), random.fork())));
+    tasks.push(spawn_local(messages::run(clients.clone())));
+    tasks.push(clients.spawn_awaited(single_attempts::run(clients.clone(), random.fork())));
+    tasks.push(spawn_local(fetch_sessions::run(clients.clone(), random.fork())));
     if clients.theme == Theme::Deletions {
-        tasks.push(clients.spawn_producer(deletions::delay(clients.clone(), random.fork())));
+        tasks.push(clients.spawn_awaited(deletions::delay(clients.clone(), random.fork())));
     }
     tasks.push(spawn_local(short_lived::run(clients.clone(), random.fork())));
     if clients.theme != Theme::Power {
         tasks.push(spawn_local(configs::change(clients.clone(), random.fork())));
     }
     tasks.extend(consumer_protocol::spawn(&clients, &mut random));
-    tasks.push(spawn_local(transactions::run(clients.clone(), random.fork())));
-    tasks.push(spawn_local(compaction::run(clients.clone(), random.fork())));
+    tasks.push(clients.spawn_awaited(transactions::run(clients.clone(), random.fork())));
+    tasks.push(clients.spawn_awaited(compaction::run(clients.clone(), random.fork())));
     tasks.push(spawn_local(cluster_calls::run(clients.clone(), random.fork())));
     tasks.push(spawn_local(retention::run(clients.clone(), random.fork())));
-    tasks.push(spawn_local(run_extra(clients.clone(), random.fork())));
+    tasks.push(clients.spawn_awaited(run_extra(clients.clone(), random.fork())));
     if clients.cluster.has_bucket() {
         tasks.push(spawn_local(backups::run(clients.clone(), random.fork())));
         tasks.push(spawn_local(replay::run(clients.clone(), random.fork())));

@@ -13,17 +13,18 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::BrokerError;
-use duolog_broker::api::ProducerIdentity;
-use duolog_checker::history::{Event, PartitionKey, Value};
+use duolog_checker::history::{Event, PartitionKey, Sync, Value};
 use duolog_record::{BatchBuilder, Compression, RecordHeader};
 use duolog_simulator::Random;
-use duolog_types::{Offset, TimestampMs};
+use duolog_types::{Offset, ProducerIdentity, TimestampMs};
+use kafka_protocol::ResponseError;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase};
-use crate::cluster::{Failure, PAUSE};
+use crate::cluster::PAUSE;
+use crate::cluster::kafka::{Connection, Failure};
+use crate::cluster::links::Reader;
 use crate::load_profile::LoadProfile;
 
 /// A producer gives up on a record after this time, which is longer than any fault.
@@ -57,6 +58,8 @@ struct Producer {
     number: u32,
     /// The presumed leader.
     node: usize,
+    /// A connection, and its node.
+    connection: Option<(usize, Connection)>,
     identity: Option<Identity>,
     /// The number of records sent.
     sent: u64,
@@ -65,7 +68,6 @@ struct Producer {
     is_eager: bool,
 }
 
-#[derive(Clone)]
 struct Batch {
     /// Its number among the batches of its producer id, from 1.
     number: u32,
@@ -91,8 +93,18 @@ pub async fn produce(clients: Clients, partition_key: PartitionKey, number: u32,
     let in_flight_max = 1 + random.below(IN_FLIGHT_MAX) as usize;
     let (identity, in_flight) = (None, VecDeque::new());
     let is_eager = random.one_in(2);
-    let mut producer =
-        Producer { clients, partition_key, number, node, identity, sent: 0, in_flight, in_flight_max, is_eager };
+    let mut producer = Producer {
+        clients,
+        partition_key,
+        number,
+        node,
+        connection: None,
+        identity,
+        sent: 0,
+        in_flight,
+        in_flight_max,
+        is_eager,
+    };
     // A producer that fails has recorded the reason.
     let _ = producer.run(&mut random).await;
     producer.record_end();
@@ -161,9 +173,7 @@ impl Producer {
     async fn new_identity(&mut self) -> Option<Identity> {
         let Clients { cluster, phase, producer_ids, .. } = &self.clients;
         while phase.get() == Phase::Load {
-            let response =
-                cluster.attempt(self.node, |broker| async move { broker.controller().init_producer_id().await }).await;
-            if let Ok(of) = response {
+            if let Ok(of) = cluster.init_producer(self.node).await {
                 if !producer_ids.borrow_mut().insert(of.id) {
                     self.clients.report(format!("producer id {} was assigned twice", of.id.0));
                 }
@@ -182,9 +192,16 @@ impl Producer {
         self.in_flight.push_back(in_flight);
     }
 
-    fn begin(&self, batch: Batch, is_first: bool) -> InFlight {
-        let response = spawn_local(attempt(self.clients.clone(), self.node, self.partition_key, batch.clone()));
-        InFlight { batch, node: self.node, is_first, response }
+    fn begin(&mut self, batch: Batch, is_first: bool) -> InFlight {
+        let Self { clients, partition_key, node, connection, .. } = self;
+        let topic = &clients.cluster.topics[usize::from(partition_key.topic)];
+        // As in Kafka clients, a new connection starts with the oldest batch.
+        connection.take_if(|(to, connection)| is_first && (to != node || connection.is_closed()));
+        let reader = if topic.replication == Sync::Sync { Reader::MayStop } else { Reader::Prompt };
+        let (node, connection) = connection.get_or_insert_with(|| (*node, clients.cluster.connect(*node, reader)));
+        let produced = connection.produce(&topic.name, partition_key.partition, batch.records.clone());
+        let response = spawn_local(record_ack(clients.clone(), *node, *partition_key, batch.values.clone(), produced));
+        InFlight { batch, node: *node, is_first, response }
     }
 
     async fn await_all(&mut self) -> Result<(), Ended> {
@@ -227,14 +244,14 @@ impl Producer {
         match response.await.expect("an attempt does not panic") {
             Ok(()) => Ok(None),
             // An earlier batch may have been missing.
-            Err(Failure::Final(BrokerError::OutOfOrderSequence { .. })) if !is_first => Ok(Some((batch, node))),
+            Err(Failure::Final(ResponseError::OutOfOrderSequenceNumber)) if !is_first => Ok(Some((batch, node))),
             Err(Failure::Final(error)) => {
                 let (time_ms, error) = (self.clients.recorder.now_ms(), error.to_string());
                 let (topic, producer) = (self.partition_key.topic, self.number);
                 self.clients.recorder.record(Event::ProducerDied { time_ms, topic, producer, error });
                 Err(Ended)
             }
-            Err(Failure::Rejected | Failure::Unknown(_)) => Ok(Some((batch, node))),
+            Err(_) => Ok(Some((batch, node))),
         }
     }
 
@@ -259,13 +276,18 @@ impl Producer {
     }
 }
 
-/// Sends a batch once. Records the acknowledgement immediately, because a loss may occur before the producer handles
-/// it.
-async fn attempt(clients: Clients, node: usize, partition_key: PartitionKey, batch: Batch) -> Result<(), Failure> {
+/// Records an acknowledgement as soon as it arrives, because a loss may occur before the producer handles it.
+pub async fn record_ack(
+    clients: Clients,
+    node: usize,
+    partition_key: PartitionKey,
+    values: Vec<Value>,
+    produced: impl Future<Output = Result<Offset, Failure>>,
+) -> Result<(), Failure> {
     let Clients { cluster, recorder, .. } = &clients;
-    let Offset(base) = cluster.produce(node, partition_key, batch.records).await?;
+    let Offset(base) = produced.await?;
     let (by, time_ms) = (Some(cluster.nodes[node].id), recorder.now_ms());
-    for (value, number) in batch.values.into_iter().zip(0..) {
+    for (value, number) in values.into_iter().zip(0..) {
         let offset = Some(base + number);
         recorder.record(Event::Acked { sent_ms: None, time_ms, partition_key, offset, value, by });
     }

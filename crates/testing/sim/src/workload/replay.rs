@@ -12,7 +12,7 @@ use duolog_types::Offset;
 use tokio::time::sleep;
 
 use super::{Clients, Phase};
-use crate::cluster::{Failure, SimCluster, value_of};
+use crate::cluster::{SimCluster, value_of};
 
 /// Each read counts as a new reader. No other reader uses this range.
 const FIRST_READER: u32 = 3_000_000_000;
@@ -25,7 +25,7 @@ pub async fn run(clients: Clients, mut random: Random) {
         let Some((partition_key, from)) = seen_position(&clients, &mut random) else { continue };
         let is_pull = random.one_in(2);
         for node in (0..cluster.nodes.len()).filter(|node| cluster.nodes[*node].is_present()) {
-            let Ok((records, next)) = read(cluster, node, partition_key, from, is_pull).await else { continue };
+            let Some((records, next)) = read(cluster, node, partition_key, from, is_pull).await else { continue };
             let first = records.first().map_or(next, |(offset, _)| *offset);
             if first != from {
                 return clients.report(format!("a read of {partition_key:?} skipped from offset {from} to {first}"));
@@ -55,9 +55,9 @@ async fn read(
     partition_key: PartitionKey,
     from: i64,
     is_pull: bool,
-) -> Result<(Vec<(i64, Value)>, i64), Failure> {
+) -> Option<(Vec<(i64, Value)>, i64)> {
     if !is_pull {
-        return Ok((cluster.read(node, partition_key, from).await?.values().take(RECORDS_MAX).collect(), from));
+        return Some((cluster.read(node, partition_key, from).await.ok()?.values().take(RECORDS_MAX).collect(), from));
     }
     let request = Pull {
         group: GroupId("replay".to_owned()),
@@ -69,9 +69,9 @@ async fn read(
         filter: Filter::All,
         wait_max: Duration::from_millis(200),
     };
-    let pulled = cluster.attempt(node, |broker| async move { broker.partitions().pull(request).await }).await?;
+    let pulled = cluster.attempt(node, |broker| async move { broker.partitions().pull(request).await }).await.ok()?;
     if from < pulled.log_start_offset.0 {
-        return Err(Failure::Rejected);
+        return None;
     }
-    Ok((pulled.records.iter().map(|record| (record.offset.0, value_of(record))).collect(), pulled.next_offset.0))
+    Some((pulled.records.iter().map(|record| (record.offset.0, value_of(record))).collect(), pulled.next_offset.0))
 }

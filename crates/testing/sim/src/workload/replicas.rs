@@ -4,14 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use duolog_broker::BrokerError;
 use duolog_broker::api::TopicRef;
 use duolog_checker::history::Value;
 use duolog_types::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::{Clients, RECOVERY};
-use crate::cluster::Failure;
+use crate::cluster::kafka::Failure;
 
 /// The time for a leadership transfer.
 const TRANSFER: Duration = Duration::from_millis(200);
@@ -66,9 +65,7 @@ pub(super) async fn read_partition(
                 }
             }
             // Deletions are replicated, so all replicas have the same log start offset.
-            Err(Failure::Final(BrokerError::OffsetOutOfRange { start, .. })) if position == 0 && start > 0 => {
-                position = start
-            }
+            Err(Failure::OutOfRange { start }) if position == 0 && start > 0 => position = start,
             Err(failure) => {
                 if matches!(failure, Failure::Rejected) {
                     lead_everything(clients, node);

@@ -28,14 +28,7 @@ pub async fn check(source: &Clients, cluster: SimCluster, taken_at: TimestampMs)
     if !cluster.ready(RECOVERY).await.is_empty() {
         return Err("the node does not become ready".to_owned());
     }
-    let restored = Clients::new(
-        cluster,
-        source.network.clone(),
-        Arc::new(Recorder::start()),
-        source.skew,
-        source.theme,
-        source.profile,
-    );
+    let restored = Clients::new(cluster, Arc::new(Recorder::start()), source.skew, source.theme, source.profile);
     let Known { records, committed } = known_before(source, before_ms);
     for ((topic, partition), known) in records {
         let found = replicas::read_partition(&restored, 0, &topic, partition).await?;

@@ -4,17 +4,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::Value;
 use duolog_simulator::Random;
 use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase, RECOVERY, batch, wall_now};
-use crate::cluster::{Failure, PAUSE, Read, new_topic};
+use crate::cluster::kafka::{Failure, Read};
+use crate::cluster::{PAUSE, new_topic};
 
 const NAME: &str = "expiring";
 const RETENTION_MS: i64 = 8_000;
-const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn run(clients: Clients, mut random: Random) {
     create(&clients).await;
@@ -26,7 +25,7 @@ pub async fn run(clients: Clients, mut random: Random) {
         // A record may be merged with an earlier attempt that is still queued, and then shares its timestamp.
         let sent_ms = *first_attempt_ms.get_or_insert(wall_now().0);
         let value = Value::Sent { producer: 0, sequence: clients.number() };
-        let Ok(offset) = clients.cluster.produce_to(node, NAME, 0, batch(value)).await else {
+        let Ok(offset) = clients.cluster.produce(node, NAME, 0, batch(value)).await else {
             node = clients.cluster.after(node);
             sleep(PAUSE).await;
             continue;
@@ -73,15 +72,7 @@ async fn create(clients: &Clients) {
     let mut topic = clients.cluster.tier(new_topic(NAME, 1, "sync/sync".to_owned(), None));
     topic.configs.push(("retention.ms".to_owned(), Some(RETENTION_MS.to_string())));
     topic.configs.push(("message.timestamp.type".to_owned(), Some("LogAppendTime".to_owned())));
-    let mut node = 0;
-    while clients.phase.get() != Phase::Over {
-        let topics = vec![topic.clone()];
-        let create =
-            |broker: Broker| async move { broker.controller().create_topics(topics, TIMEOUT, false).await.remove(0) };
-        if let Ok(_) | Err(Failure::Final(BrokerError::TopicExists(_))) = clients.cluster.attempt(node, create).await {
-            return;
-        }
-        node = clients.cluster.after(node);
+    while clients.phase.get() != Phase::Over && !clients.cluster.create_topic(topic.clone()).await {
         sleep(PAUSE).await;
     }
 }
@@ -89,9 +80,7 @@ async fn create(clients: &Clients) {
 /// Reads from `offset`, or from the log start offset if that is later.
 async fn read_from(clients: &Clients, node: usize, offset: i64) -> Option<Read> {
     match clients.cluster.read_topic(node, NAME, 0, offset).await {
-        Err(Failure::Final(BrokerError::OffsetOutOfRange { start, .. })) => {
-            clients.cluster.read_topic(node, NAME, 0, start).await.ok()
-        }
+        Err(Failure::OutOfRange { start }) => clients.cluster.read_topic(node, NAME, 0, start).await.ok(),
         read => read.ok(),
     }
 }

@@ -144,7 +144,7 @@ impl Operator {
 
     async fn send(&mut self, partition: i32, value: Value) -> Option<Value> {
         while self.clients.phase.get() == Phase::Load {
-            if self.clients.cluster.produce_to(self.node, NAME, partition, batch(value)).await.is_ok() {
+            if self.clients.cluster.produce(self.node, NAME, partition, batch(value)).await.is_ok() {
                 return Some(value);
             }
             self.node = self.clients.cluster.after(self.node);

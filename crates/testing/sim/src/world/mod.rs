@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 
 use crate::bucket::{BucketSetup, SimBucket};
 use crate::cluster::SimCluster;
+use crate::cluster::links::ClientLinks;
 use crate::injected_bug::InjectedBug;
 use crate::load_profile::LoadProfile;
 use crate::node::{NODES, Setup, SimNode, Storage};
@@ -34,6 +35,10 @@ use faults::{Ending, LATENCY_MIN, LostDisk, Members, Skew};
 
 /// The longest time from the last fault until every partition accepts records.
 const PROGRESS_MAX: Duration = Duration::from_secs(15);
+/// A round trip is shorter than a node's backoff, so a client can tell that its request was tried only once.
+const CLIENT_LATENCY_MS: std::ops::Range<u64> = 1..5;
+/// A large response blocks its node until the client reads it.
+const CLIENT_WINDOW_BYTES: usize = 16 << 10;
 /// Faults begin after this time.
 const CALM: Duration = Duration::from_secs(3);
 /// Longest simulated time; reached only if something hangs.
@@ -56,6 +61,8 @@ pub fn steps() -> u64 {
 /// The result of a seed.
 pub struct Outcome {
     pub history: History,
+    /// A digest of all bytes that clients have read.
+    pub wire_digest: u64,
     pub findings: Findings,
     /// Violations that the history does not show.
     pub errors: Vec<String>,
@@ -87,7 +94,21 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     let auto_join = theme == Theme::Large || random.one_in(2);
     let bucket = BucketSetup::choose(&mut random, bug).filter(|_| !matches!(theme, Theme::Large | Theme::LostQuorum));
     let store = Arc::new(Mutex::new(SimBucket::new(random.fork())));
-    let setup = Setup { broker_groups: theme.broker_groups(), has_racks, auto_join, bucket, profile, bug };
+    // With the small budget, requests wait for memory on all nodes, also those that nodes forward to each other.
+    let request_budget_bytes = if theme != Theme::Large && random.one_in(4) { 4 << 10 } else { 32 << 20 };
+    for node in 0..theme.nodes_max() {
+        links.set_latency_between(node, CLIENT_HOST, Some(random.ms(CLIENT_LATENCY_MS)));
+        links.set_window_bytes_between(node, CLIENT_HOST, CLIENT_WINDOW_BYTES);
+    }
+    let setup = Setup {
+        broker_groups: theme.broker_groups(),
+        has_racks,
+        auto_join,
+        bucket,
+        request_budget_bytes,
+        profile,
+        bug,
+    };
     let nodes: Vec<Arc<SimNode>> = (0..theme.nodes_max())
         .map(|id| SimNode::new(id, home, random.fork(), links.clone(), store.clone(), setup))
         .map(Arc::new)
@@ -99,9 +120,10 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         topics: Arc::new(topics),
         message_topics: Arc::new(message_topics),
         transaction_topics,
+        links: ClientLinks::new(links.network(CLIENT_HOST), random.fork()),
+        idle: Arc::default(),
     };
-    let clients =
-        Clients::new(cluster.clone(), links.network(CLIENT_HOST), recorder.clone(), skew.max, theme, plan.profile);
+    let clients = Clients::new(cluster.clone(), recorder.clone(), skew.max, theme, plan.profile);
     let mut world = World {
         theme,
         sim,
@@ -133,7 +155,9 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     if is_complete && cluster.has_bucket() {
         errors.extend(world.finish_bucket(home).err().map(|error| error.to_string()));
     }
-    let World { load, broken, faults, fault_log, clients, .. } = world;
+    let World { load, broken, mut faults, fault_log, clients, .. } = world;
+    faults.extend(&cluster.links.state().counts);
+    let wire_digest = cluster.links.state().digest;
     errors.extend(broken);
     errors.extend(cluster.nodes.iter().flat_map(|node| node.take_violations()));
     errors.extend(clients.take_violations());
@@ -154,7 +178,7 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     let mut findings = check::check(&history);
     // Without the final read, every record would count as lost.
     findings.violations.retain(|_| is_complete);
-    Outcome { history, findings, errors, faults, fault_log: fault_log.into_inner() }
+    Outcome { history, wire_digest, findings, errors, faults, fault_log: fault_log.into_inner() }
 }
 
 /// The state of a run, and its schedule of faults.
@@ -291,6 +315,8 @@ impl World {
         let cut: u64 = self.clients.cluster.nodes.iter().map(|node| node.cut_logs()).sum();
         *self.faults.entry("logs of data that were cut").or_default() += cut;
         *self.faults.entry("topics made and deleted").or_default() += self.clients.lives.get();
+        self.faults.insert("single attempts rejected", self.clients.rejected.borrow().len() as u64);
+        self.faults.insert("partitions omitted by fetch sessions", self.clients.omitted_count.get());
         *self.faults.entry("rounds of cluster-wide operations").or_default() += self.clients.call_rounds.get();
     }
 

@@ -40,7 +40,7 @@ const BELOW: &[(&str, &[&str])] = &[
     ("checker", &["types"]),
     ("scenario-macro", &[]),
     ("simulator", &["net", "bucket", "commit-log", "scenario-macro"]),
-    ("sim", &["kafka", "rocketmq", "simulator", "checker"]),
+    ("sim", &["kafka", "simulator", "workloads"]),
     ("workloads", &["rocketmq", "checker"]),
     ("chaos", &["workloads", "local-cluster"]),
     ("bench", &["local-cluster"]),

@@ -4,74 +4,52 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
-use std::time::Duration;
 
-use duolog_broker::api::share::{
-    AcknowledgeType, AcknowledgementBatch, AcquireMode, CLOSE_SESSION_EPOCH, OPEN_SESSION_EPOCH, ShareError,
-    ShareFetch, SharePartition, ShareRecords, ShareRequest, ShareResponse,
-};
-use duolog_broker::api::{GroupId, MemberId, TopicRef};
-use duolog_broker::{Broker, ShareConnection};
+use duolog_broker::api::share::{AcknowledgeType, CLOSE_SESSION_EPOCH, OPEN_SESSION_EPOCH};
 use duolog_checker::decisions::acknowledgement;
 use duolog_checker::history::shares::{Acknowledgement, Delivery, ShareEvent, ShareRecord};
-use duolog_record::RecordBatch;
 use duolog_simulator::Random;
-use duolog_types::Offset;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ShareFetchRequest;
+use kafka_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+use kafka_protocol::messages::share_fetch_response::PartitionData;
 use tokio::time::sleep;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::{NAME, record};
+use crate::cluster::kafka::{Connection, LedPartition, records_of, split_batches, text};
+use crate::cluster::links::Reader;
 use crate::cluster::{PAUSE, value_of};
-use crate::node::{SimNode, node_id};
 use crate::workload::{Clients, Phase};
 
-/// The partitions that a node leads, with their leader epochs.
-type Led = BTreeMap<SharePartition, i32>;
+/// The error code of the acknowledgements in each partition.
+type Codes = BTreeMap<i32, i16>;
 
 struct Session<'a> {
     clients: &'a Clients,
     node: usize,
-    connection: Weak<ShareConnection>,
-    member: MemberId,
+    connection: Connection,
+    member: String,
     epoch: i32,
-    led: Led,
+    led: Vec<LedPartition>,
     /// What the last fetch has acquired, by partition and offset. A marker has no delivery.
-    held: BTreeMap<(i32, Offset), Option<Delivery>>,
+    held: BTreeMap<(i32, i64), Option<Delivery>>,
 }
 
 pub async fn run(clients: &Clients, is_consuming: &Cell<bool>, mut random: Random) {
-    let nodes = &clients.cluster.nodes;
+    let cluster = &clients.cluster;
     while is_consuming.get() {
         sleep(PAUSE).await;
-        let node = random.below(nodes.len() as u64) as usize;
-        let Some(led) = led_by(&nodes[node]).filter(|led| !led.is_empty()) else { continue };
-        let Some((connection, _owner)) = nodes[node].inspect(|_| connect()) else { continue };
-        let (member, held) = (MemberId(format!("consumer-{}", clients.number())), BTreeMap::new());
+        let node = cluster.some_node(&mut random);
+        let led = cluster.led_by(node, &[NAME]).await;
+        if led.is_empty() {
+            continue;
+        }
+        let connection = cluster.connect(node, Reader::MayStop);
+        let (member, held) = (format!("consumer-{}", clients.number()), BTreeMap::new());
         let mut session = Session { clients, node, connection, member, epoch: OPEN_SESSION_EPOCH, led, held };
         session.run(&mut random).await;
         session.record_held();
     }
-}
-
-/// A task of the node owns the connection, so that nothing of a killed process lives on.
-fn connect() -> (Weak<ShareConnection>, AbortOnDropHandle<()>) {
-    let connection = Arc::new(ShareConnection::default());
-    let weak = Arc::downgrade(&connection);
-    let owner = tokio::spawn(async move {
-        let _connection = connection;
-        std::future::pending().await
-    });
-    (weak, AbortOnDropHandle::new(owner))
-}
-
-fn led_by(node: &SimNode) -> Option<Led> {
-    let topic = node.inspect(|broker| broker.metadata().topic(&TopicRef::Name(NAME.to_owned())))?.ok()?;
-    let led = topic.partitions.iter().filter(|view| view.leader == Some(node_id(node.id)));
-    Some(
-        led.map(|view| (SharePartition { topic: topic.id, partition: view.partition as i32 }, view.leader_epoch.0))
-            .collect(),
-    )
 }
 
 impl Session<'_> {
@@ -89,44 +67,50 @@ impl Session<'_> {
                 sleep(random.ms(0..2_500)).await;
             }
             if random.one_in(4) {
-                self.acknowledge(None).await?;
+                self.acknowledge().await?;
             }
         }
         if random.one_in(2) {
             self.epoch = CLOSE_SESSION_EPOCH;
-            self.acknowledge(None).await?;
+            self.acknowledge().await?;
         }
         Some(())
     }
 
     async fn fetch(&mut self, random: &mut Random) -> Option<()> {
-        let fetch = ShareFetch {
-            forgotten: Vec::new(),
-            wait_max: Duration::from_millis(300),
-            bytes_max: 256 << random.below(10),
-            records_max: random.within(1..24) as usize,
-            mode: if random.one_in(2) { AcquireMode::RecordLimit } else { AcquireMode::BatchOptimized },
-        };
+        self.decide();
+        let records_max = random.within(1..24) as i32;
+        let request = self
+            .request(false)
+            .with_max_wait_ms(300)
+            .with_min_bytes(1)
+            .with_max_bytes(256 << random.below(10))
+            .with_max_records(records_max)
+            .with_batch_size(records_max);
         let start_ms = self.clients.recorder.now_ms();
-        let response = self.acknowledge(Some(fetch)).await?;
-        let (acquired_ms, lock_end_ms) = (self.clients.recorder.now_ms(), self.lock_end_ms(start_ms, &response));
-        let has_same_leader = led_by(&self.clients.cluster.nodes[self.node]).is_some_and(|led| led == self.led);
-        for of in &response.partitions {
-            let (partition, leader_epoch) = (of.partition.partition, has_same_leader.then(|| self.led[&of.partition]));
-            for (offset, count, record) in of.fetched.iter().flat_map(|fetched| acquired(partition, fetched)) {
+        let response = self.connection.share_fetch(request, random.one_in(2)).await.ok()?;
+        let partitions = || response.responses.iter().flat_map(|topic| &topic.partitions);
+        self.settle(start_ms, &partitions().map(|of| (of.partition_index, of.acknowledge_error_code)).collect());
+        let acquired_ms = self.clients.recorder.now_ms();
+        let lock_end_ms = self.lock_end_ms(start_ms, response.acquisition_lock_timeout_ms);
+        let has_same_leader = self.clients.cluster.led_by(self.node, &[NAME]).await == self.led;
+        for of in partitions() {
+            let led = self.led.iter().find(|led| has_same_leader && led.partition == of.partition_index);
+            let leader_epoch = led.map(|led| led.leader_epoch);
+            for (offset, count, record) in acquired(of) {
                 let delivery = |record| Delivery::new(record, count, leader_epoch, start_ms..acquired_ms, lock_end_ms);
-                self.held.insert((partition, offset), record.map(delivery));
+                self.held.insert((of.partition_index, offset), record.map(delivery));
             }
         }
-        (has_same_leader && response.partitions.iter().any(|of| of.fetched.is_ok())).then_some(())
+        (has_same_leader && partitions().any(|of| of.error_code == 0)).then_some(())
     }
 
     async fn renew(&mut self) -> Option<()> {
         let start_ms = self.clients.recorder.now_ms();
-        let response = self.send(None, true).await?;
-        let (now_ms, lock_end_ms) = (self.clients.recorder.now_ms(), self.lock_end_ms(start_ms, &response));
+        let (codes, lock_timeout_ms) = self.send_acknowledgements(true).await?;
+        let (now_ms, lock_end_ms) = (self.clients.recorder.now_ms(), self.lock_end_ms(start_ms, lock_timeout_ms));
         for delivery in self.held.values_mut().flatten() {
-            if now_ms < delivery.lock_end_ms && result(&response, delivery).is_ok() {
+            if now_ms < delivery.lock_end_ms && codes[&delivery.record.partition] == 0 {
                 delivery.lock_end_ms = lock_end_ms;
             }
         }
@@ -134,34 +118,59 @@ impl Session<'_> {
     }
 
     /// Returns the held records.
-    async fn acknowledge(&mut self, fetch: Option<ShareFetch>) -> Option<ShareResponse> {
+    async fn acknowledge(&mut self) -> Option<()> {
+        self.decide();
+        let returned_ms = self.clients.recorder.now_ms();
+        let (codes, _) = self.send_acknowledgements(false).await?;
+        self.settle(returned_ms, &codes);
+        Some(())
+    }
+
+    /// Chooses the acknowledgements of the held records.
+    fn decide(&mut self) {
         for delivery in self.held.values_mut().flatten() {
             delivery.acknowledgement = match self.clients.phase.get() {
                 Phase::Load => acknowledgement(delivery.record.value, delivery.count),
                 Phase::Drain | Phase::Over => Some(Acknowledgement::Accept),
             };
         }
-        let returned_ms = self.clients.recorder.now_ms();
-        let response = self.send(fetch, false).await?;
+    }
+
+    /// Records the held records with the results of their acknowledgements.
+    fn settle(&mut self, returned_ms: u64, codes: &Codes) {
         for delivery in self.held.values_mut().flatten() {
             delivery.returned_ms = Some(returned_ms);
-            match result(&response, delivery) {
-                Ok(()) => delivery.confirmed_ms = Some(self.clients.recorder.now_ms()),
-                Err(ShareError::InvalidRecordState) => delivery.acknowledgement = None,
-                Err(_) => {}
+            match ResponseError::try_from_code(codes[&delivery.record.partition]) {
+                None => delivery.confirmed_ms = Some(self.clients.recorder.now_ms()),
+                Some(ResponseError::InvalidRecordState) => delivery.acknowledgement = None,
+                Some(_) => {}
             }
         }
         self.record_held();
-        Some(response)
     }
 
-    async fn send(&mut self, fetch: Option<ShareFetch>, is_renewal: bool) -> Option<ShareResponse> {
-        let partitions = self.led.keys().map(|of| (*of, self.batches(of.partition, is_renewal))).collect();
-        let (group, member, connection) = (GroupId(NAME.to_owned()), self.member.clone(), self.connection.upgrade()?);
-        let request = ShareRequest { group, member, session_epoch: self.epoch, partitions, is_renewal, fetch };
+    /// Also returns the lock timeout in milliseconds.
+    async fn send_acknowledgements(&mut self, is_renewal: bool) -> Option<(Codes, i32)> {
+        let request = self.request(is_renewal);
+        let (response, lock_timeout_ms) = self.connection.share_acknowledge(request, is_renewal).await.ok()?;
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        Some((partitions.map(|of| (of.partition_index, of.error_code)).collect(), lock_timeout_ms))
+    }
+
+    /// The next request of the session, with the acknowledgements of the held records.
+    fn request(&mut self, is_renewal: bool) -> ShareFetchRequest {
+        let partitions = self.led.iter().map(|of| {
+            FetchPartition::default()
+                .with_partition_index(of.partition)
+                .with_acknowledgement_batches(self.batches(of.partition, is_renewal))
+        });
+        let topic = FetchTopic::default().with_topic_id(self.led[0].topic_id).with_partitions(partitions.collect());
+        let request = ShareFetchRequest::default()
+            .with_group_id(Some(text(NAME)))
+            .with_member_id(Some(text(&self.member)))
+            .with_share_session_epoch(self.epoch);
         self.epoch += 1;
-        let call = |broker: Broker| async move { Ok(broker.pop().share(&connection, request, &|_| Ok(())).await) };
-        self.clients.cluster.attempt(self.node, call).await.ok()?.ok()
+        request.with_topics(vec![topic])
     }
 
     /// The acknowledgements for a partition. Adjacent offsets share a batch.
@@ -174,23 +183,24 @@ impl Session<'_> {
                 Some(Some(acknowledgement)) => acknowledgement as i8,
                 Some(None) => continue,
             };
-            match batches.last_mut().filter(|last| last.last_offset_inclusive.plus(1) == offset) {
+            match batches.last_mut().filter(|last| last.last_offset + 1 == offset) {
                 Some(last) => {
-                    last.last_offset_inclusive = offset;
-                    last.types.push(kind);
+                    last.last_offset = offset;
+                    last.acknowledge_types.push(kind);
                 }
-                None => batches.push(AcknowledgementBatch {
-                    first_offset: offset,
-                    last_offset_inclusive: offset,
-                    types: vec![kind],
-                }),
+                None => batches.push(
+                    AcknowledgementBatch::default()
+                        .with_first_offset(offset)
+                        .with_last_offset(offset)
+                        .with_acknowledge_types(vec![kind]),
+                ),
             }
         }
         batches
     }
 
-    fn lock_end_ms(&self, start_ms: u64, response: &ShareResponse) -> u64 {
-        start_ms + response.lock_duration.saturating_sub(2 * self.clients.skew).as_millis() as u64
+    fn lock_end_ms(&self, start_ms: u64, lock_timeout_ms: i32) -> u64 {
+        start_ms + (lock_timeout_ms as u64).saturating_sub(2 * self.clients.skew.as_millis() as u64)
     }
 
     fn record_held(&mut self) {
@@ -200,27 +210,14 @@ impl Session<'_> {
     }
 }
 
-/// The result of the acknowledgements in a delivery's partition.
-fn result<'a>(response: &'a ShareResponse, delivery: &Delivery) -> &'a Result<(), ShareError> {
-    let found = response.partitions.iter().find(|of| of.partition.partition == delivery.record.partition);
-    &found.expect("a response has the partitions of its request").acknowledged
-}
-
 /// The acquired offsets, with their delivery counts and records.
-fn acquired(partition: i32, fetched: &ShareRecords) -> Vec<(Offset, u32, Option<ShareRecord>)> {
-    let mut records = BTreeMap::new();
-    let batches =
-        fetched.batches.iter().map(|bytes| RecordBatch::parse(bytes.clone()).expect("a batch that was stored"));
-    for batch in batches.filter(|batch| !batch.view().is_control()) {
-        for record in batch.records(1 << 20).expect("a batch that was stored") {
-            let record = record.expect("a record that was stored");
-            records
-                .insert(record.offset.0, ShareRecord { partition, offset: record.offset.0, value: value_of(&record) });
-        }
-    }
-    let offsets = fetched
-        .acquired
-        .iter()
-        .flat_map(|of| (of.offsets.start.0..of.offsets.end.0).map(move |at| (at, of.delivery_count)));
-    offsets.map(|(offset, count)| (Offset(offset), count, records.get(&offset).copied())).collect()
+fn acquired(fetched: &PartitionData) -> Vec<(i64, u32, Option<ShareRecord>)> {
+    let (partition, batches) = (fetched.partition_index, split_batches(fetched.records.clone()));
+    let records = batches.iter().filter(|batch| !batch.view().is_control()).flat_map(records_of);
+    let values: BTreeMap<_, _> = records.map(|record| (record.offset.0, value_of(&record))).collect();
+    let record = |offset| values.get(&offset).map(|&value| ShareRecord { partition, offset, value });
+    let ranges = fetched.acquired_records.iter();
+    ranges
+        .flat_map(|of| (of.first_offset..=of.last_offset).map(|at| (at, of.delivery_count as u32, record(at))))
+        .collect()
 }

@@ -2,41 +2,51 @@
 //!
 //! A member with a live session must never be fenced, not even by a new coordinator. A confirmed reset must have reached every partition.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use duolog_broker::Broker;
-use duolog_broker::api::{GroupId, LEAVE_EPOCH, MemberId, ShareHeartbeatRequest};
+use duolog_broker::api::{GroupId, LEAVE_EPOCH};
 use duolog_simulator::Random;
 use duolog_types::Offset;
+use kafka_protocol::messages::ShareGroupHeartbeatRequest;
 use tokio::time::{Instant, sleep};
 
 use super::{NAME, partitions, progress};
-use crate::cluster::Failure;
+use crate::cluster::kafka::{Failure, check, text};
 use crate::workload::{Clients, Phase};
 
 /// Runs one member after another. Each lives far shorter than a session timeout.
 pub async fn run_members(clients: &Clients, mut random: Random) {
     let mut node = 0;
     while clients.phase.get() == Phase::Load {
-        let member_id = MemberId(format!("member-{}", clients.number()));
+        let member_id = format!("member-{}", clients.number());
+        let lost_count = Cell::new(0);
         let mut heartbeat = async |member_epoch: i32| {
-            let (group, member_id, topics) =
-                (GroupId(NAME.to_owned()), member_id.clone(), Some([NAME.to_owned()].into()));
-            let request = ShareHeartbeatRequest { group, member_id, member_epoch, topics, ..Default::default() };
-            clients
-                .cluster
-                .retry(&mut node, |broker: Broker| async move { broker.groups().share_heartbeat(request).await })
-                .await
+            lost_count.set(0);
+            let request = ShareGroupHeartbeatRequest::default()
+                .with_group_id(text(NAME))
+                .with_member_id(text(&member_id))
+                .with_member_epoch(member_epoch)
+                .with_subscribed_topic_names(Some(vec![text(NAME)]));
+            let attempt = async |node| {
+                let response = clients.cluster.call(node, 1, &request).await;
+                lost_count.update(|count| count + u32::from(matches!(response, Err(Failure::Unknown(_)))));
+                let response = response?;
+                check(response.error_code).map(|()| response)
+            };
+            clients.cluster.retry_request(&mut node, attempt).await
         };
         let (end, mut epoch) = (Instant::now() + Duration::from_secs(random.within(1..8)), 0);
         while Instant::now() < end {
             match heartbeat(epoch).await {
                 Ok(reply) => epoch = reply.member_epoch,
-                Err(Failure::Final(error)) => {
+                // A coordinator accepts the previous epoch, but none before it.
+                Err(Failure::Final(error)) if lost_count.get() <= 1 => {
                     return clients.report(format!("{NAME}: {member_id} was rejected in epoch {epoch}: {error}"));
                 }
                 // The request may still be served.
-                Err(Failure::Rejected | Failure::Unknown(_)) => break,
+                Err(_) => break,
             }
             sleep(random.ms(100..600)).await;
         }

@@ -1,21 +1,16 @@
 //! The producer of the share group's topic. A retry outside a transaction may store a batch twice.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use duolog_broker::Broker;
-use duolog_broker::api::{Acks, ProducePartition, TopicRef, TransactionalProducer};
 use duolog_checker::history::Value;
 use duolog_checker::history::shares::{ShareEvent, ShareRecord};
 use duolog_record::{BatchBuilder, Compression};
 use duolog_simulator::Random;
-use duolog_types::{Offset, TimestampMs, TransactionOutcome, TransactionVersion, TransactionalId};
+use duolog_types::{Offset, TimestampMs, TransactionOutcome};
 
 use super::{NAME, PARTITIONS, record};
-use crate::cluster::{Failure, SimCluster};
+use crate::cluster::SimCluster;
+use crate::cluster::kafka::Failure;
 use crate::workload::{Clients, Phase};
-
-const ACKS: Acks = Acks::All { timeout: Duration::from_secs(2) };
 
 pub async fn run(clients: &Clients, mut random: Random) {
     let (cluster, mut leaders) = (&clients.cluster, [0; PARTITIONS as usize]);
@@ -51,19 +46,14 @@ async fn transact(
     values: &[Value],
     outcome: TransactionOutcome,
 ) -> Result<Offset, Failure> {
-    let (id, version, mut coordinator) = (|| TransactionalId(NAME.to_owned()), TransactionVersion::V2, 0);
-    let init = move |broker: Broker| async move { broker.transactions().init_txn_producer(id(), 3_000, None).await };
-    let identity = cluster.retry(&mut coordinator, init).await?;
-    let records = batch(BatchBuilder::new().producer(identity.id, identity.epoch, 0).transactional(), values);
-    let batches = vec![ProducePartition { topic: TopicRef::Name(NAME.to_owned()), partition, records }];
-    let produce = move |broker: Broker| async move {
-        broker.partitions().confirm(broker.transactions().produce_in_txn(id(), version, batches, ACKS).await.remove(0)?)
-    };
-    let produced = cluster.retry(&mut 0, produce).await?;
-    let producer = TransactionalProducer { id: id(), identity };
-    let end = move |broker: Broker| async move { broker.transactions().end_txn(producer, outcome, version).await };
-    cluster.retry(&mut coordinator, end).await?;
-    Ok(produced.base_offset)
+    let mut coordinator = 0;
+    let init = async |node| cluster.init_transactions(node, NAME, 3_000, None).await;
+    let producer = cluster.retry_request(&mut coordinator, init).await?;
+    let records = batch(producer.batch_builder(0), values);
+    let produce = async |node| producer.produce(node, NAME, partition, &records).await;
+    let base_offset = cluster.retry_request(&mut 0, produce).await?;
+    cluster.retry_request(&mut coordinator, async |node| producer.end(node, outcome).await).await?;
+    Ok(base_offset)
 }
 
 fn batch(mut builder: BatchBuilder, values: &[Value]) -> Bytes {

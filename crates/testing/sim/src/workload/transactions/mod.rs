@@ -10,10 +10,8 @@ use duolog_checker::history::{Event, PartitionKey, Sync, Topic};
 use duolog_simulator::Random;
 use futures_util::future::join_all;
 use tokio::task::spawn_local;
-use tokio::time::sleep;
 
 use super::Clients;
-use crate::cluster::PAUSE;
 use crate::theme::Theme;
 pub use restored::check as check_restored;
 
@@ -53,13 +51,6 @@ pub async fn run(clients: Clients, mut random: Random) {
     clients.is_transacting.set(false);
     for reader in readers {
         reader.await.expect("a reader does not panic");
-    }
-}
-
-/// Waits for the end of [`run`], whose waits are all limited.
-pub async fn drain(clients: &Clients) {
-    while clients.is_transacting.get() {
-        sleep(PAUSE).await;
     }
 }
 

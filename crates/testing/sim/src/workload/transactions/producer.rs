@@ -6,30 +6,21 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::time::Duration;
 
-use duolog_broker::api::{
-    Acks, GroupId, ItemResult, OffsetCommits, PartitionOffset, ProducePartition, TopicRef, TransactionalProducer,
-};
-use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::PartitionKey;
 use duolog_checker::history::transactions::Posting;
-use duolog_record::BatchBuilder;
 use duolog_simulator::Random;
-use duolog_types::{
-    Offset, ProducerIdentity, TimestampMs, TransactionError, TransactionOutcome, TransactionVersion, TransactionalId,
-};
+use duolog_types::{ProducerIdentity, TimestampMs, TransactionOutcome, TransactionVersion};
 use futures_util::future::try_join_all;
+use kafka_protocol::ResponseError;
 use tokio::task::spawn_local;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::INPUT_TOPIC;
-use crate::cluster::{Failure, PAUSE};
+use crate::cluster::kafka::{Failure, TransactionalProducer};
 use crate::workload::Clients;
 
-/// A request is not retried after this time.
-const GIVE_UP: Duration = Duration::from_secs(5);
-/// How often a pipelined batch is retried because an earlier one is missing.
+/// How often a batch is retried because an earlier one is missing.
 const OUT_OF_ORDER_MAX: u32 = 10;
 /// One in this many writes and EndTxn requests is repeated late.
 const REPEATED_ONE_IN: u64 = 8;
@@ -56,21 +47,20 @@ pub struct Session {
 
 pub struct Producer {
     session: Rc<Session>,
-    pub identity: ProducerIdentity,
-    version: TransactionVersion,
+    client: TransactionalProducer,
     next_sequences: RefCell<BTreeMap<PartitionKey, i32>>,
     /// Whether a request may be in flight that could change the next transaction of this epoch.
     pub has_late_request: Cell<bool>,
 }
 
 impl Session {
-    pub fn id(&self) -> TransactionalId {
-        TransactionalId(format!("worker-{}", self.worker))
+    pub fn id(&self) -> String {
+        format!("worker-{}", self.worker)
     }
 
     /// The numbers 0, 3 and 7 make some groups hash to the broker group of their transactional id, and some not.
-    pub fn group(&self) -> GroupId {
-        GroupId(format!("input-group-{}", self.worker * 7 / 2))
+    pub fn group(&self) -> String {
+        format!("input-group-{}", self.worker * 7 / 2)
     }
 
     /// Makes attempts at one node after another, until one has a final result or the time is up.
@@ -79,80 +69,56 @@ impl Session {
         target: Target,
         attempt: impl AsyncFn(usize) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let (end, mut out_of_order) = (Instant::now() + GIVE_UP, 0);
-        loop {
-            let node = self.nodes.borrow().get(&target).copied().unwrap_or(0);
-            let result = attempt(node).await;
-            match &result {
-                Err(Failure::Final(BrokerError::Transaction(TransactionError::Concurrent))) => {}
-                Err(Failure::Final(BrokerError::OutOfOrderSequence { .. })) if out_of_order < OUT_OF_ORDER_MAX => {
-                    out_of_order += 1;
-                }
-                Ok(_) | Err(Failure::Final(_)) => return result,
-                Err(Failure::Rejected | Failure::Unknown(_)) => {
-                    self.nodes.borrow_mut().insert(target, self.clients.cluster.after(node));
-                }
+        let (mut node, out_of_order) = (self.node(target), Cell::new(0));
+        let attempt = async |node| match attempt(node).await {
+            Err(Failure::Final(ResponseError::OutOfOrderSequenceNumber)) if out_of_order.get() < OUT_OF_ORDER_MAX => {
+                out_of_order.set(out_of_order.get() + 1);
+                Err(Failure::Busy)
             }
-            if Instant::now() >= end {
-                return result;
-            }
-            sleep(PAUSE).await;
-        }
+            result => result,
+        };
+        let result = self.clients.cluster.retry_request(&mut node, attempt).await;
+        self.nodes.borrow_mut().insert(target, node);
+        result
     }
 
-    /// Like `retry`, for one call of the broker.
-    pub async fn send<T, F>(&self, target: Target, call: impl FnOnce(Broker) -> F + Clone) -> Result<T, Failure>
-    where
-        T: Send + 'static,
-        F: Future<Output = ItemResult<T>> + Send + 'static,
-    {
-        self.retry(target, async |node| self.clients.cluster.attempt(node, call.clone()).await).await
+    fn node(&self, target: Target) -> usize {
+        self.nodes.borrow().get(&target).copied().unwrap_or(0)
     }
 }
 
 impl Producer {
-    pub fn new(session: Rc<Session>, identity: ProducerIdentity, version: TransactionVersion) -> Rc<Self> {
-        Rc::new(Self {
-            session,
-            identity,
-            version,
-            next_sequences: RefCell::default(),
-            has_late_request: Cell::default(),
-        })
+    pub fn new(session: Rc<Session>, client: TransactionalProducer) -> Rc<Self> {
+        Rc::new(Self { session, client, next_sequences: RefCell::default(), has_late_request: Cell::default() })
     }
 
     /// The producer of the next transaction, after EndTxn has returned `identity`.
     pub fn next(self: Rc<Self>, identity: ProducerIdentity) -> Rc<Self> {
-        if identity == self.identity { self } else { Self::new(self.session.clone(), identity, self.version) }
+        if identity == self.client.identity {
+            return self;
+        }
+        let mut client = self.client.clone();
+        client.identity = identity;
+        Self::new(self.session.clone(), client)
     }
 
     /// In version 1, adds the accounts and the consumer group to the transaction.
     pub async fn add(&self, postings: &[Posting], has_offset: bool) -> Result<(), Failure> {
-        if self.version == TransactionVersion::V2 {
+        if self.client.version == TransactionVersion::V2 {
             return Ok(());
         }
         let accounts: BTreeSet<_> = postings.iter().map(|posting| posting.account).collect();
-        let partitions = accounts.into_iter().map(|account| (self.topic(account), account.partition)).collect();
-        let producer = self.named();
-        let add = move |broker: Broker| async move {
-            broker
-                .transactions()
-                .add_partitions_to_txn(producer, partitions)
-                .await
-                .into_iter()
-                .collect::<ItemResult<()>>()
-        };
-        self.session.send(Target::TransactionCoordinator, add).await?;
+        let partitions: Vec<_> = accounts.into_iter().map(|account| (self.topic(account), account.partition)).collect();
+        let add = async |node| self.client.add_partitions(node, &partitions).await;
+        self.session.retry(Target::TransactionCoordinator, add).await?;
         if has_offset {
-            let (producer, group) = (self.named(), self.session.group());
-            let add =
-                move |broker: Broker| async move { broker.transactions().add_offsets_to_txn(producer, group).await };
-            self.session.send(Target::TransactionCoordinator, add).await?;
+            let add = async |node| self.client.add_group(node, &self.session.group()).await;
+            self.session.retry(Target::TransactionCoordinator, add).await?;
         }
         Ok(())
     }
 
-    /// Sends one batch per posting, all at once.
+    /// Sends one batch per posting, all at once. Each has its own connection, so they may arrive in any order.
     pub async fn produce(&self, postings: &[Posting]) -> Result<(), Failure> {
         try_join_all(postings.iter().map(|posting| self.produce_one(posting))).await.map(drop)
     }
@@ -161,78 +127,45 @@ impl Producer {
         let account = posting.account;
         let sequence = self.next_sequences.borrow().get(&account).copied().unwrap_or(0);
         self.next_sequences.borrow_mut().insert(account, sequence + 1);
-        let mut builder = BatchBuilder::new().producer(self.identity.id, self.identity.epoch, sequence).transactional();
+        let mut builder = self.client.batch_builder(sequence);
         builder.push(TimestampMs(-1), None, Some(&posting.payload())).expect("a small record");
         let records = builder.build().expect("a small batch").into_bytes();
-        let partition = ProducePartition { topic: self.topic(account), partition: account.partition, records };
-        let (id, version) = (self.session.id(), self.version);
-        let produce = move |broker: Broker| async move {
-            let mut results = broker
-                .transactions()
-                .produce_in_txn(id, version, vec![partition], Acks::All { timeout: Duration::from_secs(2) })
-                .await;
-            broker.partitions().confirm(results.remove(0)?).map(drop)
-        };
+        let (client, topic) = (self.client.clone(), self.topic(account).to_owned());
+        let produce = async move |node| client.produce(node, &topic, account.partition, &records).await.map(drop);
         // A copy of an acknowledged batch is harmless in both versions.
         self.repeat_sometimes(Target::Account(account), produce.clone());
-        self.session.send(Target::Account(account), produce).await
+        self.session.retry(Target::Account(account), produce).await
     }
 
     /// Adds the offset of the worker's input to the transaction.
     pub async fn commit_offset(&self, offset: i64) -> Result<(), Failure> {
-        let partition = PartitionOffset {
-            topic: TopicRef::Name(INPUT_TOPIC.to_owned()),
-            partition: self.session.worker as i32,
-            offset: Offset(offset),
-            leader_epoch: None,
-            metadata: String::new(),
-        };
-        let request = OffsetCommits {
-            supports_member_epochs: true,
-            group: self.session.group(),
-            member_id: None,
-            instance_id: None,
-            generation: -1,
-            retention_ms: None,
-            partitions: vec![partition],
-        };
-        let (producer, version) = (self.named(), self.version);
-        let commit = move |broker: Broker| async move {
-            broker.transactions().commit_offsets_in_txn(producer, version, request).await.remove(0)
-        };
+        let (client, group, partition) = (self.client.clone(), self.session.group(), self.session.worker as i32);
+        let commit = async move |node| client.commit_offset(node, &group, INPUT_TOPIC, partition, offset).await;
         self.send_tracked(Target::GroupCoordinator, commit).await
     }
 
     pub async fn end(&self, outcome: TransactionOutcome) -> Result<ProducerIdentity, Failure> {
-        let (producer, version) = (self.named(), self.version);
-        let end = move |broker: Broker| async move { broker.transactions().end_txn(producer, outcome, version).await };
-        self.send_tracked(Target::TransactionCoordinator, end).await
+        let client = self.client.clone();
+        self.send_tracked(Target::TransactionCoordinator, async move |node| client.end(node, outcome).await).await
     }
 
     /// Aborts the transaction as an operator does.
     pub async fn force_abort(&self, account: PartitionKey) -> Result<(), Failure> {
-        let (topic, identity) = (self.topic(account), self.identity);
-        let abort = move |broker: Broker| async move {
-            broker.transactions().abort_txn(topic, account.partition, identity).await
-        };
-        self.session.send(Target::Account(account), abort).await
+        let abort = async |node| self.client.force_abort(node, self.topic(account), account.partition).await;
+        self.session.retry(Target::Account(account), abort).await
     }
 
     /// Sends a request whose late copies matter.
-    async fn send_tracked<T, F>(
+    async fn send_tracked<T>(
         &self,
         target: Target,
-        call: impl FnOnce(Broker) -> F + Clone + 'static,
-    ) -> Result<T, Failure>
-    where
-        T: Send + 'static,
-        F: Future<Output = ItemResult<T>> + Send + 'static,
-    {
-        if self.repeat_sometimes(target, call.clone()) {
+        attempt: impl AsyncFn(usize) -> Result<T, Failure> + Clone + 'static,
+    ) -> Result<T, Failure> {
+        if self.repeat_sometimes(target, attempt.clone()) {
             self.has_late_request.set(true);
         }
         let attempt = async |node| {
-            let result = self.session.clients.cluster.attempt(node, call.clone()).await;
+            let result = attempt(node).await;
             if matches!(result, Err(Failure::Unknown(_))) {
                 self.has_late_request.set(true);
             }
@@ -242,11 +175,11 @@ impl Producer {
     }
 
     /// Returns whether a copy of the request will be sent later.
-    fn repeat_sometimes<T, F>(&self, target: Target, call: impl FnOnce(Broker) -> F + 'static) -> bool
-    where
-        T: Send + 'static,
-        F: Future<Output = ItemResult<T>> + Send + 'static,
-    {
+    fn repeat_sometimes<T>(
+        &self,
+        target: Target,
+        attempt: impl AsyncFn(usize) -> Result<T, Failure> + 'static,
+    ) -> bool {
         let mut random = self.session.random.borrow_mut();
         if !random.one_in(REPEATED_ONE_IN) {
             return false;
@@ -256,18 +189,13 @@ impl Producer {
         let (delay, session) = (random.ms(0..delay_ms_max), self.session.clone());
         spawn_local(async move {
             sleep(delay).await;
-            let node = session.nodes.borrow().get(&target).copied().unwrap_or(0);
             // Nobody waits for the response.
-            let _ = session.clients.cluster.attempt(node, call).await;
+            let _ = attempt(session.node(target)).await;
         });
         true
     }
 
-    fn named(&self) -> TransactionalProducer {
-        TransactionalProducer { id: self.session.id(), identity: self.identity }
-    }
-
-    fn topic(&self, account: PartitionKey) -> TopicRef {
-        TopicRef::Name(self.session.clients.account_topic(account).to_owned())
+    fn topic(&self, account: PartitionKey) -> &str {
+        self.session.clients.account_topic(account)
     }
 }

@@ -1,24 +1,22 @@
 //! The committed readers of the accounts, in both protocols.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use duolog_broker::api::messages::{Consumer, Filter, Pull, Receive};
-use duolog_broker::api::{Fetched, GroupId, TopicRef};
+use duolog_broker::api::{GroupId, TopicRef};
 use duolog_checker::history::PartitionKey;
 use duolog_checker::history::transactions::{Posting, Reader, TransactionEvent};
-use duolog_record::{Record, RecordBatch};
-use duolog_types::{IsolationLevel, Offset};
+use duolog_record::Record;
+use duolog_types::Offset;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep};
 
+use crate::cluster::kafka::Fetched;
 use crate::cluster::{Failure, PAUSE};
 use crate::workload::{Clients, RECOVERY};
 
 const COUNT_MAX: u32 = 16;
 const POLL_MS: u64 = 1_000;
-/// The key of an abort marker: version 0 and type 0.
-const ABORT_KEY: [u8; 4] = [0; 4];
 
 /// A reader of one account.
 struct AccountReader {
@@ -40,16 +38,16 @@ pub async fn read_back(clients: &Clients, account: PartitionKey) {
     let (mut reader, end) = (AccountReader::new(clients, Reader::Final, account), Instant::now() + RECOVERY);
     while Instant::now() < end {
         match reader.fetch().await {
-            Ok(fetched) if reader.position >= fetched.last_stable_offset.0 => {
-                let (last_stable_offset, high_watermark) = (fetched.last_stable_offset.0, fetched.high_watermark.0);
+            Some(fetched) if reader.position >= fetched.last_stable_offset => {
+                let (last_stable_offset, high_watermark) = (fetched.last_stable_offset, fetched.high_watermark);
                 return clients.record_step(|_| TransactionEvent::FinalEnd {
                     account,
                     last_stable_offset,
                     high_watermark,
                 });
             }
-            Ok(_) => {}
-            Err(_) => reader.try_next_node().await,
+            Some(_) => {}
+            None => reader.try_next_node().await,
         }
     }
 }
@@ -63,16 +61,16 @@ impl AccountReader {
         let (account, mut stable) = (self.account, None);
         while self.clients.is_transacting.get() {
             let result = match self.reader {
-                Reader::Pull => self.pull().await,
-                Reader::Pop => self.pop().await,
+                Reader::Pull => self.pull().await.ok(),
+                Reader::Pop => self.pop().await.ok(),
                 Reader::Fetch | Reader::Final => self.fetch().await.map(|fetched| {
-                    let offset = fetched.last_stable_offset.0;
+                    let offset = fetched.last_stable_offset;
                     if stable.replace(offset) != Some(offset) {
                         self.clients.record_step(|time_ms| TransactionEvent::StableOffset { time_ms, account, offset });
                     }
                 }),
             };
-            if result.is_err() {
+            if result.is_none() {
                 self.try_next_node().await;
             }
         }
@@ -83,35 +81,12 @@ impl AccountReader {
         sleep(PAUSE).await;
     }
 
-    /// Fetches once, and skips aborted batches as Kafka's consumers do: from an aborted transaction's first offset to
-    /// its producer's next abort marker.
-    async fn fetch(&mut self) -> Result<Fetched, Failure> {
+    async fn fetch(&mut self) -> Option<Fetched> {
         let (topic, partition) = (self.clients.account_topic(self.account), self.account.partition);
-        let from = self.position;
-        let mut fetched = self
-            .clients
-            .cluster
-            .fetch_batches(self.node, topic, partition, from, None, IsolationLevel::ReadCommitted)
-            .await?;
-        let mut aborting = BTreeSet::new();
-        for bytes in std::mem::take(&mut fetched.records) {
-            let batch = RecordBatch::parse(bytes).expect("a batch that was stored");
-            let (producer_id, end) = (batch.view().producer_id(), batch.end_offset());
-            let started = fetched.aborted.extract_if(.., |aborted| aborted.first_offset < end);
-            aborting.extend(started.map(|aborted| aborted.producer_id));
-            for record in batch.records(1 << 20).expect("a batch that was stored") {
-                let record = record.expect("a record that was stored");
-                if batch.view().is_control() {
-                    if record.key.as_deref() == Some(&ABORT_KEY[..]) {
-                        aborting.remove(&producer_id);
-                    }
-                } else if !aborting.contains(&producer_id) {
-                    self.record(&record);
-                }
-            }
-            self.position = end.0;
-        }
-        Ok(fetched)
+        let fetched = self.clients.cluster.read_committed(self.node, topic, partition, self.position).await.ok()?;
+        fetched.records.iter().for_each(|record| self.record(record));
+        self.position = fetched.end_offset;
+        Some(fetched)
     }
 
     async fn pull(&mut self) -> Result<(), Failure> {

@@ -8,19 +8,20 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use duolog_broker::api::{TopicRef, TransactionPhase};
-use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::transactions::{Posting, TransactionEvent};
 use duolog_record::BatchBuilder;
 use duolog_simulator::Random;
-use duolog_types::{ProducerIdentity, TimestampMs, TransactionError, TransactionOutcome, TransactionVersion};
+use duolog_types::{ProducerIdentity, TimestampMs, TransactionOutcome, TransactionVersion};
 use futures_util::future::try_join;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::DescribeTransactionsRequest;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
 use super::INPUT_TOPIC;
 use super::producer::{Producer, Session, Target};
-use crate::cluster::{Failure, PAUSE};
+use crate::cluster::PAUSE;
+use crate::cluster::kafka::{Failure, check, text};
 use crate::workload::{Clients, Phase, RECOVERY};
 
 /// With at most this many inputs, a partition has fewer than five batches in flight.
@@ -186,13 +187,12 @@ impl Worker {
     /// InitProducerId. Each epoch that starts here chooses its transaction version.
     async fn start_epoch(&mut self) -> Option<Rc<Producer>> {
         let (id, timeout_ms, current) = (self.session.id(), self.timeout.as_millis() as i32, self.identity.take());
-        let init =
-            move |broker: Broker| async move { broker.transactions().init_txn_producer(id, timeout_ms, current).await };
-        let identity = self.session.send(Target::TransactionCoordinator, init).await.ok()?;
-        self.identity = Some(identity);
+        let init = async |node| self.session.clients.cluster.init_transactions(node, &id, timeout_ms, current).await;
+        let mut client = self.session.retry(Target::TransactionCoordinator, init).await.ok()?;
+        self.identity = Some(client.identity);
         // Version 2 rarely needs a new InitProducerId, so its producers live longer.
-        let version = if self.random.one_in(3) { TransactionVersion::V2 } else { TransactionVersion::V1 };
-        Some(Producer::new(self.session.clone(), identity, version))
+        client.version = if self.random.one_in(3) { TransactionVersion::V2 } else { TransactionVersion::V1 };
+        Some(Producer::new(self.session.clone(), client))
     }
 
     /// The next inputs after the committed offset. If there are none, it produces some for later.
@@ -208,7 +208,7 @@ impl Worker {
             }
             let records = builder.build().expect("a small batch").into_bytes();
             // An input is identified by its offset, so a duplicate is just another input.
-            let produce = async |node| cluster.produce_to(node, INPUT_TOPIC, partition, records.clone()).await;
+            let produce = async |node| cluster.produce(node, INPUT_TOPIC, partition, records.clone()).await;
             self.session.retry(Target::Input, produce).await.ok()?;
         }
         Some(start..start + available.min(1 + self.random.below(INPUTS_MAX)) as i64)
@@ -216,24 +216,22 @@ impl Worker {
 
     /// The stable committed offset, or 0 if there is none. `None` if the query failed.
     async fn committed_offset(&self) -> Option<i64> {
-        let requested = vec![(TopicRef::Name(INPUT_TOPIC.to_owned()), self.session.worker as i32)];
-        let group = self.session.group();
-        let fetch = move |broker: Broker| async move {
-            let found = broker.groups().fetch_offsets(group, Some(requested)).await?.remove(0);
-            // This error is retried at the same node.
-            if found.is_unstable { Err(TransactionError::Concurrent.into()) } else { Ok(found.committed) }
-        };
-        let committed = self.session.send(Target::GroupCoordinator, fetch).await.ok()?;
-        Some(committed.map_or(0, |committed| committed.offset.0))
+        let (cluster, group, partitions) =
+            (&self.session.clients.cluster, self.session.group(), [self.session.worker as i32]);
+        let fetch = async |node| cluster.committed_offsets(node, &group, INPUT_TOPIC, &partitions).await;
+        Some(self.session.retry(Target::GroupCoordinator, fetch).await.ok()?[0].unwrap_or(0))
     }
 
     /// Whether the coordinator has completed the last transaction.
     async fn has_ended(&self) -> bool {
-        let id = self.session.id();
-        let describe = move |broker: Broker| async move { broker.transactions().describe_txn(id).await };
-        match self.session.send(Target::TransactionCoordinator, describe).await {
-            Ok(view) => matches!(view.phase, TransactionPhase::Empty | TransactionPhase::Complete(_)),
-            Err(failure) => matches!(failure, Failure::Final(BrokerError::Transaction(TransactionError::NotFound))),
+        let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![text(&self.session.id())]);
+        let describe = async |node| {
+            let found = self.session.clients.cluster.call(node, 0, &request).await?.transaction_states.remove(0);
+            check(found.error_code).map(|()| found.transaction_state)
+        };
+        match self.session.retry(Target::TransactionCoordinator, describe).await {
+            Ok(state) => matches!(state.as_str(), "Empty" | "CompleteCommit" | "CompleteAbort"),
+            Err(failure) => failure == Failure::Final(ResponseError::TransactionalIdNotFound),
         }
     }
 }

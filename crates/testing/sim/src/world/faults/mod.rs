@@ -39,6 +39,8 @@ pub enum Ending {
     OwnDisk(u32),
     /// Delivers the held data.
     Held(Vec<(u32, u32)>),
+    /// Cuts off a leader that has only been deaf so far.
+    Deaf(u32),
     /// Stops dropping data.
     Lossy(Vec<(u32, u32)>),
     /// Connections that lost data have timed out by now.
@@ -65,7 +67,7 @@ impl World {
         }
         self.round += 1;
         let node = self.some_node();
-        match self.random.below(126) {
+        match self.random.below(140) {
             0..18 => self.kill(node),
             18..30 => self.lose_power(node),
             30..36 => self.lose_witness(),
@@ -83,10 +85,12 @@ impl World {
             100..110 => self.change_members(),
             110..118 => self.pause(node),
             118..122 => self.corrupt_state(node),
+            122..136 => self.depose(),
             _ => self.drain(node),
         }
         self.disturb_cleaner();
         self.disturb_bucket();
+        self.disturb_clients();
         self.move_clock();
     }
 
@@ -108,6 +112,7 @@ impl World {
                 Ending::Resume(node) => self.resume(node),
                 Ending::OwnDisk(node) => self.own_disk(node),
                 Ending::Held(directions) => self.release(&directions),
+                Ending::Deaf(leader) => self.isolate(leader),
                 Ending::Lossy(directions) => self.repair(directions),
                 Ending::Stale(directions) => self.trust(&directions),
                 Ending::Delayed(a, b) => self.undelay(a, b),
@@ -134,11 +139,12 @@ impl World {
     pub fn heal(&mut self) {
         self.has_faults = false;
         let now = self.sim.elapsed();
-        self.endings.retain(|(_, ending)| !matches!(ending, Ending::Pair { .. }));
+        self.endings.retain(|(_, ending)| !matches!(ending, Ending::Pair { .. } | Ending::Deaf(_)));
         for (until, _) in &mut self.endings {
             *until = now;
         }
         self.clients.cluster.bucket().mishap_one_in = None;
+        self.clients.cluster.links.state().fault_one_in = None;
         self.clients.is_healed.set(true);
         self.calm_disks();
         self.calm_clocks();

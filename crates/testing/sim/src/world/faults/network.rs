@@ -2,12 +2,19 @@
 
 use std::time::Duration;
 
+use duolog_types::BrokerGroupId;
+
 use super::{Ending, World};
 
 /// A one-way delay at which a link counts as cut, because a round trip may outlast a lease.
 const DELAY_MS: std::ops::Range<u64> = 40..300;
 /// The time after a lossy fault until affected connections have timed out. The timeout is seven seconds.
 const STALE: Duration = Duration::from_millis(8_000);
+
+/// Shorter than a lease.
+const DEAF_MS: std::ops::Range<u64> = 20..180;
+/// Longer than an election, and shorter than the timeout of a write.
+const ISOLATED_MS: std::ops::Range<u64> = 900..1_700;
 
 /// The shape of a network partition.
 #[derive(Debug, Clone, Copy)]
@@ -64,27 +71,56 @@ impl World {
 
     /// Starts a cut that holds or drops data, unless one is active.
     pub(super) fn cut(&mut self) {
-        if self.is_active(|ending| matches!(ending, Ending::Held(_) | Ending::Lossy(_))) {
+        if self.is_cut() {
             return;
         }
         let cut = self.some_cut();
-        let directions = self.directions(cut);
         let time = self.random.ms(100..5_000);
         if self.random.one_in(3) {
             self.count("fault: lossy cut");
-            self.lose_sent(cut, directions, time);
+            self.lose_sent(cut, time);
         } else {
             self.count("fault: cut");
-            self.log_fault(&format!("holding traffic: {cut:?} for {time:?}"));
-            for (from, to) in &directions {
-                self.links.hold(*from, *to);
-                self.reach.cut(*from, *to);
-            }
-            self.end_after(time, Ending::Held(directions));
+            self.hold(cut, time);
         }
     }
 
-    fn lose_sent(&mut self, cut: Cut, directions: Vec<(u32, u32)>, time: Duration) {
+    pub(super) fn is_cut(&self) -> bool {
+        self.is_active(|ending| matches!(ending, Ending::Held(_) | Ending::Lossy(_)))
+    }
+
+    /// Ends a leader's term while its clients wait. Its successor has some of their writes, and lacks others.
+    ///
+    /// ```text
+    ///   ── deaf: replicates, but gets no response ──┬── isolated: the lease ends ──┬── learns the new term ──▶
+    /// ```
+    pub(super) fn depose(&mut self) {
+        let group = BrokerGroupId(self.random.within(1..self.group_count().into()) as u32);
+        let leader = self.present().into_iter().find(|node| self.node(*node).leads(group));
+        let Some(leader) = leader.filter(|_| !self.is_cut()) else { return };
+        self.count("fault: deposed leader");
+        let time = self.random.ms(DEAF_MS);
+        self.hold(Cut::Deaf(leader), time);
+        self.end_after(time, Ending::Deaf(leader));
+    }
+
+    pub(super) fn isolate(&mut self, leader: u32) {
+        let time = self.random.ms(ISOLATED_MS);
+        self.hold(Cut::Node(leader), time);
+    }
+
+    fn hold(&mut self, cut: Cut, time: Duration) {
+        self.log_fault(&format!("holding traffic: {cut:?} for {time:?}"));
+        let directions = self.directions(cut);
+        for (from, to) in &directions {
+            self.links.hold(*from, *to);
+            self.reach.cut(*from, *to);
+        }
+        self.end_after(time, Ending::Held(directions));
+    }
+
+    fn lose_sent(&mut self, cut: Cut, time: Duration) {
+        let directions = self.directions(cut);
         self.log_fault(&format!("dropping traffic: {cut:?} for {time:?}"));
         for (from, to) in &directions {
             self.links.set_dropping(*from, *to, true);
@@ -95,8 +131,7 @@ impl World {
 
     /// Drops the data sent to a node for a while.
     pub(super) fn make_deaf(&mut self, node: u32, time: Duration) {
-        let cut = Cut::Deaf(node);
-        self.lose_sent(cut, self.directions(cut), time);
+        self.lose_sent(Cut::Deaf(node), time);
     }
 
     pub(super) fn release(&mut self, directions: &[(u32, u32)]) {
@@ -131,6 +166,15 @@ impl World {
                 self.count("fault: reset");
             }
         }
+    }
+
+    /// Sets the rate of faults on the clients' connections until the next round.
+    pub(super) fn disturb_clients(&mut self) {
+        let fault_one_in = self.random.one_in(2).then(|| 32 << self.random.below(5));
+        if let Some(writes) = fault_one_in {
+            self.log_fault(&format!("one in {writes} writes of clients starts a fault"));
+        }
+        self.clients.cluster.links.state().fault_one_in = fault_one_in;
     }
 
     /// Adds latency to one link.

@@ -25,12 +25,11 @@ const FLUSH_MS: std::ops::Range<u64> = 100..300;
 impl World {
     /// Starts the scenario if the group has three replicas, all nodes are up and no link is cut.
     pub(super) fn lose_witness(&mut self) {
-        let is_cut = self.is_active(|ending| matches!(ending, Ending::Held(_) | Ending::Lossy(_)));
         // Skip the system group, which acknowledges nothing before the commit.
         let group = BrokerGroupId(1 + self.random.below(u64::from(self.group_count()) - 1) as u32);
         let nodes = &self.clients.cluster.nodes;
         let Some(leader) = nodes.iter().find(|node| node.leads(group)).map(|node| node.id) else { return };
-        if is_cut || !self.may_lose_power() {
+        if self.is_cut() || !self.may_lose_power() {
             return;
         }
         let mut others = self.present();

@@ -1,0 +1,161 @@
+//! A pipelined Kafka connection. It checks that the responses are complete and in request order.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes};
+use duolog_net::{Network, Socket};
+use duolog_simulator::host;
+use kafka_protocol::messages::{RequestHeader, ResponseHeader};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::failure::Failure;
+use crate::front_ends::KAFKA_PORT;
+
+/// A client disconnects if a response does not arrive in this time.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A connection to one node. It closes when its last handle and its last pending response are dropped.
+#[derive(Clone)]
+pub struct Connection {
+    requests: mpsc::UnboundedSender<Queued>,
+    close: CancellationToken,
+}
+
+/// A request that has not been written.
+struct Queued {
+    header: RequestHeader,
+    header_version: i16,
+    body: Vec<u8>,
+    pending: Pending,
+}
+
+/// The receiver of a response.
+struct Pending {
+    header_version: i16,
+    body: oneshot::Sender<Result<Bytes, Failure>>,
+}
+
+impl Connection {
+    /// Starts to connect. Requests may be sent at once.
+    pub fn open(network: Network, node_id: u32) -> Self {
+        let ((requests, mut queued), close) = (mpsc::unbounded_channel(), CancellationToken::new());
+        let closed = close.clone();
+        tokio::spawn(async move {
+            closed.run_until_cancelled(run(&network, node_id, &mut queued)).await;
+            queued.close();
+            while let Ok(unsent) = queued.try_recv() {
+                unsent.reject();
+            }
+        });
+        Self { requests, close }
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.requests.is_closed() || self.close.is_cancelled()
+    }
+
+    /// Queues a request at once, so requests are written in the order of the calls.
+    pub fn call<R: Request>(
+        &self,
+        version: i16,
+        request: &R,
+    ) -> impl Future<Output = Result<R::Response, Failure>> + use<R> {
+        let response = self.call_encoded::<R>(version, encode(request, version));
+        async move { Ok(decode(response.await?, version)) }
+    }
+
+    /// Like [`Self::call`], with the bodies of the request and the response.
+    pub fn call_encoded<R: Request>(
+        &self,
+        version: i16,
+        body: Vec<u8>,
+    ) -> impl Future<Output = Result<Bytes, Failure>> + use<R> {
+        let header = RequestHeader::default()
+            .with_request_api_key(R::KEY)
+            .with_request_api_version(version)
+            .with_client_id(Some(StrBytes::from_static_str("sim")));
+        let (sender, response) = oneshot::channel();
+        let pending = Pending { header_version: R::Response::header_version(version), body: sender };
+        if let Err(unsent) =
+            self.requests.send(Queued { header, header_version: R::header_version(version), body, pending })
+        {
+            unsent.0.reject();
+        }
+        self.clone().receive(response)
+    }
+
+    async fn receive(self, response: oneshot::Receiver<Result<Bytes, Failure>>) -> Result<Bytes, Failure> {
+        let Ok(received) = timeout(REQUEST_TIMEOUT, response).await else {
+            self.close.cancel();
+            return Err(Failure::Unknown("the request timed out".to_owned()));
+        };
+        received.unwrap_or_else(|_| Err(Failure::Unknown("the connection was lost".to_owned())))
+    }
+}
+
+impl Queued {
+    fn reject(self) {
+        // The caller may have stopped waiting.
+        let _ = self.pending.body.send(Err(Failure::Rejected));
+    }
+}
+
+pub fn encode(request: &impl Encodable, version: i16) -> Vec<u8> {
+    let mut body = Vec::new();
+    request.encode(&mut body, version).expect("a request has only the fields of its version");
+    body
+}
+
+pub fn decode<M: Decodable>(mut body: Bytes, version: i16) -> M {
+    let response = M::decode(&mut body, version).expect("a node writes valid responses");
+    assert!(body.is_empty(), "a response has {} bytes after its end", body.len());
+    response
+}
+
+async fn run(network: &Network, node_id: u32, queued: &mut mpsc::UnboundedReceiver<Queued>) -> io::Result<()> {
+    let socket = network.connect(&host(node_id), KAFKA_PORT).await?;
+    let ((input, output), (written, in_flight)) = (tokio::io::split(socket), mpsc::unbounded_channel());
+    tokio::select! {
+        biased;
+        ended = read_responses(input, in_flight) => ended,
+        ended = write_requests(output, queued, written) => ended,
+    }
+}
+
+async fn write_requests(
+    mut output: WriteHalf<Socket>,
+    queued: &mut mpsc::UnboundedReceiver<Queued>,
+    written: mpsc::UnboundedSender<Pending>,
+) -> io::Result<()> {
+    for correlation_id in 0.. {
+        let Some(Queued { header, header_version, body, pending }) = queued.recv().await else { break };
+        let (header, mut frame) = (encode(&header.with_correlation_id(correlation_id), header_version), Vec::new());
+        frame.put_u32((header.len() + body.len()) as u32);
+        frame.put_slice(&header);
+        frame.put_slice(&body);
+        written.send(pending).expect("the reader lives as long as the writer");
+        output.write_all(&frame).await?;
+    }
+    Ok(())
+}
+
+async fn read_responses(
+    mut input: ReadHalf<Socket>,
+    mut in_flight: mpsc::UnboundedReceiver<Pending>,
+) -> io::Result<()> {
+    for correlation_id in 0.. {
+        let mut frame = vec![0; input.read_u32().await? as usize];
+        input.read_exact(&mut frame).await?;
+        let (pending, mut frame) = (in_flight.try_recv().expect("each response has a request"), Bytes::from(frame));
+        let header = ResponseHeader::decode(&mut frame, pending.header_version).expect("a node writes valid headers");
+        assert_eq!(header.correlation_id, correlation_id, "responses must be in request order");
+        // The caller may have stopped waiting.
+        let _ = pending.body.send(Ok(frame));
+    }
+    Ok(())
+}
