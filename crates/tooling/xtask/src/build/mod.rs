@@ -27,9 +27,6 @@ pub const RELEASE_PACKAGES: [&str; 3] = ["--package=duolog-server", "--package=d
 /// Adds the cloud back ends of the bucket, which the quick build lacks.
 /// `duolog-server/cloud` would select the feature of the dev-dependency that the server has on itself.
 pub const WITH_CLOUD: &str = "--features=cloud";
-pub const SIM: &str = "duolog-sim";
-/// Unoptimized seeds take longer than the optimization. A separate profile would compile the macros and build scripts again.
-const SIM_OPTIONS: [&str; 2] = ["--config=profile.dev.opt-level=1", "--config=profile.dev.debug-assertions=false"];
 
 /// The checkout that `cargo xtask` runs in. The binary may have been built in another one.
 pub fn root() -> PathBuf {
@@ -172,8 +169,7 @@ pub fn compile(name: &str, profile: Profile) -> Result<PathBuf> {
         Profile::Release => ("release", &RELEASE_PACKAGES),
         Profile::Dist => ("dist", &RELEASE_PACKAGES),
     };
-    let sim_options: &[&str] = if name == SIM { &SIM_OPTIONS } else { &[] };
-    cargo(&[&["build", "--profile", profile_name, "--bin", name], packages, sim_options].concat())?;
+    cargo(&[&["build", "--profile", profile_name, "--bin", name], packages].concat())?;
     Ok(profile.dir().join(name))
 }
 

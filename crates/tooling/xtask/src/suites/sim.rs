@@ -7,6 +7,10 @@ use clap::Args;
 
 use crate::build::{self, ProfileArgs};
 
+const SIM: &str = "duolog-sim";
+/// Many unoptimized seeds take longer than the optimization. A separate profile would compile the macros and build scripts again.
+const OPTIMIZED: [&str; 2] = ["--config=profile.dev.opt-level=1", "--config=profile.dev.debug-assertions=false"];
+
 #[derive(Args)]
 pub struct Options {
     /// The number of seeds. Default: 100, or 1 with `--seed`.
@@ -18,6 +22,9 @@ pub struct Options {
     /// Run the regression seeds first, each with every `--profile`.
     #[arg(long)]
     known: bool,
+    /// Use the build of `test`, which needs no further compilation. A seed then takes several times as long.
+    #[arg(long, conflicts_with = "release")]
+    quick: bool,
     #[command(flatten)]
     build: ProfileArgs,
     /// More options of the simulation, after `--`; see `cargo xtask sim -- --help`.
@@ -26,7 +33,14 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> Result<()> {
-    let runner = build::binary(build::SIM, options.build.profile())?;
+    let profile: &[&str] = match (options.build.release, options.quick) {
+        (true, _) => &["--release"],
+        (false, true) => &[],
+        (false, false) => &OPTIMIZED,
+    };
+    build::prepare()?;
+    build::cargo(&[&["build", "--workspace", "--bin", SIM], profile].concat())?;
+    let runner = options.build.profile().dir().join(SIM);
     let mut command = Command::new(&runner);
     command.args(options.seeds.map(|seeds| format!("--seeds={seeds}")));
     command.args(options.known.then_some("--known"));
