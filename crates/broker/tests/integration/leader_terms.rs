@@ -1,5 +1,6 @@
 //! The tasks and the state of a leader exist only during its term.
 
+use duolog_simulator::scenario;
 use duolog_test_broker::{DATA_GROUP, TestNode, batch, until};
 use duolog_types::BrokerGroupId;
 
@@ -35,7 +36,7 @@ fn transfer(nodes: &[TestNode]) -> &TestNode {
     successor().unwrap()
 }
 
-#[test]
+#[scenario]
 fn only_the_leader_of_a_data_group_runs_leader_tasks() {
     let nodes: [TestNode; 3] = TestNode::cluster(&|_, _| {});
     nodes[0].create_topic("t", 1, &[]);
@@ -50,7 +51,7 @@ fn only_the_leader_of_a_data_group_runs_leader_tasks() {
     until("the former leader runs none", || count(&nodes[0], DATA_GROUP) == 0);
 }
 
-#[test]
+#[scenario]
 fn a_former_leader_keeps_no_queues() {
     let nodes: [TestNode; 3] = TestNode::cluster(&|_, _| {});
     let first = &nodes[0];

@@ -264,6 +264,8 @@ fn node_with_full_disk_rejects_snapshot() {
     let (mut nodes, _) = nodes_that_need_a_snapshot(settings, [2, 1]);
     nodes.space(3).set_free_bytes(Some(8 << 10));
     nodes.start_node(3);
+    // The sender remembers its last refused connection for 50 ms.
+    pass(Duration::from_millis(50));
     let receiver = nodes.group(3);
     let sent = nodes.runtime.block_on(testing::send_snapshot(nodes.node(1), GROUP, NodeId(3)));
     assert_eq!(sent, Err("the receiver's disk has too little free space for the snapshot".to_owned()));

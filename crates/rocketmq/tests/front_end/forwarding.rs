@@ -185,7 +185,7 @@ async fn request_without_leader_ends_before_deadline() {
     let started_at = Instant::now();
     let recalled = client.recall_message(RecallMessageRequest { topic: resource("t"), recall_handle }).await;
     assert_eq!(code(&recalled.unwrap().into_inner().status), Code::HaNotAvailable);
-    assert!((300..=600).contains(&started_at.elapsed().as_millis()), "{:?}", started_at.elapsed());
+    assert_elapsed(started_at, Duration::from_millis(600));
 }
 
 #[scenario]
@@ -203,11 +203,11 @@ async fn request_for_known_topic_without_leader_is_retried_until_deadline() {
     let mut client = follower.client("c@1").await;
     let started_at = Instant::now();
     assert_eq!(send(&mut client, vec![message("t", "01A", 0)]).await, [Code::HaNotAvailable]);
-    let send_time = started_at.elapsed();
+    assert_elapsed(started_at, Duration::from_millis(600));
+    let started_at = Instant::now();
     assert_eq!(receive(&mut client, "t", -1, "node-0").await.0, Code::HaNotAvailable);
-    for time in [send_time, started_at.elapsed() - send_time] {
-        assert!((300..=600).contains(&time.as_millis()), "{time:?}");
-    }
+    // The wait of the poll comes on top.
+    assert_elapsed(started_at, Duration::from_millis(600 + 100));
     assert_eq!(follower.metrics.forwarded(), 0);
 }
 

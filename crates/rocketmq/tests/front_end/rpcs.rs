@@ -9,7 +9,7 @@ use crate::support::{
 use duolog_broker::api::GroupId;
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::*;
-use duolog_simulator::{assert_elapsed, scenario};
+use duolog_simulator::{Executor, assert_elapsed, scenario};
 use duolog_test_broker::{TIMEOUT, batch, eventually, topic_ref};
 use duolog_types::{Offset, TopicPartition, partition_of_key};
 use tonic::IntoRequest;
@@ -301,10 +301,13 @@ async fn ack_is_confirmed_before_response() {
     leader.broker.disk.hold_flushes();
     let sending = tokio::spawn(async move { send(&mut client, vec![message("t", "01B", 0)]).await });
     eventually("the send waits for its flush", || leader.requests("SendMessage") == 2).await;
-    // The front end pauses until the next await. Meanwhile the broker acknowledges the message, and its term ends.
+    // While the front end is paused, the broker acknowledges the message, and its term ends.
+    let front_end = Executor::of_test();
+    front_end.process().pause();
     leader.broker.disk.release_flushes();
     leader.broker.produce("t", 0, batch("acknowledged after the message"));
     step_down(&leader.broker);
+    front_end.process().resume();
     assert_eq!(code(&sending.await.unwrap().status), Code::MasterPersistenceTimeout);
     assert_eq!(leader.metric("sent_messages_total"), Some(2), "the broker acknowledged both messages");
 }

@@ -1,4 +1,4 @@
-//! Many messages in flight: `DUOLOG_IN_FLIGHT=10000000 cargo xtask test --test pop -- in_flight --nocapture` tries ten million.
+//! Many messages in flight: `DUOLOG_IN_FLIGHT=10000000 cargo xtask test -p broker in_flight --nocapture` tries ten million.
 
 use std::fs;
 use std::time::Instant;

@@ -81,6 +81,7 @@ fn resolve(name: &str) -> io::Result<Option<u32>> {
     let host = match name.parse::<Ipv4Addr>() {
         Ok(address) if address.is_loopback() => return Ok(None),
         Ok(address) => address.to_bits().checked_sub(FIRST_ADDRESS.to_bits()),
+        Err(_) if name == "localhost" => return Ok(None),
         Err(_) => node_of_host(name),
     };
     host.map(Some).ok_or_else(|| io::Error::other(format!("there is no host {name}")))
