@@ -18,7 +18,10 @@ const EAGER: [(&str, &str); 3] =
     [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1"), ("retention.ms", "-1")];
 
 fn node_with(configs: &[(&str, &str)]) -> Node {
-    let node = Node::start_with(|settings, _| settings.retention_check_interval = Duration::from_millis(20));
+    let node = Node::start_with(|settings, _| {
+        settings.retention_check_interval = Duration::from_millis(100);
+        settings.compaction_check_interval = Duration::from_millis(100);
+    });
     node.create_topic_of("t", 1, configs);
     node
 }

@@ -60,7 +60,7 @@ fn start(cache_bytes: usize, message_type: &str) -> (Node, Arc<GatedStore>) {
     let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(GatedStore { inner: directory_bucket(dir.path()), gate: RwLock::default(), dir });
     let node = Node::start_with(|settings, options| {
-        (settings.retention_check_interval, settings.bucket_cache_bytes) = (Duration::from_millis(20), cache_bytes);
+        (settings.retention_check_interval, settings.bucket_cache_bytes) = (Duration::from_millis(100), cache_bytes);
         (options.broker_groups, options.bucket) = (2, Some(Bucket::new("test://".to_owned(), store.clone())));
     });
     node.create_topic("t", &[("retention.ms", "-1"), ("message.type", message_type)]);

@@ -18,7 +18,7 @@ const FOREVER: (&str, &str) = ("retention.ms", "-1");
 const NOTHING_LOCAL: (&str, &str) = ("local.retention.bytes", "0");
 
 fn start() -> TestNode {
-    TestNode::start_with(&|settings, _| settings.retention_check_interval = Duration::from_millis(20))
+    TestNode::start_with(&|settings, _| settings.retention_check_interval = Duration::from_millis(100))
 }
 
 fn alter(node: &TestNode, configs: &[(&str, &str)], validate_only: bool) -> Result<(), BrokerError> {
@@ -127,7 +127,7 @@ fn retention_and_disabling_delete_records_that_are_only_in_the_bucket() {
 
 #[scenario]
 fn a_new_leader_continues_at_the_remote_end() {
-    let nodes = TestNode::cluster::<3>(&|settings, _| settings.retention_check_interval = Duration::from_millis(20));
+    let nodes = TestNode::cluster::<3>(&|settings, _| settings.retention_check_interval = Duration::from_millis(100));
     nodes[0].create_topic("t", 1, &[ENABLE, FOREVER, NOTHING_LOCAL]);
     nodes[0].produce("t", 0, batch("first"));
     range_when(&nodes[0], "t", 0, |range| range.local_start == 1);

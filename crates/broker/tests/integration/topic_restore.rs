@@ -86,7 +86,7 @@ fn key_of_pack(node: &TestNode, summary: &BackupSummary) -> String {
 
 #[scenario]
 fn a_compacted_topic_keeps_its_records_and_configs_and_closes_its_gaps() {
-    let node = TestNode::start_with(&|settings, _| settings.compaction_check_interval = Duration::from_millis(20));
+    let node = TestNode::start_with(&|settings, _| settings.compaction_check_interval = Duration::from_millis(100));
     let configs = [
         ("cleanup.policy", "compact"),
         ("duolog.deletion.protection", "true"),
@@ -114,7 +114,7 @@ fn a_compacted_topic_keeps_its_records_and_configs_and_closes_its_gaps() {
 
 #[scenario]
 fn tiered_and_local_records_are_joined_from_the_log_start() {
-    let node = TestNode::start_with(&|settings, _| settings.retention_check_interval = Duration::from_millis(20));
+    let node = TestNode::start_with(&|settings, _| settings.retention_check_interval = Duration::from_millis(100));
     node.create_topic("t", 1, &[("retention.ms", "-1")]);
     node.produce("t", 0, keyed(&[("k", Some("deleted")), ("k", Some("tiered"))], ("h", 0)));
     node.produce("t", 0, batch("in both"));
@@ -129,7 +129,7 @@ fn tiered_and_local_records_are_joined_from_the_log_start() {
 
 #[scenario]
 fn an_accepted_loss_restores_every_record_that_has_a_copy_and_lists_the_others() {
-    let node = TestNode::start_with(&|settings, _| settings.retention_check_interval = Duration::from_millis(20));
+    let node = TestNode::start_with(&|settings, _| settings.retention_check_interval = Duration::from_millis(100));
     node.create_topic("t", 1, &[("retention.ms", "-1")]);
     // The runs hold the offsets 0 to 1, 2, and 3 to 4. The pack holds 4 to 5.
     for (values, local_bytes, local_start) in [(&["0", "1"][..], 0, 2), (&["2"], 0, 3), (&["3", "4"], 1, 4)] {

@@ -165,7 +165,7 @@ pub(crate) async fn start(
     tasks.spawn("liveness-probe", None, reports::run(shared.clone()));
     tasks.spawn("replicas", None, Arc::new(Replicas { shared: shared.clone(), opener, list, epoch }).run());
     tasks.spawn("clock-monitor", None, clock_monitor::run(shared.clone(), saved_time));
-    tasks.spawn("bootstrap", None, bootstrap::run(shared.clone()));
+    tasks.spawn("bootstrap", None, bootstrap::run(shared.clone(), hooks.skip_founding_delay));
     tasks.spawn("announcement", None, addresses::announce(shared.clone()));
     tasks.spawn("address-updater", None, addresses::update_members(shared.clone()));
     tasks.spawn("removal-watcher", None, decommission::watch(shared.clone()));

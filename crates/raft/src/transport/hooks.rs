@@ -17,6 +17,8 @@ pub struct Hooks {
     pub configure: Option<fn(&mut Config)>,
     /// Skips the validation of openraft's configuration.
     pub skip_config_check: bool,
+    /// Founds a cluster without waiting for an earlier one that knows this node.
+    pub skip_founding_delay: bool,
     /// Called during state recovery, after the logs are compared and before the state is copied.
     pub before_copy: Option<Arc<dyn Fn() + Send + Sync>>,
     /// Overrides the maximum lag, in bytes, of a voter that holds back the purge mark.

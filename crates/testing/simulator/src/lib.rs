@@ -31,5 +31,5 @@ pub use log_driver::{DiskOperation, DiskTiming};
 pub use network::{CLIENT_HOST, Links, Sent, host, node_of_host};
 pub use process::{Process, TICK};
 pub use random::Random;
-pub use scenario::{assert_elapsed, is_virtual, links, network, pass, run_scenario};
+pub use scenario::{assert_elapsed, is_virtual, links, network, pass, poll_interval, run_scenario};
 pub use sim::{Result, Sim};

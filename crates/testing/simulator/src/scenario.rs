@@ -89,6 +89,11 @@ pub fn pass(time: Duration) {
     }
 }
 
+/// The pause before the next poll of a condition that has been awaited since `start`. It grows, because polls cost CPU time.
+pub fn poll_interval(start: Instant) -> Duration {
+    (start.elapsed() / 16).max(TICK)
+}
+
 /// Asserts that `expected` has passed since `start`, and beyond that only the few steps of one request.
 #[track_caller]
 pub fn assert_elapsed(start: Instant, expected: Duration) {

@@ -14,6 +14,7 @@ mod topology;
 
 use std::time::{Duration, Instant};
 
+use duolog_simulator::{pass, poll_interval};
 use duolog_types::BrokerGroupId;
 
 pub use config::{cluster_options, settings};
@@ -29,14 +30,13 @@ pub const DATA_GROUP: BrokerGroupId = BrokerGroupId(1);
 
 /// The time after which a wait counts as a hang.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Blocks until `condition` holds.
 pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let started_at = Instant::now();
     while !condition() {
         assert!(started_at.elapsed() < TIMEOUT, "timed out waiting until: {what}");
-        duolog_simulator::pass(POLL_INTERVAL);
+        pass(poll_interval(started_at));
     }
 }
 
@@ -45,6 +45,6 @@ pub async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let started_at = Instant::now();
     while !condition() {
         assert!(started_at.elapsed() < TIMEOUT, "timed out waiting until: {what}");
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(poll_interval(started_at)).await;
     }
 }

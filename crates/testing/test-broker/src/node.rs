@@ -158,7 +158,7 @@ pub fn start_broker(settings: Settings, options: ClusterOptions) -> (Broker, Exe
     let host = next_host();
     let runtime = Executor::start(host);
     let broker = if is_virtual() {
-        let hooks = Hooks { network: links().network(host), ..Hooks::default() };
+        let hooks = Hooks { network: links().network(host), skip_founding_delay: true, ..Hooks::default() };
         runtime.block_on(Broker::start_here(settings, options, hooks))
     } else {
         Broker::start(settings, options, runtime.handle())

@@ -2,9 +2,10 @@
 
 use duolog_broker::Broker;
 use duolog_broker::api::{ConfigChange, ConfigEdit, EpochCheck, OffsetQuery};
+use duolog_simulator::poll_interval;
 use tokio::time::{Instant, sleep};
 
-use crate::{POLL_INTERVAL, TIMEOUT, topic_ref};
+use crate::{TIMEOUT, topic_ref};
 
 /// Tiers a topic down to `local_bytes`, until the local start of partition 0 reaches `offset`. Later records stay local.
 pub async fn tier(leader: &Broker, topic: &str, local_bytes: usize, offset: i64) {
@@ -14,7 +15,7 @@ pub async fn tier(leader: &Broker, topic: &str, local_bytes: usize, offset: i64)
     let started_at = Instant::now();
     while !find().await.is_ok_and(|found| found.offset.0 >= offset) {
         assert!(started_at.elapsed() < TIMEOUT, "the local start did not reach {offset}");
-        sleep(POLL_INTERVAL).await;
+        sleep(poll_interval(started_at.into())).await;
     }
     keep_local(leader, topic, "-2").await;
 }

@@ -3,9 +3,10 @@
 use std::time::Instant;
 
 use duolog_cluster::admin::{ChangeTopology, TopologyChange, TransferToPreferred};
+use duolog_simulator::{pass, poll_interval};
 use duolog_types::{BrokerGroupId, NodeId};
 
-use crate::{POLL_INTERVAL, TIMEOUT, TestNode, until};
+use crate::{TIMEOUT, TestNode, until};
 
 impl TestNode {
     /// Makes a change, and waits until this node has applied it. Its moves may still be in progress.
@@ -55,7 +56,7 @@ pub fn wait_for_rest(nodes: &[TestNode]) {
                 "broker group {group} has the leaders {:?}: {transfer:?}",
                 leaders()
             );
-            duolog_simulator::pass(POLL_INTERVAL);
+            pass(poll_interval(started_at));
         }
     }
     nodes.iter().for_each(TestNode::wait_until_serving);

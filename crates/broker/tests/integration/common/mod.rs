@@ -54,13 +54,8 @@ impl Node {
     /// Starts a node whose broker `start` creates from the default settings.
     pub fn start_by(start: impl FnOnce(Settings, ClusterOptions) -> (Broker, Executor)) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let settings = Settings {
-            num_partitions: 1,
-            auto_create_topics: false,
-            compaction_check_interval: Duration::from_millis(20),
-            authorization_enabled: true,
-            ..settings()
-        };
+        let settings =
+            Settings { num_partitions: 1, auto_create_topics: false, authorization_enabled: true, ..settings() };
         let options = ClusterOptions { broker_groups: 3, ..cluster_options(dir.path()) };
         let (broker, runtime) = start(settings, options);
         until("the node is ready", || broker.is_ready());

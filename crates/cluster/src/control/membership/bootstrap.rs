@@ -36,8 +36,8 @@ const LOCAL_FOUNDING_DELAY: Duration = Duration::from_secs(1);
 type Replies = BTreeMap<Address, Result<proto::ProbeReply, String>>;
 
 /// Runs until this node's replica of the system group has a vote or an entry.
-pub(crate) async fn run(shared: Arc<Shared>) {
-    let (started, mut last_reason) = (Instant::now(), String::new());
+pub(crate) async fn run(shared: Arc<Shared>, skip_founding_delay: bool) {
+    let (started, mut last_reason) = ((!skip_founding_delay).then(Instant::now), String::new());
     for attempt in 0.. {
         let log = shared.system().log();
         if log.vote().is_some() || log.last().is_some() {
@@ -74,8 +74,8 @@ async fn probe_peers(shared: &Shared) -> Replies {
     peers.into_iter().zip(replies).collect()
 }
 
-/// Runs one attempt. `Err` is the reason to keep waiting.
-async fn step(shared: &Shared, replies: &Replies, attempt: usize, started: Instant) -> Result<(), String> {
+/// Runs one attempt. `Err` is the reason to keep waiting. The founding delay counts from `started`.
+async fn step(shared: &Shared, replies: &Replies, attempt: usize, started: Option<Instant>) -> Result<(), String> {
     let own = shared.identity.get();
     let mut members = Vec::new();
     for (address, reply) in replies {
@@ -125,7 +125,7 @@ async fn step(shared: &Shared, replies: &Replies, attempt: usize, started: Insta
         (true, _) => LOCAL_FOUNDING_DELAY,
         (false, _) => FOUNDING_DELAY,
     };
-    if started.elapsed() < delay {
+    if started.is_some_and(|started| started.elapsed() < delay) {
         return Err("listening for a cluster that knows this node, before it founds a new one".to_owned());
     }
     found(shared, replies).await

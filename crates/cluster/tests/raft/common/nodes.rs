@@ -31,7 +31,6 @@ use super::state::{NoopListener, Recorder, Seen};
 pub const GROUP: BrokerGroupId = BrokerGroupId::SYSTEM;
 /// The time after which a wait counts as a hang.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub const PORT: u16 = 7_070;
 /// The initial members.
 const MEMBERS: [u64; 3] = [1, 2, 3];
@@ -149,7 +148,9 @@ impl Nodes {
 
     pub fn start_with(settings: Settings) -> Self {
         let mut nodes = Self::not_started(settings);
+        nodes.hooks.skip_founding_delay = true;
         MEMBERS.iter().for_each(|id| nodes.start_node(*id));
+        nodes.hooks.skip_founding_delay = false;
         nodes.until_formed();
         nodes
     }
@@ -415,13 +416,13 @@ impl Nodes {
 
     /// Polls until the closure returns a value.
     pub fn until<T>(&self, what: &str, mut check: impl FnMut() -> Option<T>) -> T {
-        let deadline = Instant::now() + TIMEOUT;
+        let started_at = Instant::now();
         loop {
             if let Some(found) = check() {
                 return found;
             }
-            assert!(Instant::now() < deadline, "timed out waiting for: {what}\n{}", self.describe());
-            pass(POLL_INTERVAL);
+            assert!(started_at.elapsed() < TIMEOUT, "timed out waiting for: {what}\n{}", self.describe());
+            pass(duolog_simulator::poll_interval(started_at));
         }
     }
 
