@@ -20,13 +20,13 @@ use tokio::time::timeout;
 
 const T: StrBytes = StrBytes::from_static_str("t");
 
-fn produce(acks: i16, partition: i32, value: impl AsRef<[u8]>) -> ProduceRequest {
+pub fn produce(acks: i16, partition: i32, value: impl AsRef<[u8]>) -> ProduceRequest {
     let data = PartitionProduceData::default().with_index(partition).with_records(Some(batch(value)));
     let topic = TopicProduceData::default().with_name(TopicName(T)).with_partition_data(vec![data]);
     ProduceRequest::default().with_acks(acks).with_timeout_ms(30_000).with_topic_data(vec![topic])
 }
 
-fn long_poll(offset: i64, wait_ms_max: i32) -> FetchRequest {
+pub fn long_poll(offset: i64, wait_ms_max: i32) -> FetchRequest {
     let partition = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(1 << 20);
     let topic = FetchTopic::default().with_topic(TopicName(T)).with_partitions(vec![partition]);
     FetchRequest::default()

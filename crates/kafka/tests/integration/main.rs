@@ -1,5 +1,6 @@
 //! The Kafka front end over real brokers in this process.
 
+mod ack_points;
 mod administration;
 mod apis;
 mod authorization;

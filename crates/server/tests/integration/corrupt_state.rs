@@ -3,7 +3,6 @@
 use std::fs;
 use std::net::TcpListener;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use crate::common::{Cluster, DATA_GROUP, Layout, wait_for};
 
@@ -15,7 +14,7 @@ fn cluster_with_records(nodes: u64) -> Cluster {
     let cluster = Cluster::with_records(Layout { nodes, broker_groups: 2, tables: SCRUB }, TOPIC, std::iter::empty());
     // The first record waits for the leader, and the others are pipelined.
     assert_eq!(cluster.produce(TOPIC, "0").error_code, 0);
-    let produced = cluster.leader_client(TOPIC).expect("a leader").produce_steadily(TOPIC, 1..RECORDS, Duration::ZERO);
+    let produced = cluster.leader_client(TOPIC).expect("a leader").produce_pipelined(TOPIC, 1..RECORDS);
     assert!(produced.iter().all(|produced| produced.error_code == 0), "{produced:?}");
     cluster
 }

@@ -120,7 +120,7 @@ fn start() -> Cluster {
 
 /// Produces the next records at A, and returns them once all are acknowledged.
 fn produce(cluster: &Cluster, first: usize) -> Vec<String> {
-    let produced = cluster.node(A).client().produce_steadily(TOPIC, first..first + RECORDS, Duration::ZERO);
+    let produced = cluster.node(A).client().produce_pipelined(TOPIC, first..first + RECORDS);
     for (i, produced) in produced.iter().enumerate() {
         assert_eq!((produced.error_code, produced.offset), (0, (first + i) as i64), "{produced:?}");
     }

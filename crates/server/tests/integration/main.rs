@@ -1,7 +1,6 @@
 //! Integration tests with real `duolog` processes.
 
 mod access;
-mod ack_points;
 mod acks;
 mod addresses;
 mod administration;

@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use duolog_record::{BatchBuilder, RecordBatch};
@@ -32,14 +32,12 @@ const FETCH_VERSION: i16 = 11;
 pub struct ProduceResult {
     pub error_code: i16,
     pub offset: i64,
-    pub took: Duration,
 }
 
 /// The result of a fetch.
 #[derive(Debug)]
 pub struct Fetched {
     pub error_code: i16,
-    pub high_watermark: i64,
     pub values: Vec<String>,
 }
 
@@ -137,43 +135,35 @@ impl Client {
 
     /// One record, acks = all.
     pub fn produce(&mut self, topic: &str, value: &str) -> io::Result<ProduceResult> {
-        let begin = Instant::now();
         let response = self.call(PRODUCE_VERSION, &produce_request(topic, value))?;
-        Ok(produced(&response, begin))
+        Ok(produced(&response))
     }
 
     /// One record with these `acks` and this timeout.
     pub fn produce_with(&mut self, topic: &str, acks: i16, timeout_ms: i32) -> io::Result<ProduceResult> {
-        let begin = Instant::now();
         let request = produce_request(topic, "value").with_acks(acks).with_timeout_ms(timeout_ms);
-        Ok(produced(&self.call(PRODUCE_VERSION, &request)?, begin))
+        Ok(produced(&self.call(PRODUCE_VERSION, &request)?))
     }
 
     /// Produces arbitrary bytes as a partition's records, acks = all.
     pub fn produce_records(&mut self, topic: &str, partition: i32, records: Bytes) -> io::Result<ProduceResult> {
-        let begin = Instant::now();
         let response = self.call(PRODUCE_VERSION, &produce_request_of(topic, partition, records))?;
-        Ok(produced(&response, begin))
+        Ok(produced(&response))
     }
 
-    /// Produces one record per `interval` for each value of a range, without waiting for responses. Responses arrive in
-    /// order. Latency is measured from the record's scheduled send time.
-    pub fn produce_steadily(&mut self, topic: &str, values: Range<usize>, interval: Duration) -> Vec<ProduceResult> {
+    /// Produces one record for each value of a range, without waiting for responses. Responses arrive in order.
+    pub fn produce_pipelined(&mut self, topic: &str, values: Range<usize>) -> Vec<ProduceResult> {
         let mut receiver = self.second();
-        let begin = Instant::now();
         let (first, count) = (values.start, values.len());
-        let due = |i: usize| begin + interval * i as u32;
         std::thread::scope(|scope| {
             let received = scope.spawn(move || -> Vec<ProduceResult> {
-                let reply = |i| {
+                let reply = |_| {
                     let response = receiver.receive::<ProduceRequest>(PRODUCE_VERSION).expect("a response to Produce");
-                    produced(&response, due(i))
+                    produced(&response)
                 };
                 (0..count).map(reply).collect()
             });
             for i in 0..count {
-                // This sleep sets the rate; it does not wait for a condition.
-                std::thread::sleep(due(i).saturating_duration_since(Instant::now()));
                 self.send(PRODUCE_VERSION, &produce_request(topic, &(first + i).to_string()))
                     .expect("the connection stays");
             }
@@ -263,7 +253,7 @@ fn fetched(response: &FetchResponse, offset: i64) -> io::Result<Fetched> {
             }
         }
     }
-    Ok(Fetched { error_code: partition.error_code, high_watermark: partition.high_watermark, values })
+    Ok(Fetched { error_code: partition.error_code, values })
 }
 
 /// The complete stored batches of a fetch.
@@ -305,7 +295,7 @@ fn produce_request_of(topic: &str, partition: i32, records: Bytes) -> ProduceReq
     ProduceRequest::default().with_acks(-1).with_timeout_ms(60_000).with_topic_data(vec![topic])
 }
 
-fn produced(response: &ProduceResponse, begin: Instant) -> ProduceResult {
+fn produced(response: &ProduceResponse) -> ProduceResult {
     let partition = &response.responses[0].partition_responses[0];
-    ProduceResult { error_code: partition.error_code, offset: partition.base_offset, took: begin.elapsed() }
+    ProduceResult { error_code: partition.error_code, offset: partition.base_offset }
 }

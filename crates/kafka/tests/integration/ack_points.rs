@@ -1,0 +1,118 @@
+//! The ack points of the four durability modes. One or two nodes have a slow disk, and only the modes that wait for those
+//! disks slow down.
+//!
+//! ```text
+//!                                     s/s       s/a       a/s       a/a
+//!                                     committed received  flushed   appended
+//!   leader slow                       fast      fast      slow      fast
+//!   both followers slow               slow      fast      fast      fast
+//!   the same, their marks dropped     slow      slow      fast      fast
+//! ```
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use duolog_broker::api::{ConfigChange, ConfigEdit};
+use duolog_simulator::scenario;
+use futures_util::future::join_all;
+use kafka_protocol::messages::fetch_response::PartitionData;
+
+use crate::connections::{long_poll, produce};
+use crate::support::names::name;
+use crate::support::{Client, TestNode, TestServer, values};
+use Speed::{Fast, Slow};
+
+const MODES: [&str; 4] = ["sync-sync", "sync-async", "async-sync", "async-async"];
+const SLOW_FLUSH: Duration = Duration::from_millis(300);
+/// A round of group commit, the delay of a spare follower, and the hops of a request.
+const FAST_MAX: Duration = Duration::from_millis(20 + 10 + 10);
+const RECORDS: usize = 4;
+const LEADER: [usize; 1] = [0];
+const FOLLOWERS: [usize; 2] = [1, 2];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Speed {
+    Fast,
+    Slow,
+}
+
+#[scenario]
+async fn each_mode_waits_for_its_own_ack_point() {
+    for (slow_nodes, drops_marks, expected) in [
+        (&LEADER[..], false, [Fast, Fast, Slow, Fast]),
+        (&FOLLOWERS, false, [Slow, Fast, Fast, Fast]),
+        (&FOLLOWERS, true, [Slow, Slow, Fast, Fast]),
+    ] {
+        let (_nodes, server) = start(slow_nodes, drops_marks).await;
+        // The modes run concurrently, and must not delay each other.
+        let speeds = join_all(MODES.map(async |mode| {
+            let (mut client, mut speeds) = (server.client().await, Vec::new());
+            for _ in 0..RECORDS {
+                speeds.push(send(&mut client, mode).await);
+                tokio::time::sleep(SLOW_FLUSH / 3).await;
+            }
+            speeds
+        }));
+        assert_eq!(speeds.await, expected.map(|speed| [speed; RECORDS]), "slow nodes: {slow_nodes:?}");
+        server.stop().await;
+    }
+}
+
+#[scenario]
+async fn first_record_after_a_change_of_the_mode_has_the_new_ack_point() {
+    let (nodes, server) = start(&FOLLOWERS, false).await;
+    let (topic, mut client) = (MODES[1], server.client().await);
+    assert_eq!(send(&mut client, topic).await, Fast);
+    for (mode, expected) in [("sync-sync", Slow), ("async-async", Fast), ("sync-sync", Slow)] {
+        let changes = configs(mode).map(|(key, value)| ConfigChange::Set(key.to_owned(), value.to_owned()));
+        nodes[0]
+            .controller()
+            .alter_topic_config(topic.to_owned(), ConfigEdit::Changes(changes.into()), false)
+            .await
+            .unwrap();
+        assert_eq!(send(&mut client, topic).await, expected, "{mode}");
+    }
+    assert_eq!(values(&fetch(&mut client, topic, 0).await.records).len(), 4);
+}
+
+#[scenario]
+async fn acknowledged_record_is_invisible_until_a_follower_has_it() {
+    let (_nodes, server) = start(&FOLLOWERS, true).await;
+    let (topic, mut client, sent_at) = (MODES[3], server.client().await, Instant::now());
+    assert_eq!(send(&mut client, topic).await, Fast);
+    let early = fetch(&mut client, topic, 0).await;
+    assert_eq!((early.high_watermark, values(&early.records).len()), (0, 0));
+    assert_eq!(values(&fetch(&mut client, topic, 30_000).await.records), ["value"]);
+    assert!(sent_at.elapsed() >= SLOW_FLUSH, "visible after {:?}", sent_at.elapsed());
+}
+
+fn configs(mode: &str) -> [(&str, &str); 2] {
+    let (replication, flush) = mode.split_once('-').unwrap();
+    [("duolog.replication", replication), ("duolog.flush", flush)]
+}
+
+/// Three nodes with one topic per mode, and the front end of their leader.
+async fn start(slow_nodes: &[usize], drops_marks: bool) -> ([Rc<TestNode>; 3], TestServer) {
+    let nodes = TestNode::cluster(&|_, options| options.drop_received_marks = drops_marks).map(Rc::new);
+    MODES.iter().for_each(|mode| nodes[0].create_topic(mode, 1, &configs(mode)));
+    slow_nodes.iter().for_each(|node| nodes[*node].disk.timing.slow_down(SLOW_FLUSH));
+    let server = TestServer::start(nodes[0].clone()).await;
+    (nodes, server)
+}
+
+async fn send(client: &mut Client, topic: &str) -> Speed {
+    let (mut request, sent_at) = (produce(-1, 0, "value"), Instant::now());
+    request.topic_data[0].name = name(topic);
+    assert_eq!(client.call(9, request).await.responses[0].partition_responses[0].error_code, 0);
+    match sent_at.elapsed() {
+        latency if latency <= FAST_MAX => Fast,
+        latency if latency >= SLOW_FLUSH => Slow,
+        latency => panic!("{topic} took {latency:?}"),
+    }
+}
+
+async fn fetch(client: &mut Client, topic: &str, wait_ms_max: i32) -> PartitionData {
+    let mut request = long_poll(0, wait_ms_max);
+    request.topics[0].topic = name(topic);
+    client.call(12, request).await.responses.remove(0).partitions.remove(0)
+}
