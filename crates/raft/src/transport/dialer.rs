@@ -237,17 +237,24 @@ fn with_retry_delay(dial: impl Fn() -> Attempt + Send + 'static) -> impl Fn() ->
 
 #[cfg(test)]
 mod tests {
+    use duolog_simulator::{network, scenario};
+    use futures_util::FutureExt;
+
     use super::*;
     use crate::transport::codec::member_to_wire;
 
-    #[tokio::test]
+    fn dialer(tls: Option<Connector>) -> Dialer {
+        Dialer::new(Hooks { network: network(), ..Hooks::default() }, tls, Vec::new())
+    }
+
+    #[scenario]
     async fn only_the_same_incarnation_moves_a_member() {
         let member = |host: &str, incarnation: &str| Member {
             host: host.to_owned(),
             incarnation: incarnation.to_owned(),
             ..Member::default()
         };
-        let dialer = Dialer::new(Hooks::default(), None, Vec::new());
+        let dialer = dialer(None);
         for (incarnation, expected) in [("wiped", "old"), ("same", "new")] {
             dialer.learn(&member_to_wire(NodeId(1), member("new", incarnation)), None).await;
             assert_eq!(dialer.address(NodeId(1), &member("old", "same")).0, expected);
@@ -258,29 +265,28 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[scenario]
     async fn waiting_requests_share_one_connection() {
         for tls in [None, Some(Connector::for_client(&Default::default(), true).unwrap())] {
-            let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let silent = network().listen(([127, 0, 0, 1], 0).into()).await.unwrap();
             let member = Member {
                 host: "127.0.0.1".to_owned(),
                 grpc_port: silent.local_addr().unwrap().port(),
                 ..Member::default()
             };
-            let dialer = Dialer::new(Hooks::default(), tls, Vec::new());
+            let dialer = dialer(tls);
             let probes = (0..20).map(|_| client::probe(dialer.connect(NodeId(1), &member), Default::default()));
             assert!(futures_util::future::join_all(probes).await.iter().all(Result::is_err));
-            let silent = silent.into_std().unwrap();
-            assert_eq!(std::iter::from_fn(|| silent.accept().ok()).count(), 1);
+            assert_eq!(std::iter::from_fn(|| silent.accept().now_or_never()).count(), 1);
         }
     }
 
-    #[tokio::test]
+    #[scenario]
     async fn short_requests_and_each_traffic_class_have_their_own_connection() {
-        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let silent = network().listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         let grpc_port = silent.local_addr().unwrap().port();
         let member = Member { host: "127.0.0.1".to_owned(), grpc_port, ..Member::default() };
-        let dialer = Dialer::new(Hooks::default(), None, Vec::new());
+        let dialer = dialer(None);
         let for_calls = || dialer.connect_for(Traffic::Messages, NodeId(1), &member);
         let clients = [
             dialer.connect(NodeId(1), &member),
@@ -290,13 +296,12 @@ mod tests {
         ];
         let probes = clients.map(|client| client::probe(client, Default::default()));
         assert!(futures_util::future::join_all(probes).await.iter().all(Result::is_err));
-        let silent = silent.into_std().unwrap();
-        assert_eq!(std::iter::from_fn(|| silent.accept().ok()).count(), 3);
+        assert_eq!(std::iter::from_fn(|| silent.accept().now_or_never()).count(), 3);
     }
 
     /// Starts a server that responds to every request as node 1, and returns that member.
     async fn running_node() -> Member {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = network().listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         let grpc_port = listener.local_addr().unwrap().port();
         let member = Member { host: "127.0.0.1".to_owned(), grpc_port, ..Member::default() };
         let reply = proto::ProbeReply { own: Some(member_to_wire(NodeId(1), member.clone())), ..Default::default() };
@@ -310,12 +315,12 @@ mod tests {
                 Ok::<_, std::convert::Infallible>(grpc.unary(handler, request).await)
             }
         });
-        let incoming = tonic::transport::server::TcpIncoming::from(listener);
+        let incoming = crate::transport::connector::accept(listener);
         tokio::spawn(tonic::transport::Server::builder().serve_with_incoming(service, incoming));
         member
     }
 
-    #[tokio::test]
+    #[scenario]
     async fn only_a_member_that_has_left_its_address_moves() {
         let running = running_node().await;
         let (stopped, new) = (Member { grpc_port: 1, ..running.clone() }, Member { grpc_port: 2, ..running.clone() });
@@ -323,7 +328,7 @@ mod tests {
         for (known, claim, expected) in
             [(&running, &new, &running), (&stopped, &new, &new), (&alias, &running, &running)]
         {
-            let dialer = Dialer::new(Hooks::default(), None, Vec::new());
+            let dialer = dialer(None);
             dialer.learn(&member_to_wire(NodeId(1), claim.clone()), Some(known)).await;
             assert_eq!(dialer.address(NodeId(1), known), (expected.host.clone(), expected.grpc_port));
         }
