@@ -19,6 +19,8 @@ mod executor;
 pub mod interpose;
 mod log_driver;
 mod network;
+#[cfg(test)]
+mod network_tests;
 mod process;
 mod random;
 mod scenario;

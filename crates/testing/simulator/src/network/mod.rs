@@ -6,8 +6,6 @@
 mod listener;
 mod socket;
 mod state;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
