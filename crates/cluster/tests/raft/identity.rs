@@ -2,10 +2,10 @@
 
 use duolog_cluster::admin::{AddNode, AdminError, FindMember, TopologyChange};
 use duolog_cluster::testing::pretend;
-use duolog_simulator::{DiskOperation, scenario};
+use duolog_simulator::{DiskOperation, pass, scenario};
 use duolog_types::NodeId;
 
-use crate::common::nodes::admin_request;
+use crate::common::nodes::{REDIAL_DELAY, admin_request};
 use crate::common::{GROUP, Nodes, Settings};
 
 /// Waits for a node's fatal error, and returns it.
@@ -26,6 +26,7 @@ pub fn until_voter(nodes: &Nodes, id: u64) {
 
 /// Waits until node 1 knows the current directory of a node.
 fn until_announced(nodes: &Nodes, id: u64) {
+    pass(REDIAL_DELAY);
     let own = Ok(Some(nodes.node(id).own_member()));
     nodes.until_true("the node announces itself", || admin_request(nodes, 1, &FindMember(NodeId(id))) == own);
 }

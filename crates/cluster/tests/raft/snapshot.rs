@@ -9,7 +9,7 @@ use duolog_simulator::{DiskOperation, pass, scenario};
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
 
 use crate::common::corruption::{corrupt, corrupt_entry, sealed_segment};
-use crate::common::nodes::body;
+use crate::common::nodes::{REDIAL_DELAY, body};
 use crate::common::{GROUP, Nodes, Settings};
 
 const RECORD_BYTES: usize = 4 << 10;
@@ -264,8 +264,7 @@ fn node_with_full_disk_rejects_snapshot() {
     let (mut nodes, _) = nodes_that_need_a_snapshot(settings, [2, 1]);
     nodes.space(3).set_free_bytes(Some(8 << 10));
     nodes.start_node(3);
-    // The sender remembers its last refused connection for 50 ms.
-    pass(Duration::from_millis(50));
+    pass(REDIAL_DELAY);
     let receiver = nodes.group(3);
     let sent = nodes.runtime.block_on(testing::send_snapshot(nodes.node(1), GROUP, NodeId(3)));
     assert_eq!(sent, Err("the receiver's disk has too little free space for the snapshot".to_owned()));

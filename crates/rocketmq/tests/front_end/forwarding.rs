@@ -174,6 +174,9 @@ async fn failover_only_delays_request() {
     assert_eq!((follower.metric("sent_messages_total"), follower.broker.log_end("t", 0)), (Some(1), 1));
 }
 
+/// The pauses between the attempts that fit into 600 ms.
+const LAST_ATTEMPT: Duration = Duration::from_millis(20 + 40 + 80 + 160 + 200);
+
 #[scenario]
 async fn request_without_leader_ends_before_deadline() {
     let node = start_isolated(RocketmqConfig { retry_ms: 600, ..config() }).await;
@@ -185,7 +188,7 @@ async fn request_without_leader_ends_before_deadline() {
     let started_at = Instant::now();
     let recalled = client.recall_message(RecallMessageRequest { topic: resource("t"), recall_handle }).await;
     assert_eq!(code(&recalled.unwrap().into_inner().status), Code::HaNotAvailable);
-    assert_elapsed(started_at, Duration::from_millis(600));
+    assert_elapsed(started_at, LAST_ATTEMPT);
 }
 
 #[scenario]
@@ -203,11 +206,11 @@ async fn request_for_known_topic_without_leader_is_retried_until_deadline() {
     let mut client = follower.client("c@1").await;
     let started_at = Instant::now();
     assert_eq!(send(&mut client, vec![message("t", "01A", 0)]).await, [Code::HaNotAvailable]);
-    assert_elapsed(started_at, Duration::from_millis(600));
+    assert_elapsed(started_at, LAST_ATTEMPT);
     let started_at = Instant::now();
     assert_eq!(receive(&mut client, "t", -1, "node-0").await.0, Code::HaNotAvailable);
-    // The wait of the poll comes on top.
-    assert_elapsed(started_at, Duration::from_millis(600 + 100));
+    // The wait of the poll allows one more attempt.
+    assert_elapsed(started_at, LAST_ATTEMPT + Duration::from_millis(200));
     assert_eq!(follower.metrics.forwarded(), 0);
 }
 

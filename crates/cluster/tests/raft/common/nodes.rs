@@ -31,6 +31,8 @@ use super::state::{NoopListener, Recorder, Seen};
 pub const GROUP: BrokerGroupId = BrokerGroupId::SYSTEM;
 /// The time after which a wait counts as a hang.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
+/// For this long after a refused connection, a node makes no new attempt.
+pub const REDIAL_DELAY: Duration = Duration::from_millis(50);
 pub const PORT: u16 = 7_070;
 /// The initial members.
 const MEMBERS: [u64; 3] = [1, 2, 3];
@@ -137,6 +139,7 @@ pub fn admin_request<C: Call + Clone>(nodes: &Nodes, id: u64, request: &C) -> Ca
 
 /// Waits until a node has announced itself, and returns the announcement.
 pub fn announced(nodes: &Nodes, id: u64) -> Member {
+    pass(REDIAL_DELAY);
     nodes.until("the node announces itself", || admin_request(nodes, 1, &FindMember(NodeId(id))).unwrap())
 }
 
