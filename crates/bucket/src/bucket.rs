@@ -192,9 +192,9 @@ impl Bucket {
         Ok(found)
     }
 
-    /// Waits until the upload limit has paid for the earlier uploads and this one.
+    /// Waits until the upload limit has paid for the earlier uploads, and charges this one.
     pub(crate) async fn pace_upload(&self, size_bytes: u64) {
-        self.uploads.wait(size_bytes, || self.upload_bytes_per_second).await;
+        self.uploads.admit(size_bytes, self.upload_bytes_per_second).await;
     }
 
     pub(crate) fn corrupt(&self, key: &str, evidence: &str) -> BucketError {

@@ -38,6 +38,18 @@ impl RateLimiter {
             }
         }
     }
+
+    /// Charges `bytes`, and waits only until the earlier charges are paid. So a long operation overlaps with its own
+    /// payment. It always yields. A rate of 0 is unlimited.
+    pub async fn admit(&self, bytes: u64, bytes_per_second: u64) {
+        let (rate, now) = (bytes_per_second as f64, Instant::now());
+        let earlier_bytes = self.0.lock().charge(bytes, rate, now) - bytes as f64;
+        let delay = self.0.lock().delay(earlier_bytes, rate, now);
+        match delay {
+            Some(delay) => sleep(delay).await,
+            None => yield_now().await,
+        }
+    }
 }
 
 /// A token bucket as two running totals. Rates are in bytes per second, and 0 is unlimited.
@@ -85,6 +97,18 @@ mod tests {
         assert_eq!(seconds(1_000.0, at(70)), [None, Some(10)]);
         assert_eq!(seconds(2_000.0, at(70)), [None, Some(5)]);
         assert_eq!(seconds(0.0, at(70)), [None, None]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn admitted_work_starts_at_once_and_its_duration_does_not_lower_the_rate() {
+        for (bytes_per_second, starts_s) in [(1_000, [0, 10, 20]), (0, [0, 6, 12])] {
+            let (limiter, start) = (RateLimiter::default(), Instant::now());
+            for start_s in starts_s {
+                limiter.admit(10_000, bytes_per_second).await;
+                assert_eq!(start.elapsed().as_secs(), start_s);
+                sleep(Duration::from_secs(6)).await;
+            }
+        }
     }
 
     #[tokio::test(start_paused = true)]

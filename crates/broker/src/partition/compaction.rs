@@ -41,6 +41,7 @@ enum Stopped {
 
 /// Runs until the node stops.
 pub(crate) async fn run(replicas: Arc<ReplicaManager>, interval: Duration, bytes_per_second: u64) {
+    let limiter = RateLimiter::default();
     let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -53,7 +54,7 @@ pub(crate) async fn run(replicas: Arc<ReplicaManager>, interval: Duration, bytes
                 || replicas.cluster.disk_space().state == DiskState::Writable && !replica.quorum_lacks_disk();
             // Tombstones and the compaction lag expire by time.
             let may_rewrite = || has_space() && replicas.expiry_time().is_some();
-            if let Err(error) = compact_group(&replica, bytes_per_second, may_rewrite).await {
+            if let Err(error) = compact_group(&replica, &limiter, bytes_per_second, may_rewrite).await {
                 tracing::debug!(broker_group = %replica.id(), %error, "interrupted compaction");
             }
         }
@@ -63,6 +64,7 @@ pub(crate) async fn run(replicas: Arc<ReplicaManager>, interval: Duration, bytes
 /// Fails if no further partition of the broker group can be compacted now.
 async fn compact_group(
     replica: &Replica,
+    limiter: &RateLimiter,
     bytes_per_second: u64,
     may_rewrite: impl Fn() -> bool,
 ) -> Result<(), Stopped> {
@@ -70,7 +72,7 @@ async fn compact_group(
         let TopicRow::Live { partitions, config, .. } = row else { continue };
         for partition in partitions.into_iter().filter(|_| config.compacts()) {
             let partition = TopicPartition { topic, partition };
-            match compact(replica, partition, bytes_per_second, &may_rewrite).await {
+            match compact(replica, partition, limiter, bytes_per_second, &may_rewrite).await {
                 Ok(()) | Err(Stopped::NotApplied(Response::Unchanged | Response::NoSuchTopic)) => {}
                 Err(
                     error @ (Stopped::State(_) | Stopped::NotApplied(_) | Stopped::Broker(BrokerError::Storage(_))),
@@ -87,6 +89,7 @@ async fn compact_group(
 async fn compact(
     replica: &Replica,
     partition: TopicPartition,
+    limiter: &RateLimiter,
     bytes_per_second: u64,
     may_rewrite: impl Fn() -> bool,
 ) -> Result<(), Stopped> {
@@ -99,7 +102,6 @@ async fn compact(
     let Some(now) = replica.clock().confirmed() else { return Ok(()) };
     let plan = disk_read::cold(|| Plan::of(&*replica.tables(), partition, stable_end, now)).await?;
     let Some(plan) = plan.filter(|_| may_rewrite()) else { return Ok(()) };
-    let limiter = RateLimiter::default();
     let mut compaction = Compaction::new(plan, term.number, KEY_MAP_BYTES, RandomState::new());
     let read = |batch: &reader::Batch| -> Result<RecordBatch, Stopped> {
         Ok(read::read(replica, read::BatchRef::of_row(partition, batch))?)
@@ -116,7 +118,7 @@ async fn compact(
             counts.removed_bytes.inc_by(step.removed_bytes);
             counts.passes.inc_by(u64::from(completes_pass));
         }
-        limiter.wait(step.read_bytes, || bytes_per_second).await;
+        limiter.admit(step.read_bytes, bytes_per_second).await;
         if step.is_last {
             break;
         }
