@@ -8,5 +8,5 @@ mod network;
 mod socket;
 
 pub use eviction::oldest_of_busiest;
-pub use network::{CONNECT_TIMEOUT, Net, Network, connect_tcp};
+pub use network::{CONNECT_TIMEOUT, Net, Network, connect_tcp, connect_tcp_within};
 pub use socket::{ServerSocket, SimulatedServerSocket, SimulatedSocket, Socket};

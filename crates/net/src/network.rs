@@ -64,9 +64,17 @@ impl Network {
 /// # Errors
 /// The name cannot be resolved, or no address responds.
 pub async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
+    connect_tcp_within(host, port, CONNECT_TIMEOUT).await
+}
+
+/// Like [`connect_tcp`], with another time limit per address.
+///
+/// # Errors
+/// The name cannot be resolved, or no address responds.
+pub async fn connect_tcp_within(host: &str, port: u16, limit: Duration) -> io::Result<TcpStream> {
     let mut failure = io::Error::other("the host name has no address");
     for address in lookup_host((host.trim_matches(['[', ']']), port)).await? {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.unwrap_or_else(|late| Err(late.into())) {
+        match timeout(limit, TcpStream::connect(address)).await.unwrap_or_else(|late| Err(late.into())) {
             Ok(stream) => return stream.set_nodelay(true).map(|()| stream),
             Err(error) => failure = error,
         }

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use duolog_http_client::{Connection, Request, Uri, header};
+use duolog_net::connect_tcp_within;
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header};
 use parking_lot::Mutex;
 use serde_json::Value;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use super::LoginError;
@@ -26,6 +26,8 @@ const AGE_MAX: Duration = Duration::from_secs(300);
 /// Minimum time between two loads. Anybody can present a token with an unknown key id.
 const PAUSE: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Per address of the issuer. It leaves time for the next ones, and for one retransmission.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_250);
 const BYTES_MAX: u64 = 1 << 20;
 const FILE: &str = "file://";
 
@@ -159,7 +161,7 @@ async fn download(url: Uri) -> Result<String, Box<dyn Error>> {
         request = request.header(header::AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(login)));
     }
     let (host, port) = (authority.host(), url.port_u16().unwrap_or(if is_tls { 443 } else { 80 }));
-    let tcp = TcpStream::connect(format!("{host}:{port}")).await?;
+    let tcp = connect_tcp_within(host, port, CONNECT_TIMEOUT).await?;
     let connection: Box<dyn Connection> = match is_tls {
         true => Box::new(Connector::for_client(&ClientFiles::default(), false)?.connect(host, tcp).await?),
         false => Box::new(tcp),
