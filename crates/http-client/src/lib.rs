@@ -4,6 +4,7 @@
 
 #![warn(missing_docs)]
 
+use std::error::Error;
 use std::io;
 
 use http_body_util::{BodyExt, Limited};
@@ -36,7 +37,55 @@ pub async fn send(connection: Box<dyn Connection>, request: Request<String>, byt
     let _driver = AbortOnDropHandle::new(tokio::spawn(driver));
     let response = sender.send_request(request).await.map_err(closed)?;
     let status = response.status().as_u16();
-    let body = Limited::new(response.into_body(), bytes_max).collect().await;
-    let body = body.map_err(|error| io::Error::other(format!("the response is incomplete ({error})")))?;
-    Ok(Response { status, body: String::from_utf8_lossy(&body.to_bytes()).into_owned() })
+    let has_framing =
+        [header::CONTENT_LENGTH, header::TRANSFER_ENCODING].iter().any(|name| response.headers().contains_key(name));
+    let (mut frames, mut body) = (Limited::new(response.into_body(), bytes_max), Vec::new());
+    while let Some(frame) = frames.frame().await {
+        match frame {
+            Ok(frame) => body.extend_from_slice(&frame.into_data().unwrap_or_default()),
+            // Only the close ends such a body, and many servers close without TLS's close_notify.
+            Err(error) if !has_framing && is_unexpected_end(&*error) => break,
+            Err(error) => return Err(io::Error::other(format!("the response is incomplete ({error})"))),
+        }
+    }
+    Ok(Response { status, body: String::from_utf8_lossy(&body).into_owned() })
+}
+
+fn is_unexpected_end(error: &dyn Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::UnexpectedEof)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::Pin;
+    use std::task::{Context, Poll};
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadBuf};
+
+    use super::*;
+
+    /// The end of a TLS stream without close_notify.
+    struct AbruptEnd;
+
+    impl AsyncRead for AbruptEnd {
+        fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()))
+        }
+    }
+
+    #[tokio::test]
+    async fn abrupt_end_completes_only_a_body_without_a_length() {
+        for (headers, bytes_max, expected) in [("", 2, Some("{}")), ("", 1, None), ("content-length: 3\r\n", 9, None)] {
+            let (client, mut server) = tokio::io::duplex(1_024);
+            tokio::spawn(async move {
+                server.read_u8().await.unwrap();
+                server.write_all(format!("HTTP/1.0 200 OK\r\n{headers}\r\n{{}}").as_bytes()).await.unwrap();
+            });
+            let (input, output) = tokio::io::split(client);
+            let connection = Box::new(tokio::io::join(input.chain(AbruptEnd), output));
+            let response = send(connection, Request::new(String::new()), bytes_max).await;
+            assert_eq!(response.ok().map(|response| response.body).as_deref(), expected, "{headers}");
+        }
+    }
 }
