@@ -286,7 +286,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn round_trip(records in proptest::collection::vec(any::<u8>(), 0..100_000)) {
+        fn round_trip(seed: u64, length in 0..100_000_usize) {
+            // A strategy for each byte would take longer than all codecs.
+            let mut random = duolog_types::SplitMix64(seed);
+            let words: Vec<_> = (0..length.div_ceil(8)).map(|_| random.next_u64().to_le_bytes()).collect();
+            let records = words.as_flattened()[..length].to_vec();
             for codec in Compression::ALL {
                 prop_assert_eq!(&codec.decompress(&compressed(codec, &records), LIMIT).unwrap()[..], &records[..]);
             }
