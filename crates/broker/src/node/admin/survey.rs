@@ -104,7 +104,7 @@ pub struct ClusterHealth {
     pub health: Health,
 }
 
-/// Surveys and judges the cluster. It needs no quorum.
+/// Queries the nodes and evaluates the health of the cluster. It needs no quorum.
 pub async fn cluster_health(broker: &Broker) -> ClusterHealth {
     let ((reports, groups), bucket) = join(survey(broker), broker.bucket().status()).await;
     let mut health = health::evaluate(&groups);
