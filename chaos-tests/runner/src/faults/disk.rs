@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::Result;
-use duolog_checker::check::full_disk;
+use duolog_checker::check::nodes::full_disk;
 use duolog_checker::history::Fault;
 
 use super::FaultContext;

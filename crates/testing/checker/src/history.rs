@@ -107,7 +107,7 @@ pub struct ProducerSequence {
     pub sequence: i32,
 }
 
-/// The kind of fault that hit a node. [`crate::check::lost`] defines the loss that each allows.
+/// The kind of fault that hit a node. [`crate::check::records::lost`] defines the loss that each allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fault {

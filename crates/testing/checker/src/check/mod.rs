@@ -3,26 +3,16 @@
 //! Each file has one `check(&View, &mut Findings)`. A finding is a violation or makes the run inconclusive
 //! ([`Findings::inconclusive`]). A run passes if it has neither.
 
-pub mod acked_offset;
 pub mod bucket;
 pub mod check_back;
 pub mod committed_offsets;
-pub mod dense;
-pub mod duplicates;
 pub mod enough;
-pub mod equal_replicas;
 pub mod fixture;
-pub mod full_disk;
-pub mod high_watermark;
-pub mod liveness;
-pub mod lost;
 pub mod messages;
-pub mod order;
-pub mod processes;
-pub mod read_order;
+pub mod nodes;
+pub mod records;
 pub mod restored;
 pub mod shares;
-pub mod stable_reads;
 pub mod transactions;
 mod view;
 
@@ -124,19 +114,19 @@ impl Findings {
 pub fn check(history: &History) -> Findings {
     let view = View::new(history);
     let mut findings = Findings { topics: vec![TopicCounts::default(); history.topics.len()], ..Findings::default() };
-    lost::check(&view, &mut findings);
-    acked_offset::check(&view, &mut findings);
-    duplicates::check(&view, &mut findings);
-    dense::check(&view, &mut findings);
-    stable_reads::check(&view, &mut findings);
-    read_order::check(&view, &mut findings);
-    order::check(&view, &mut findings);
-    high_watermark::check(&view, &mut findings);
+    records::lost::check(&view, &mut findings);
+    records::acked_offset::check(&view, &mut findings);
+    records::duplicates::check(&view, &mut findings);
+    records::dense::check(&view, &mut findings);
+    records::stable_reads::check(&view, &mut findings);
+    records::read_order::check(&view, &mut findings);
+    records::order::check(&view, &mut findings);
+    records::high_watermark::check(&view, &mut findings);
     committed_offsets::check(&view, &mut findings);
-    equal_replicas::check(&view, &mut findings);
-    liveness::check(&view, &mut findings);
-    full_disk::check(&view, &mut findings);
-    processes::check(&view, &mut findings);
+    nodes::equal_replicas::check(&view, &mut findings);
+    nodes::liveness::check(&view, &mut findings);
+    nodes::full_disk::check(&view, &mut findings);
+    nodes::processes::check(&view, &mut findings);
     bucket::check(&view, &mut findings);
     restored::check(&view, &mut findings);
     enough::check(&view, &mut findings);

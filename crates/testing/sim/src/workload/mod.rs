@@ -10,28 +10,16 @@
 mod backups;
 mod check_back;
 mod cluster_calls;
-mod compaction;
-mod configs;
 mod consumer_protocol;
-mod consumers;
-mod deletions;
 mod extra;
-mod fetch_sessions;
-mod final_read;
 mod groups;
 mod lite;
-mod log_files;
-pub mod lost_quorum;
 mod messages;
-mod producers;
-mod replay;
-mod replicas;
-mod restored;
-mod retention;
+mod records;
 mod shares;
-mod short_lived;
-mod single_attempts;
+mod topics;
 mod transactions;
+pub mod verification;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,12 +42,12 @@ use crate::cluster::SimCluster;
 use crate::injected_bug::InjectedBug;
 use crate::load_profile::LoadProfile;
 use crate::theme::{Extra, Theme};
-use deletions::Deleted;
+use topics::deletions::Deleted;
 
-pub use final_read::final_read;
 pub use messages::topics as message_topics;
-pub use restored::check as check_restored;
 pub use transactions::topics as transaction_topics;
+pub use verification::final_read::final_read;
+pub use verification::restored::check as check_restored;
 
 /// The time limit for the cluster to recover.
 pub const RECOVERY: Duration = Duration::from_secs(60);
@@ -186,31 +174,36 @@ impl Clients {
 pub async fn run(clients: Clients, mut random: Random) -> duolog_simulator::Result {
     let mut tasks: Vec<JoinHandle<()>> = Vec::new();
     for (partition_key, number) in partition_keys(&clients.cluster).zip(0_u32..) {
-        tasks.push(clients.spawn_awaited(producers::produce(clients.clone(), partition_key, number, random.fork())));
-        tasks.push(spawn_local(consumers::consume(clients.clone(), partition_key, number, random.fork())));
+        tasks.push(clients.spawn_awaited(records::producers::produce(
+            clients.clone(),
+            partition_key,
+            number,
+            random.fork(),
+        )));
+        tasks.push(spawn_local(records::consumers::consume(clients.clone(), partition_key, number, random.fork())));
     }
     for topic in 0..clients.cluster.topics.len() as u16 {
         tasks.extend(groups::spawn(&clients, topic, &mut random));
     }
     tasks.push(spawn_local(messages::run(clients.clone())));
-    tasks.push(clients.spawn_awaited(single_attempts::run(clients.clone(), random.fork())));
-    tasks.push(spawn_local(fetch_sessions::run(clients.clone(), random.fork())));
+    tasks.push(clients.spawn_awaited(records::single_attempts::run(clients.clone(), random.fork())));
+    tasks.push(spawn_local(records::fetch_sessions::run(clients.clone(), random.fork())));
     if clients.theme == Theme::Deletions {
-        tasks.push(clients.spawn_awaited(deletions::delay(clients.clone(), random.fork())));
+        tasks.push(clients.spawn_awaited(topics::deletions::delay(clients.clone(), random.fork())));
     }
-    tasks.push(spawn_local(short_lived::run(clients.clone(), random.fork())));
+    tasks.push(spawn_local(topics::short_lived::run(clients.clone(), random.fork())));
     if clients.theme != Theme::Power {
-        tasks.push(spawn_local(configs::change(clients.clone(), random.fork())));
+        tasks.push(spawn_local(topics::configs::change(clients.clone(), random.fork())));
     }
     tasks.extend(consumer_protocol::spawn(&clients, &mut random));
     tasks.push(clients.spawn_awaited(transactions::run(clients.clone(), random.fork())));
-    tasks.push(clients.spawn_awaited(compaction::run(clients.clone(), random.fork())));
+    tasks.push(clients.spawn_awaited(topics::compaction::run(clients.clone(), random.fork())));
     tasks.push(spawn_local(cluster_calls::run(clients.clone(), random.fork())));
-    tasks.push(spawn_local(retention::run(clients.clone(), random.fork())));
+    tasks.push(spawn_local(topics::retention::run(clients.clone(), random.fork())));
     tasks.push(clients.spawn_awaited(run_extra(clients.clone(), random.fork())));
     if clients.cluster.has_bucket() {
         tasks.push(spawn_local(backups::run(clients.clone(), random.fork())));
-        tasks.push(spawn_local(replay::run(clients.clone(), random.fork())));
+        tasks.push(spawn_local(records::replay::run(clients.clone(), random.fork())));
     }
     for task in tasks {
         task.await?;

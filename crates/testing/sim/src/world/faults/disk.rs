@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use duolog_checker::check::full_disk;
+use duolog_checker::check::nodes::full_disk;
 use duolog_checker::history::Fault;
 use duolog_types::BrokerGroupId;
 

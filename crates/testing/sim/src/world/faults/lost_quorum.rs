@@ -17,7 +17,7 @@ use super::World;
 use crate::node::{Crash, MembershipStatus, node_id};
 use crate::observer::Observer;
 use crate::store;
-use crate::workload::lost_quorum::{self, Before};
+use crate::workload::verification::lost_quorum::{self, Before};
 use crate::workload::{Phase, RECOVERY};
 
 /// The time in which a returning node must learn that it is fenced. A connection that has lost data first times out.

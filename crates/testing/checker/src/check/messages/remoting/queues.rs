@@ -5,7 +5,8 @@
 //! checkers of those members.
 
 use crate::check::messages::view::MessageView;
-use crate::check::{Findings, View, committed_offsets, read_order};
+use crate::check::records::read_order;
+use crate::check::{Findings, View, committed_offsets};
 use crate::history::messages::{Form, Kind, Outcome};
 use crate::history::remoting::RemotingEvent;
 use crate::history::{Event, History, PartitionKey};

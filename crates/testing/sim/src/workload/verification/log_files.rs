@@ -12,9 +12,9 @@ use duolog_state::reader::{self, StoredBatch};
 use duolog_types::{BatchLocation, BrokerGroupId, LogIndex};
 use tokio::time::{Instant, sleep};
 
-use super::{Clients, RECOVERY};
 use crate::cold_files::is_cold;
 use crate::node::SimNode;
+use crate::workload::{Clients, RECOVERY};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

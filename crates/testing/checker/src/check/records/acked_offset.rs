@@ -2,7 +2,7 @@
 //!
 //! This finds a record at the wrong offset, in every mode. `lost` finds missing records.
 
-use super::{Findings, View};
+use crate::check::{Findings, View};
 use crate::text;
 
 pub fn check(view: &View, findings: &mut Findings) {

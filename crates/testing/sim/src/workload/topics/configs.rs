@@ -5,7 +5,7 @@ use duolog_broker::api::{ConfigChange, ConfigEdit};
 use duolog_simulator::Random;
 use tokio::time::sleep;
 
-use super::{Clients, Phase};
+use crate::workload::{Clients, Phase};
 
 pub async fn change(clients: Clients, mut random: Random) {
     let mut node = 0;

@@ -13,8 +13,8 @@ use duolog_simulator::Random;
 use duolog_types::{Offset, TimestampMs};
 use tokio::time::{Instant, sleep};
 
-use super::extra::eventually;
-use super::{Clients, Phase, batch, groups, wall_now};
+use crate::workload::extra::eventually;
+use crate::workload::{Clients, Phase, batch, groups, wall_now};
 
 const EVERY: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,7 +25,7 @@ const DELAY_MS_MAX: u64 = 4_000;
 /// Sends delayed messages among the records. They are stored in the range being deleted and become visible at the end
 /// of the log.
 pub async fn delay(clients: Clients, mut random: Random) {
-    let partition_keys: Vec<PartitionKey> = super::partition_keys(&clients.cluster).collect();
+    let partition_keys: Vec<PartitionKey> = crate::workload::partition_keys(&clients.cluster).collect();
     let mut node = 0;
     while clients.phase.get() == Phase::Load {
         clients.rest(random.ms(20..200)).await;

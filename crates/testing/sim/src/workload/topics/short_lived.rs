@@ -11,8 +11,8 @@ use duolog_simulator::Random;
 use duolog_types::TopicId;
 use tokio::time::sleep;
 
-use super::{Clients, Phase, batch};
 use crate::cluster::{Failure, PAUSE, new_topic};
+use crate::workload::{Clients, Phase, batch};
 
 const NAME: &str = "short-lived";
 /// The first producer number. No other producer uses this range.

@@ -14,10 +14,11 @@ use duolog_types::{BrokerGroupId, LeaderEpoch, Offset, TimestampMs, TopicPartiti
 use futures_util::future::{join_all, join3};
 use tokio::time::{Instant, sleep};
 
-use super::{Clients, Phase, RECOVERY, batch, partition_keys, replicas};
 use crate::cluster::kafka::Failure;
 use crate::cluster::{PAUSE, SimCluster, new_topic};
 use crate::node::SimNode;
+use crate::workload::verification::replicas;
+use crate::workload::{Clients, Phase, RECOVERY, batch, partition_keys};
 
 /// The topic of the transactions. The other topics have a plain producer per partition.
 const TRANSACTION_TOPIC: u16 = 0;

@@ -1,6 +1,6 @@
 //! Checks that after the faults every node becomes ready, and every partition accepts and serves a record.
 
-use super::{Findings, View};
+use crate::check::{Findings, View};
 use crate::history::Event;
 
 pub fn check(view: &View, findings: &mut Findings) {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, View};
+use crate::check::{Findings, View};
 use crate::history::{Event, PartitionKey};
 
 pub fn check(view: &View, findings: &mut Findings) {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Findings, View};
+use crate::check::{Findings, View};
 use crate::history::Value;
 
 pub fn check(view: &View, findings: &mut Findings) {

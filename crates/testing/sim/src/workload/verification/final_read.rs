@@ -6,11 +6,13 @@ use std::time::Duration;
 use duolog_checker::history::{Event, PartitionKey, Value};
 use tokio::time::{Instant, sleep};
 
-use super::extra::eventually;
-use super::{Clients, Phase, RECOVERY, batch, groups, log_files, messages, replicas, single_attempts};
 use crate::cluster::kafka::{Failure, Read};
 use crate::cluster::{PAUSE, SimCluster};
 use crate::node::MembershipStatus;
+use crate::workload::extra::eventually;
+use crate::workload::records::single_attempts;
+use crate::workload::verification::{log_files, replicas};
+use crate::workload::{Clients, Phase, RECOVERY, batch, groups, messages};
 
 /// The interval between polls of the replica states.
 const SETTLING: Duration = Duration::from_millis(500);
@@ -28,8 +30,8 @@ pub async fn final_read(clients: &Clients) {
         sleep(PAUSE).await;
     }
     groups::drain(clients).await;
-    super::retention::drain(clients).await;
-    super::backups::drain(clients).await;
+    crate::workload::topics::retention::drain(clients).await;
+    crate::workload::backups::drain(clients).await;
     clients.phase.set(Phase::Over);
     messages::read_back(clients).await;
     groups::query_all(clients).await;

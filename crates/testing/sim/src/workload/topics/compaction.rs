@@ -12,9 +12,9 @@ use duolog_simulator::Random;
 use duolog_types::{TimestampMs, TransactionOutcome};
 use tokio::time::{Instant, sleep};
 
-use super::{Clients, Phase, RECOVERY};
 use crate::cluster::kafka::{Failure, Fetched};
 use crate::cluster::{PAUSE, new_topic};
+use crate::workload::{Clients, Phase, RECOVERY};
 
 const NAME: &str = "compacted";
 /// Keys in use at a time. The range advances, so that old keys stay as they are.

@@ -6,7 +6,7 @@
 //!                          the lease may end
 //! ```
 //!
-//! An `async` acknowledgement then waits between its ack point and its write. [`duolog_checker::check::lost`] allows no loss of a record
+//! An `async` acknowledgement then waits between its ack point and its write. [`duolog_checker::check::records::lost`] allows no loss of a record
 //! that was acknowledged after the lease. [`check`] finds the records that are stored in spite of a definite error.
 
 use duolog_checker::history::{Event, PartitionKey, Value};
@@ -16,11 +16,11 @@ use kafka_protocol::messages::fetch_request::FetchTopic;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep};
 
-use super::producers::record_ack;
-use super::{Clients, Phase, batch};
 use crate::cluster::kafka::{Connection, Failure, fetch_partition, fetch_request};
 use crate::cluster::links::Reader;
 use crate::cluster::{PAUSE, new_topic};
+use crate::workload::records::producers::record_ack;
+use crate::workload::{Clients, Phase, batch};
 
 /// A topic without records, in which every long poll waits to its end.
 const IDLE_TOPIC: &str = "idle";

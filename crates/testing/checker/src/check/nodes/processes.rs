@@ -1,7 +1,7 @@
 //! Checks that no node exits unexpectedly, panics or leaves corruption unrepaired, and that no producer has a fatal
 //! error. It also reports the failed steps of an upgrade.
 
-use super::{Findings, View};
+use crate::check::{Findings, View};
 use crate::history::Event;
 
 pub fn check(view: &View, findings: &mut Findings) {

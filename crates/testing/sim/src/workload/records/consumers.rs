@@ -4,11 +4,11 @@ use duolog_checker::history::{Event, PartitionKey, Sync, WatermarkSource};
 use duolog_simulator::Random;
 use tokio::time::sleep;
 
-use super::deletions::Deletions;
-use super::{Clients, Phase};
 use crate::cluster::PAUSE;
 use crate::cluster::kafka::Failure;
 use crate::theme::Theme;
+use crate::workload::topics::deletions::Deletions;
+use crate::workload::{Clients, Phase};
 
 /// Follows a partition. Like Kafka clients, it sends the last record's leader epoch so that the leader can report
 /// divergence.

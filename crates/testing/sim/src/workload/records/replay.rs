@@ -11,8 +11,8 @@ use duolog_simulator::Random;
 use duolog_types::Offset;
 use tokio::time::sleep;
 
-use super::{Clients, Phase};
 use crate::cluster::{SimCluster, value_of};
+use crate::workload::{Clients, Phase};
 
 /// Each read counts as a new reader. No other reader uses this range.
 const FIRST_READER: u32 = 3_000_000_000;

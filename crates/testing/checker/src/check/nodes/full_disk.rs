@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Findings, View};
+use crate::check::{Findings, View};
 use crate::history::{Event, Fault, PartitionKey, Value};
 
 /// A node notices a full disk within this time. Earlier acknowledgements prove nothing.

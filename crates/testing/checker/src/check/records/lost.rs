@@ -13,8 +13,8 @@
 //!                         fault
 //! ```
 
-use super::view::{Ack, FaultAt};
-use super::{Findings, View};
+use crate::check::view::{Ack, FaultAt};
+use crate::check::{Findings, View};
 use crate::history::{Fault, Sync};
 use crate::text;
 

@@ -1,7 +1,7 @@
 //! A reader with one incremental fetch session (KIP-227) after another. A session must miss no change.
 //!
 //! The reader takes an omitted partition for unchanged, and records its last high watermark again.
-//! [`duolog_checker::check::high_watermark`] then compares it with what other readers knew before the request.
+//! [`duolog_checker::check::records::high_watermark`] then compares it with what other readers knew before the request.
 
 use duolog_checker::history::{Event, PartitionKey, Sync, WatermarkSource};
 use duolog_simulator::Random;
@@ -10,9 +10,9 @@ use kafka_protocol::messages::fetch_request::{FetchTopic, ForgottenTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use tokio::time::sleep;
 
-use super::{Clients, Phase};
 use crate::cluster::PAUSE;
 use crate::cluster::kafka::{LedPartition, Read, check, fetch_partition, fetch_request};
+use crate::workload::{Clients, Phase};
 
 const VERSION: i16 = 17;
 /// Each session is a new reader. No other reader uses this range.

@@ -8,9 +8,9 @@ use duolog_checker::history::Value;
 use duolog_simulator::Random;
 use tokio::time::{Instant, sleep};
 
-use super::{Clients, Phase, RECOVERY, batch, wall_now};
 use crate::cluster::kafka::{Failure, Read};
 use crate::cluster::{PAUSE, new_topic};
+use crate::workload::{Clients, Phase, RECOVERY, batch, wall_now};
 
 const NAME: &str = "expiring";
 const RETENTION_MS: i64 = 8_000;

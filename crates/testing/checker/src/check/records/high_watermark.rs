@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, View};
+use crate::check::{Findings, View};
 use crate::history::{Event, PartitionKey, WatermarkSource};
 
 /// A response or a read that is a lower bound for later responses.

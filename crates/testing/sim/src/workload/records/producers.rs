@@ -21,11 +21,11 @@ use kafka_protocol::ResponseError;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep};
 
-use super::{Clients, Phase};
 use crate::cluster::PAUSE;
 use crate::cluster::kafka::{Connection, Failure};
 use crate::cluster::links::Reader;
 use crate::load_profile::LoadProfile;
+use crate::workload::{Clients, Phase};
 
 /// A producer gives up on a record after this time, which is longer than any fault.
 const GIVE_UP: Duration = Duration::from_secs(90);

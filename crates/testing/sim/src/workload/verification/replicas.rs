@@ -9,8 +9,8 @@ use duolog_checker::history::Value;
 use duolog_types::NodeId;
 use tokio::time::{Instant, sleep};
 
-use super::{Clients, RECOVERY};
 use crate::cluster::kafka::Failure;
+use crate::workload::{Clients, RECOVERY};
 
 /// The time for a leadership transfer.
 const TRANSFER: Duration = Duration::from_millis(200);
@@ -46,7 +46,7 @@ pub async fn read_from_each(clients: &Clients) {
 }
 
 /// Reads a partition from its log start, at this node.
-pub(super) async fn read_partition(
+pub(in crate::workload) async fn read_partition(
     clients: &Clients,
     node: usize,
     topic: &str,

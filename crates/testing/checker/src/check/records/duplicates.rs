@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, View};
+use crate::check::{Findings, View};
 use crate::history::{Event, PartitionKey, ProducerSequence, Value};
 
 /// Where a record is stored.

@@ -11,8 +11,9 @@ use duolog_checker::recorder::Recorder;
 use duolog_types::TimestampMs;
 use tokio::time::timeout;
 
-use super::{Clients, RECOVERY, backups, groups, partition_keys, replicas, transactions, wall_now};
 use crate::cluster::SimCluster;
+use crate::workload::verification::replicas;
+use crate::workload::{Clients, RECOVERY, backups, groups, partition_keys, transactions, wall_now};
 
 /// What the clients of the source knew at some time.
 #[derive(Default)]

@@ -1,0 +1,6 @@
+//! Properties of the nodes and their replicas.
+
+pub mod equal_replicas;
+pub mod full_disk;
+pub mod liveness;
+pub mod processes;

@@ -1,0 +1,7 @@
+//! Checks of the cluster after the faults, a restore or a rebuild.
+
+pub mod final_read;
+pub mod log_files;
+pub mod lost_quorum;
+pub mod replicas;
+pub mod restored;
