@@ -350,6 +350,18 @@ fn group_max_size_is_enforced() {
     }
 }
 
+/// Kafka 4.4.0 does the same: see findings/kafka-static-member-exceeds-group-size.sh.
+#[test]
+fn static_member_that_misses_a_rebalance_stays_beyond_the_size_limit() {
+    let mut w = World::with(CoordinatorConfig { group_size_max: 2, ..CoordinatorConfig::default() });
+    let rebalance_timeout_ms = join("a", "").rebalance_timeout_ms;
+    w.stable(vec![JoinRequest { session_timeout_ms: 2 * rebalance_timeout_ms, ..join_static("s", "1") }]);
+    let joins = [join("a", ""), join("b", ""), join("c", "")].map(|request| w.join(request));
+    assert_eq!(w.error_of(joins[2]), GroupError::GroupMaxSizeReached);
+    w.pass(rebalance_timeout_ms.into());
+    assert_eq!(w.joined(joins[0]).members.len(), 3);
+}
+
 #[test]
 fn protocols_per_member_are_limited() {
     let mut w = World::new();

@@ -11,6 +11,7 @@ use duolog_types::TimestampMs;
 use proptest::prelude::*;
 
 const CLIENTS: usize = 5;
+const SIZE_MAX: usize = 4;
 /// Clients from this one on are static members.
 const FIRST_STATIC: usize = 3;
 
@@ -80,15 +81,24 @@ struct Run {
     world: World,
     clients: Vec<Client>,
     joins: Vec<(RequestId, usize)>,
+    /// The members that were waiting when a generation began.
+    joined: Vec<(i32, MemberId)>,
     uuid: u64,
     generation: Option<i32>,
 }
 
 impl Run {
     fn new() -> Self {
-        let mut world = World::with(CoordinatorConfig { group_size_max: 4, ..CoordinatorConfig::default() });
+        let mut world = World::with(CoordinatorConfig { group_size_max: SIZE_MAX, ..CoordinatorConfig::default() });
         world.log = Log::Waits;
-        Self { world, clients: vec![Client::default(); CLIENTS], joins: Vec::new(), uuid: 0, generation: None }
+        Self {
+            world,
+            clients: vec![Client::default(); CLIENTS],
+            joins: Vec::new(),
+            joined: Vec::new(),
+            uuid: 0,
+            generation: None,
+        }
     }
 
     fn instance(client: usize) -> Option<InstanceId> {
@@ -181,6 +191,7 @@ impl Run {
             Step::FailOver => {
                 self.world.fail_over();
                 self.generation = None;
+                self.joined.clear();
             }
             Step::CommitNext | Step::FailNext(_) | Step::CommitNextUnseen => {}
         }
@@ -197,6 +208,9 @@ impl Run {
             match replies.get(to) {
                 None => return true,
                 Some(ReplyBody::Join(Ok(reply))) => {
+                    if self.generation.is_none_or(|before| reply.generation > before) {
+                        self.joined.push((reply.generation, reply.member_id.clone()));
+                    }
                     let members = reply.members.iter().map(|m| m.member_id.clone()).collect();
                     *known = Client { member_id: reply.member_id.0.clone(), generation: reply.generation, members };
                 }
@@ -222,7 +236,10 @@ impl Run {
         self.generation = Some(now.generation);
         assert_eq!(now.leader.is_some(), !now.members.is_empty(), "{now:?}");
         assert!(now.leader.iter().all(|leader| now.members.iter().any(|m| m.member_id == *leader)), "{now:?}");
-        assert!(now.members.len() <= 4 || now.phase == Phase::PreparingRebalance, "{now:?}");
+        // As in Kafka, a static member that has missed the rebalance stays beyond the limit.
+        let has_joined = |id: &MemberId| self.joined.contains(&(now.generation, id.clone()));
+        let counted = now.members.iter().filter(|m| m.instance_id.is_none() || has_joined(&m.member_id));
+        assert!(counted.count() <= SIZE_MAX || now.phase == Phase::PreparingRebalance, "{now:?}");
         match now.phase {
             Phase::Empty | Phase::Dead => assert!(now.members.is_empty(), "{now:?}"),
             Phase::PreparingRebalance | Phase::CompletingRebalance => {}
