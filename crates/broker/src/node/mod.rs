@@ -60,6 +60,11 @@ struct Services {
 }
 
 impl Broker {
+    /// Longest time that the client ports stay closed while the node loads topics, groups and users. Until then its
+    /// metadata may be as old as its previous start. Kafka brokers also wait, so clients treat an unknown topic as deleted.
+    /// Without a quorum the ports open after this timeout, and clients get an error.
+    pub const METADATA_LOAD_TIMEOUT: Duration = Duration::from_secs(5);
+
     /// The config among [`Settings::broker_configs`] whose value follows the topology.
     pub const REPLICATION_FACTOR_CONFIG: &'static str = "default.replication.factor";
 

@@ -45,11 +45,6 @@ use crate::node::process_metrics::ProcessMetrics;
 use crate::node::recent_log::RECENT_LOG;
 use crate::node::signals::ShutdownSignals;
 
-/// Longest time that the client ports stay closed while the node loads topics, groups and users. Until then its
-/// metadata may be as old as its previous start. Kafka brokers also wait, so clients treat an unknown topic as deleted.
-/// Without a quorum the ports open after this timeout, and clients get an error.
-const METADATA_LOAD_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// The ports that open when the metadata is loaded.
 struct ClientPorts {
     kafka: BoundPorts,
@@ -186,7 +181,7 @@ async fn serve(
     let mut serving = JoinSet::new();
     let (known, stopped) = (broker.clone(), stop.clone());
     serving.spawn(async move {
-        stopped.run_until_cancelled(known.wait_until_loaded(METADATA_LOAD_TIMEOUT)).await;
+        stopped.run_until_cancelled(known.wait_until_loaded(Broker::METADATA_LOAD_TIMEOUT)).await;
         let (open_ports, added_remoting) = ports.remoting.follow_topology(known.replication().watch_topology());
         let (kafka_ports, grpc, remoting) = (ports.kafka.listen()?, ports.rocketmq.listen()?, ports.remoting.listen()?);
         is_accepting.store(true, Ordering::Relaxed);

@@ -1,7 +1,6 @@
 //! The real front ends of a simulated node, on the ports that it advertises.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use duolog_broker::Broker;
 use duolog_frontend::config::ListenerConfig;
@@ -18,8 +17,6 @@ pub const KAFKA_PORT: u16 = 9_092;
 pub const ROCKETMQ_PORT: u16 = 8_081;
 /// The first port of remoting, which is also the name server.
 pub const REMOTING_PORT: u16 = 9_876;
-/// As in the server.
-const METADATA_LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub fn endpoints(host: &str) -> Vec<Endpoint> {
     let ports =
@@ -68,7 +65,7 @@ pub fn start(broker: &Broker, host: &str, network: Network, request_budget_bytes
     };
     let (broker, stop) = (broker.clone(), running.stop.clone());
     running.tasks.spawn(async move {
-        stop.run_until_cancelled(broker.wait_until_loaded(METADATA_LOAD_TIMEOUT)).await;
+        stop.run_until_cancelled(broker.wait_until_loaded(Broker::METADATA_LOAD_TIMEOUT)).await;
         let open = |port| listen(&network, port, BrokerGroupId::SYSTEM);
         let (opened, added_remoting) = mpsc::channel(1);
         let ports =
