@@ -34,6 +34,11 @@ const CHECK_AFTER: Duration = Duration::from_millis(1_500);
 /// The percentage of ended transactions that then get the opposite resolution.
 const CONTRADICTED_PERCENT: u64 = 25;
 
+/// Every this many checks, a producer ignores one. The broker must repeat it.
+const IGNORED_CHECK_INTERVAL: u32 = 5;
+/// No check is ignored after this time, because the end of the run would wait for its repetition.
+const IGNORING_ENDS: Duration = Duration::from_secs(10);
+
 /// An open transaction.
 struct Open {
     topic: u16,
@@ -93,7 +98,8 @@ pub async fn respond_to_checks(
     let names: Vec<&str> = topics().map(|(_, topic)| topic.name.as_str()).collect();
     let mut client = Client::new(format!("checker-{number}"), &context, number);
     client.describe(&settings(&names), Some(&checks));
-    loop {
+    let started_at = Instant::now();
+    for count in 1_u32.. {
         let check_request = tokio::select! {
             check_request = async { checked.lock().await.recv().await } => check_request,
             () = context.reached(Phase::Over) => return,
@@ -105,6 +111,9 @@ pub async fn respond_to_checks(
         let Some((topic, _)) = topics().find(|(_, topic)| topic.name == name) else { continue };
         let message_id = message.system_properties.as_ref().map(|system| system.message_id.clone()).unwrap_or_default();
         let value = codec::value(&message);
+        if count.is_multiple_of(IGNORED_CHECK_INTERVAL) && started_at.elapsed() < IGNORING_ENDS {
+            continue;
+        }
         // The ledger does not know a half message whose send had an unknown outcome.
         if context.ledger.owe_if_open(Obligation::End, value) {
             finish(&context, &mut client, Open { topic, value, message_id, transaction_id, checked: true }).await;
