@@ -31,7 +31,6 @@ use rdkafka::{Offset, TopicPartitionList};
 const NODES: u32 = 3;
 /// The machine that does not return from the second loss.
 const GONE: u32 = 2;
-const LOAD: Duration = Duration::from_secs(6);
 /// The minimum for a meaningful test.
 const ACKS_MIN: usize = 100;
 /// The records that await their acknowledgement. The load thus follows the speed of the cluster.
@@ -39,9 +38,6 @@ const OUTSTANDING_MAX: u64 = 5;
 const SMALL: Records = Records { padding_bytes: 0, interval: Duration::from_millis(2) };
 /// A follower writes these without the page cache (ADR 0058).
 const LARGE: Records = Records { padding_bytes: 300_000, interval: Duration::from_millis(20) };
-/// A record acknowledged this long before the loss is flushed. Entries wait for `flush.ms` (default 0.1 s) and then for
-/// the disk.
-const FLUSHED_AFTER: Duration = Duration::from_secs(4);
 /// Only a wait that would never end reaches this limit.
 const LIMIT: Duration = Duration::from_secs(240);
 /// Several election timeouts. A group without a leader after this time will not elect one.
@@ -173,6 +169,26 @@ fn lose_all_power(cluster: &mut Cluster, seed: u64) -> bool {
     has_each_lost
 }
 
+/// An index of each of a node's replicas, in the order of the broker groups. `None` if the node does not respond.
+fn indexes(cluster: &Cluster, node: u32, field: &str) -> Option<Vec<u64>> {
+    let path = format!("/api/v1/nodes/{node}/diagnostics");
+    let response = cluster.nodes()[node as usize].local.get(&path, LIMIT).ok()?;
+    let diagnostics: serde_json::Value = serde_json::from_str(&response.body).ok()?;
+    let groups = diagnostics["broker_groups"].as_array()?.iter();
+    groups.map(|group| group["replicas"].as_array()?.iter().find(|of| of["node_id"] == node)?[field].as_u64()).collect()
+}
+
+/// Waits until every replica has flushed all entries that any replica has now.
+fn wait_until_flushed(cluster: &Cluster) {
+    let ends: Vec<_> =
+        (0..NODES).map(|node| indexes(cluster, node, "last_index").expect("the node responds")).collect();
+    let covers = |flushed: Vec<u64>| ends.iter().flat_map(|ends| ends.iter().zip(&flushed)).all(|(end, at)| at >= end);
+    for node in 0..NODES {
+        let has_flushed = wait_until(LIMIT, || indexes(cluster, node, "flushed_index").is_some_and(covers));
+        assert!(has_flushed, "node {node} does not flush {ends:?}");
+    }
+}
+
 fn all_return(cluster: &mut Cluster, _: &Path) {
     for node in 0..NODES {
         cluster.restart(node).expect("it starts");
@@ -255,8 +271,8 @@ fn flushed_data_survives_cluster_power_loss() {
             .collect();
         // On a slow machine the first acknowledgements take a while.
         wait_until(LIMIT, || ready.load(Ordering::Relaxed) == modes.len());
-        thread::sleep(LOAD);
-        let lost_at = Instant::now();
+        let flushed_before = Instant::now();
+        wait_until_flushed(&cluster);
         assert!(lose_all_power(&mut cluster, rand::random()), "nothing was lost, so the test proves nothing");
         let off_at = Instant::now();
         stop.store(true, Ordering::Relaxed);
@@ -267,7 +283,7 @@ fn flushed_data_survives_cluster_power_loss() {
             assert!(acks.iter().all(|ack| ack.sent_at < off_at), "{}: acknowledged without power", topic.name);
             // Without synchronous replication, the latest records may be only on the machine that does not return.
             let is_kept = topic.flush == Sync::Sync && (topic.replication == Sync::Sync || loss == 0);
-            let is_certain = |ack: &Ack| is_kept || ack.at + FLUSHED_AFTER < lost_at;
+            let is_certain = |ack: &Ack| is_kept || ack.at < flushed_before;
             guaranteed.extend(acks.into_iter().filter(is_certain));
         }
         for (topic, guaranteed) in modes.iter().zip(&guaranteed) {
