@@ -273,6 +273,9 @@ pub struct Testing {
     /// Test only, and not in a release: every fdatasync of the commit log takes this much longer, in milliseconds.
     #[cfg(feature = "test-util")]
     pub flush_delay_ms: u64,
+    /// Test only, and not in a release: every fdatasync of the commit log waits while this file exists.
+    #[cfg(feature = "test-util")]
+    pub flush_hold_path: Option<PathBuf>,
     /// Test only, and not in a release: this node acknowledges entries to leaders only after flushing them.
     #[cfg(feature = "test-util")]
     pub drop_received_marks: bool,

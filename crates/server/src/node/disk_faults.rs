@@ -22,6 +22,9 @@ impl DiskHook for Faults {
     #[cfg(feature = "test-util")]
     fn flush(&self, file: &dyn duolog_commit_log::DiskFile) -> std::io::Result<()> {
         std::thread::sleep(std::time::Duration::from_millis(self.0.flush_delay_ms));
+        while self.0.flush_hold_path.as_ref().is_some_and(|path| path.exists()) {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
         file.sync_data()
     }
 

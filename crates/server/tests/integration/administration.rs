@@ -324,7 +324,7 @@ fn election_restores_preferred_leader() {
         ElectLeadersRequest::default()
             .with_election_type(kind)
             .with_topic_partitions(Some(vec![topic]))
-            .with_timeout_ms(5_000)
+            .with_timeout_ms(60_000)
     };
     let elect = |cluster: &Cluster, kind: i8| {
         let response = cluster.node(requested).client().call(2, &election(kind)).expect("a response to ElectLeaders");

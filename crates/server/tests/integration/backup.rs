@@ -84,7 +84,7 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     let before = old.fetch_all(TOPIC);
     assert_eq!(before.len(), 40);
     let first = old.node(1).back_up(&[]);
-    let (backup, _) = old.under_load(TOPIC, || old.node(1).back_up(&[]));
+    let (backup, _) = old.under_load(TOPIC, |_| old.node(1).back_up(&[]));
     // The second backup does not need the first. The first address is unreachable, so the command tries the next.
     succeeds(&["backup", "delete", &first.id, "--yes", "-b", &format!("127.0.0.1:1,{address}")]);
     is_rejected(

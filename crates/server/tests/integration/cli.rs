@@ -434,13 +434,10 @@ fn health_has_three_exit_codes_with_reasons() {
 #[test]
 fn durability_shows_modes_guarantees_and_exposure() {
     let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 2, tables: "" });
-    // Followers send no marks before their slow flush, so records acknowledged by the leader alone stay at risk for a
-    // while.
-    const TIMES: &str =
-        "[raft]\nheartbeat_interval_ms = 100\nelection_timeout_min_ms = 1500\nelection_timeout_max_ms = 2000\n";
     for id in 0..3 {
-        let slow = if id == 1 { "" } else { "[testing]\nflush_delay_ms = 300\ndrop_received_marks = true\n" };
-        cluster.node(id).configure(&format!("{TIMES}{slow}"));
+        // The leader then learns nothing about a record while its followers' flushes are held.
+        cluster.node_mut(id).allow_flush_holds();
+        cluster.node(id).configure("[testing]\ndrop_received_marks = true\n");
         cluster.node_mut(id).start();
     }
     cluster.wait_ready();
@@ -458,15 +455,17 @@ fn durability_shows_modes_guarantees_and_exposure() {
     assert_eq!(safe["ack_point"], "committed");
     assert_eq!(safe["exposure"]["power_loss"], json!({"records": 0, "bytes": 0, "age_ms": 0}));
 
-    wait_for("an acknowledged record that only the leader has is shown", || {
-        assert!(commands.produce(&["fast"], "exposed\n").status.success());
-        let seen = durability(&["fast"]);
-        let fast = &seen["topics"][0];
-        fast["exposure"]["leader_loss"]["records"].as_u64() > Some(0)
-            && fast["exposure"]["leader_loss"]["bytes"].as_u64() > Some(0)
-            && fast["lost_with"] == json!(["node 1", "the power of all machines"])
-            && fast["leaders"][0]["node_id"] == 1
-    });
+    let followers = [cluster.node(0), cluster.node(2)];
+    assert!(commands.produce(&["fast"], "replicated\n").status.success());
+    wait_for("the first record is safe", || durability(&["fast"])["topics"][0]["lost_with"] == json!([]));
+    followers.iter().for_each(|node| node.hold_flushes());
+    assert_eq!(cluster.produce("fast", "exposed").error_code, 0);
+    let fast = &durability(&["fast"])["topics"][0];
+    assert_eq!(fast["exposure"]["leader_loss"]["records"], 1, "{fast}");
+    assert!(fast["exposure"]["leader_loss"]["bytes"].as_u64() > Some(0), "{fast}");
+    assert_eq!(fast["lost_with"], json!(["node 1", "the power of all machines"]));
+    assert_eq!(fast["leaders"][0]["node_id"], 1);
+    followers.iter().for_each(|node| node.release_flushes());
     wait_for("the exposure passes", || durability(&["fast"])["topics"][0]["lost_with"] == json!([]));
 
     let output = duolog(&["durability", "-b", &commands.http(), "nothing"]);

@@ -13,7 +13,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::common::{Cluster, DATA_GROUP, Layout, never_within, wait_for};
 
@@ -26,8 +26,6 @@ const B: u64 = 0;
 const C: u64 = 2;
 
 const RECORDS: usize = 20;
-/// A starts a flush a quarter of the minimum election timeout after the append, and each flush adds the injected delay.
-const UNFLUSHED_MIN: Duration = Duration::from_millis(500 + 300);
 /// Three maximum election timeouts.
 const NOBODY_LEADS: Duration = Duration::from_millis(3 * 2_500);
 
@@ -37,10 +35,12 @@ const TIMES: &str = "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 
 
 #[test]
 fn node_after_power_loss_elects_no_leader_missing_its_entries() {
-    // On a busy machine it may take so long that A has flushed.
-    let exposed = (0..5).find_map(|_| expose()).expect("five times too slow");
-    let Exposed { mut cluster, copy, expected, term } = exposed;
-    cluster.node_mut(B).kill();
+    let mut cluster = start();
+    let mut expected = produce(&cluster, 0);
+    wait_until_flushed_everywhere(&cluster);
+    let (term, copy) = (term(&cluster, A), tempfile::tempdir().expect("a directory for the copy"));
+    copy_dir(&replica_dir(&cluster), copy.path()).expect("A is idle");
+    expected.extend(kill_all_with_unflushed_records(&mut cluster));
 
     let replica = replica_dir(&cluster);
     fs::remove_dir_all(&replica).expect("A's files");
@@ -62,38 +62,11 @@ fn node_after_power_loss_elects_no_leader_missing_its_entries() {
     assert_eq!(read(&cluster), expected, "every acknowledged record is there");
 }
 
-/// A cluster in which only B has all records after A's power loss.
-struct Exposed {
-    cluster: Cluster,
-    /// A copy of A's flushed data.
-    copy: tempfile::TempDir,
-    expected: Vec<String>,
-    term: u64,
-}
-
-/// `None` if A may have flushed all of it.
-fn expose() -> Option<Exposed> {
-    let mut cluster = start();
-    let copy = tempfile::tempdir().expect("a directory for the copy");
-    let mut expected = produce(&cluster, 0);
-    wait_until_flushed_everywhere(&cluster);
-    let term = term(&cluster, A);
-    copy_dir(&replica_dir(&cluster), copy.path()).expect("A is idle");
-    cluster.node_mut(C).kill();
-    let begin = Instant::now();
-    expected.extend(produce(&cluster, RECORDS));
-    cluster.node_mut(A).kill();
-    (begin.elapsed() < UNFLUSHED_MIN).then_some(Exposed { cluster, copy, expected, term })
-}
-
 #[test]
 fn a_killed_node_on_the_same_boot_votes_at_once() {
     let mut cluster = start();
     let mut expected = produce(&cluster, 0);
-    cluster.node_mut(C).kill();
-    expected.extend(produce(&cluster, RECORDS));
-    cluster.node_mut(A).kill();
-    cluster.node_mut(B).kill();
+    expected.extend(kill_all_with_unflushed_records(&mut cluster));
 
     cluster.node_mut(C).start();
     cluster.node_mut(A).start();
@@ -103,10 +76,22 @@ fn a_killed_node_on_the_same_boot_votes_at_once() {
     assert_eq!(read(&cluster), expected, "every acknowledged record is there");
 }
 
-/// Three nodes, led by A, whose disk is slow; with the topic.
+/// Returns the acknowledged records that C lacks, and that A has not flushed.
+fn kill_all_with_unflushed_records(cluster: &mut Cluster) -> Vec<String> {
+    cluster.node_mut(C).kill();
+    cluster.node(A).hold_flushes();
+    let records = produce(cluster, RECORDS);
+    cluster.node_mut(A).kill();
+    cluster.node_mut(B).kill();
+    cluster.node(A).release_flushes();
+    records
+}
+
+/// Three nodes, led by A, with the topic.
 fn start() -> Cluster {
     let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 2, tables: TIMES });
-    cluster.node(A).configure(&format!("{TIMES}[testing]\nflush_delay_ms = 300\n"));
+    cluster.node_mut(A).allow_flush_holds();
+    cluster.node(A).configure(TIMES);
     for id in [A, B, C] {
         cluster.node_mut(id).start();
     }

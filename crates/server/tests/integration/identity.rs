@@ -152,8 +152,13 @@ fn a_node_that_lost_its_disk_refills() {
 
     cluster.node_mut(2).kill();
     fs::remove_dir_all(cluster.node(2).data()).expect("the directory of a node that is down");
+    // The refill cannot end before the load runs.
+    cluster.node_mut(2).allow_flush_holds();
+    cluster.node(2).configure(tables);
+    cluster.node(2).hold_flushes();
     cluster.node_mut(2).start();
-    let ((), acknowledged) = cluster.under_load(TOPIC, || {
+    let ((), acknowledged) = cluster.under_load(TOPIC, |_| {
+        cluster.node(2).release_flushes();
         wait_for("the node is ready", || cluster.node(2).is_healthy());
         assert_eq!(cluster.node(2).metric("duolog_node_refilling_replicas"), 0);
     });

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use duolog_admin_api::Balance;
 
-use crate::common::{Cluster, Layout, duolog, never_within, wait_for, wait_for_some};
+use crate::common::{Cluster, Layout, Load, duolog, never_within, wait_for, wait_for_some};
 use crate::monitoring::commit_offset;
 
 const TOPIC: &str = "load";
@@ -70,9 +70,10 @@ fn a_cluster_grows_is_steered_and_shrinks_under_load() {
     cluster.add_joining(3, 0);
     cluster.node_mut(3).start();
     cluster.wait_ready();
-    let ((), acknowledged) = cluster.under_load(TOPIC, || {
-        let host = steer(&cluster);
+    let ((), acknowledged) = cluster.under_load(TOPIC, |load| {
+        let host = steer(&cluster, load);
         grow(&cluster, &host);
+        load.wait_for_records();
         shrink(&cluster);
     });
 
@@ -95,7 +96,7 @@ fn a_cluster_grows_is_steered_and_shrinks_under_load() {
 }
 
 /// Nothing reaches the new node 3 through a paused balancer, a dry run or a cancelled move. Returns the topic's broker group.
-fn steer(cluster: &Cluster) -> String {
+fn steer(cluster: &Cluster, load: &Load) -> String {
     let before = placements(cluster);
     wait_for("moves are planned", || metric(cluster, "duolog_balancer_planned_moves") > 0);
     is_rejected(cluster, &["add-node", "--id", "3"], "the balancer is paused");
@@ -109,6 +110,7 @@ fn steer(cluster: &Cluster) -> String {
     let moving = ["balancer", "move", "--broker-group", &host, "--to", "3,0,1", "--stall-limit", "1s"];
     is_rejected(cluster, &moving, "no progress for 1s: 1 move in progress");
     wait_for("the status shows the move", || command(cluster, &["status"]).1.contains("up, receiving"));
+    load.wait_for_records();
     succeeds(cluster, &["balancer", "cancel"], "the balancer is paused");
     wait_for("the move is undone", || balance(cluster).moves.is_empty());
     assert_eq!(placements(cluster), before);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Cluster, wait_for};
 
 const RECORD_INTERVAL: Duration = Duration::from_millis(20);
-/// The load continues until this many records are acknowledged after the start of the work.
+/// The acknowledgements that [`Load::wait_for_records`] awaits.
 const RECORDS_MIN: usize = 10;
 
 /// Stops a load on drop, even after a failed assertion.
@@ -18,19 +18,30 @@ impl Drop for Ending<'_> {
     }
 }
 
+/// The number of records that a running load has had acknowledged.
+#[derive(Default)]
+pub struct Load(AtomicUsize);
+
+impl Load {
+    /// Shows that the cluster accepts records in its present state.
+    pub fn wait_for_records(&self) {
+        let before = self.0.load(Ordering::Relaxed);
+        wait_for("records are acknowledged", || self.0.load(Ordering::Relaxed) > before + RECORDS_MIN);
+    }
+}
+
 impl Cluster {
     /// Runs `work` while a topic gets records. Returns its result and the acknowledged values.
-    pub fn under_load<T>(&self, topic: &str, work: impl FnOnce() -> T) -> (T, Vec<String>) {
-        let (stop, count) = (AtomicBool::new(false), AtomicUsize::new(0));
+    pub fn under_load<T>(&self, topic: &str, work: impl FnOnce(&Load) -> T) -> (T, Vec<String>) {
+        let (stop, load) = (AtomicBool::new(false), Load::default());
         std::thread::scope(|scope| {
-            let load = scope.spawn(|| produce_until(self, topic, &stop, &count));
+            let producer = scope.spawn(|| produce_until(self, topic, &stop, &load.0));
             let ending = Ending(&stop);
-            wait_for("the load starts", || count.load(Ordering::Relaxed) > 0);
-            let before = count.load(Ordering::Relaxed);
-            let result = work();
-            wait_for("the load continues", || count.load(Ordering::Relaxed) >= before + RECORDS_MIN);
+            load.wait_for_records();
+            let result = work(&load);
+            load.wait_for_records();
             drop(ending);
-            (result, load.join().expect("the load ends"))
+            (result, producer.join().expect("the load ends"))
         })
     }
 }

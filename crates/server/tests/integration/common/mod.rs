@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 pub use client::{Client, ProduceResult, batch, text, topic_name};
 pub use cluster::{Cluster, Layout};
 pub use debug_format::assert_no_debug_format;
-pub use load::Ending;
+pub use load::{Ending, Load};
 pub use node::{Node, command, duolog};
 
 /// The only data group of a cluster with two broker groups. Of three nodes, node 1 is its preferred leader.

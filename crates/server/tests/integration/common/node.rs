@@ -15,6 +15,7 @@ use super::client::Client;
 use super::cluster::Layout;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_duolog");
+const FLUSH_HOLD: &str = "flush-hold";
 
 pub struct Node {
     local: local::Node,
@@ -56,6 +57,20 @@ impl Node {
     /// Simulates a reboot by changing the boot id.
     pub fn set_boot(&self, boot_id: &str) {
         fs::write(self.path("boot_id"), boot_id).expect("the boot id");
+    }
+
+    /// Makes [`Self::hold_flushes`] work, after the next [`Self::configure`] and start.
+    pub fn allow_flush_holds(&mut self) {
+        self.extend_config(json!({ "testing": { "flush_hold_path": self.path(FLUSH_HOLD) } }));
+    }
+
+    /// No further flush of a commit log ends until [`Self::release_flushes`].
+    pub fn hold_flushes(&self) {
+        fs::write(self.path(FLUSH_HOLD), "").expect("the node's directory");
+    }
+
+    pub fn release_flushes(&self) {
+        fs::remove_file(self.path(FLUSH_HOLD)).expect("the flushes are held");
     }
 
     /// A port for a further listener.
