@@ -1,0 +1,20 @@
+//! What the clients of a node share: memory pools and connections (ADR 0081).
+//!
+//! A [`Client`] is a connection. It takes a [`Reservation`] from a pool before it allocates memory. Its *owner* is its user, or
+//! its address if it is anonymous. No connection and no owner can take all of a pool.
+#![warn(missing_docs)]
+
+mod client;
+mod limits;
+mod metrics;
+mod pool;
+mod registry;
+mod reservation;
+#[cfg(test)]
+mod tests;
+
+pub use client::{Client, ClientUsage};
+pub use limits::{Limits, PoolKind};
+pub use pool::PoolUsage;
+pub use registry::{Admission, Resources, TooManyConnections};
+pub use reservation::Reservation;
