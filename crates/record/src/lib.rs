@@ -33,6 +33,7 @@ mod record;
 mod validate;
 
 pub use batch::RecordBatch;
+pub use batch::codec_cost::CodecCost;
 pub use batch::compression::Compression;
 pub use batch::error::{BatchError, BatchErrorKind};
 pub use batch::framing::{DECOMPRESSED_BYTES_MAX, HEADERS_MAX, ORIGIN_TOPIC_HEADER, SHARE_ORIGIN_TOPIC_HEADER};

@@ -7,6 +7,7 @@ use std::fmt;
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
+use zstd::stream::raw::CParameter;
 
 use crate::BatchError;
 
@@ -39,6 +40,11 @@ const LZ4_INDEPENDENT_BLOCKS: u8 = 1 << 5;
 const LZ4_DICTIONARY_ID: u8 = 1;
 /// The level at which Kafka uses the fast LZ4 compressor. Every other level selects the high-compression one.
 const LZ4_FAST_LEVEL: i32 = 9;
+
+/// Higher levels size their tables for a stream of any length, which takes up to hundreds of MiB.
+const ZSTD_SMALL_LEVEL_MAX: i32 = 8;
+/// These bound them to about 15 MiB. The window of 2 MiB still covers a batch of the default size.
+const ZSTD_BOUNDS: [CParameter; 3] = [CParameter::WindowLog(21), CParameter::HashLog(20), CParameter::ChainLog(21)];
 
 impl Compression {
     /// Every codec.
@@ -126,7 +132,15 @@ impl Compression {
                 io::copy(&mut records, &mut encoder)?;
                 encoder.finish().1
             }
-            Self::Zstd => zstd::stream::copy_encode(records, out, level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL)),
+            Self::Zstd => {
+                let level = level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL);
+                let mut encoder = zstd::Encoder::new(out, level)?;
+                if level > ZSTD_SMALL_LEVEL_MAX {
+                    ZSTD_BOUNDS.into_iter().try_for_each(|bound| encoder.set_parameter(bound))?;
+                }
+                io::copy(&mut records, &mut encoder)?;
+                encoder.finish().map(drop)
+            }
         }
     }
 }

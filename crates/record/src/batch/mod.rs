@@ -3,6 +3,7 @@
 //! Invariant: a batch has a header, magic 2, and exactly the size in its length field. Only
 //! [`crate::validate_produced`] checks the CRC and the records.
 
+pub(crate) mod codec_cost;
 pub(crate) mod compression;
 pub(crate) mod error;
 pub(crate) mod framing;

@@ -1,0 +1,106 @@
+//! What the validation and the recompression of a produced batch may cost, judged before it is decompressed.
+
+use crate::{BATCH_HEADER_BYTES, BatchView, Compression};
+
+/// zstd's decoder rejects a larger window.
+const ZSTD_WINDOW_BYTES_MAX: usize = 128 << 20;
+/// A decoder's buffers, and the state of a fast encoder.
+const SMALL_STATE_BYTES: usize = 1 << 20;
+
+/// Upper bounds for the work of the codecs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CodecCost {
+    /// The time, as the number of bytes that a decoder would put out in it.
+    pub work_bytes: usize,
+    /// The memory of the codecs.
+    pub memory_bytes: usize,
+    /// Whether an encoder runs.
+    pub recompresses: bool,
+}
+
+impl CodecCost {
+    /// The cost of a batch that is stored with the `target` codec and level. A malformed batch costs nothing.
+    #[must_use]
+    pub fn of(batch: &[u8], target: Option<(Compression, Option<i32>)>) -> Self {
+        let Ok(source) = BatchView::parse(batch).and_then(|view| view.compression()) else { return Self::default() };
+        let records = batch.get(BATCH_HEADER_BYTES..).unwrap_or_default();
+        // The highest ratio of each format.
+        let (ratio, decoder_bytes) = match source {
+            Compression::None => (0, 0),
+            Compression::Gzip => (1_032, SMALL_STATE_BYTES),
+            Compression::Snappy => (22, snappy_block_bytes(records)),
+            Compression::Lz4 => (255, 2 * lz4_block_bytes(records)),
+            Compression::Zstd => (32_768, zstd_window_bytes(records) + SMALL_STATE_BYTES),
+        };
+        let work_bytes = records.len().saturating_mul(ratio);
+        let decoding = Self { work_bytes, memory_bytes: decoder_bytes.min(work_bytes), recompresses: false };
+        let Some((codec, level)) = target.filter(|(codec, _)| *codec != source) else { return decoding };
+        let (slowness, encoder_bytes) = match codec {
+            Compression::None | Compression::Snappy => (16, SMALL_STATE_BYTES),
+            Compression::Gzip | Compression::Lz4 => (1_024, SMALL_STATE_BYTES),
+            Compression::Zstd if level.is_none_or(|level| level <= 3) => (256, 4 << 20),
+            Compression::Zstd => (usize::MAX, 16 << 20),
+        };
+        Self {
+            work_bytes: work_bytes.max(records.len()).saturating_mul(slowness),
+            memory_bytes: decoding.memory_bytes + encoder_bytes,
+            recompresses: true,
+        }
+    }
+
+    /// The cost of two batches, one after the other.
+    #[must_use]
+    pub fn then(self, next: Self) -> Self {
+        Self {
+            work_bytes: self.work_bytes.saturating_add(next.work_bytes),
+            memory_bytes: self.memory_bytes.max(next.memory_bytes),
+            recompresses: self.recompresses || next.recompresses,
+        }
+    }
+}
+
+/// A raw block starts with its length. The magic of snappy-java, whose blocks are small, reads as a small one.
+fn snappy_block_bytes(records: &[u8]) -> usize {
+    snap::raw::decompress_len(records).unwrap_or(0).max(SMALL_STATE_BYTES)
+}
+
+/// The block size in the BD byte of an LZ4 frame.
+fn lz4_block_bytes(records: &[u8]) -> usize {
+    records.get(5).map_or(0, |descriptor| 256 << (2 * (descriptor >> 4 & 7)))
+}
+
+/// The window of the first frame (RFC 8878, 3.1.1.1.2). A single segment has the size of its content.
+fn zstd_window_bytes(records: &[u8]) -> usize {
+    let window = match records.get(4..6) {
+        Some([flags, descriptor]) if flags & 0x20 == 0 => {
+            (128_u64 << (descriptor >> 3)) * u64::from(8 + (descriptor & 7))
+        }
+        _ => zstd::zstd_safe::get_frame_content_size(records).ok().flatten().unwrap_or(0),
+    };
+    window.min(ZSTD_WINDOW_BYTES_MAX as u64) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_types::TimestampMs;
+
+    use super::*;
+    use crate::BatchBuilder;
+
+    #[test]
+    fn work_covers_the_output_of_every_codec() {
+        let value = vec![0; 1 << 20];
+        for codec in Compression::ALL {
+            let mut builder = BatchBuilder::new().compression(codec);
+            builder.push(TimestampMs(1), None, Some(&value)).unwrap();
+            let batch = builder.build().unwrap();
+            let cost = CodecCost::of(batch.bytes(), Some((codec, None)));
+            assert_eq!(
+                (cost.work_bytes >= value.len(), cost.recompresses),
+                (codec != Compression::None, false),
+                "{codec}"
+            );
+            assert!(cost.memory_bytes <= 3 << 20, "{codec}: {cost:?}");
+        }
+    }
+}
