@@ -65,6 +65,8 @@ pub enum ErrorCode {
     Conflict,
     /// 413.
     TooLarge,
+    /// 429.
+    TooManyRequests,
     /// 500.
     Internal,
     /// 503: this node is recovering or loading its users. Nothing was changed, and another node may serve the request.
@@ -87,6 +89,7 @@ impl ErrorCode {
             Self::MethodNotAllowed => 405,
             Self::AlreadyExists | Self::Conflict => 409,
             Self::TooLarge => 413,
+            Self::TooManyRequests => 429,
             Self::Internal => 500,
             Self::NotReady | Self::Unavailable => 503,
             Self::TimedOut => 504,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use duolog_resources::Limits;
 use duolog_security::secrets::SecretsKey;
 use duolog_types::User;
 
@@ -51,6 +52,8 @@ pub struct Settings {
     pub renew_max: Duration,
     /// The delay levels of classic clients (`messageDelayLevel`).
     pub delay_levels: DelayLevels,
+    /// The memory pools and the connection limits of clients.
+    pub limits: Limits,
     /// Bytes of all RocksDB write buffers.
     pub write_buffer_bytes: usize,
     /// Bytes of all RocksDB block caches.

@@ -1,7 +1,7 @@
 //! The reader of length-prefixed frames, for the Kafka and remoting protocols. Each protocol validates the length.
 //!
-//! A frame acquires its memory permit only after its first bytes arrive. A client that announces a large frame and sends
-//! nothing therefore blocks no other client.
+//! A frame reserves its memory only after its first bytes arrive. If the rest is late, the frame moves to the pool of slow
+//! requests. A client on a slow link therefore delays no client on a fast one.
 
 use std::io;
 use std::mem::{self, MaybeUninit};
@@ -10,13 +10,15 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use duolog_resources::{Client, PoolKind, Reservation};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::time::timeout;
 
-use crate::memory_pool::{MemoryPermit, MemoryPool};
-
 /// Bytes read before a frame acquires its permit. This bounds a connection's memory outside the budget.
 pub const UNADMITTED_BYTES_MAX: usize = 32 << 10;
+
+/// A frame is slow if it is incomplete this long after its reservation.
+const SLOW_AFTER: Duration = Duration::from_millis(100);
 
 /// A frame that holds a permit fails after this long without data.
 const STALL_MAX: Duration = Duration::from_secs(5);
@@ -116,17 +118,27 @@ impl<R: AsyncRead + Unpin, const READ_AHEAD_BYTES: usize> FrameReader<R, READ_AH
         &mut self,
         frame: &mut BytesMut,
         length: usize,
-        budget: &MemoryPool,
+        client: &Client,
         time_max: Duration,
-    ) -> Result<MemoryPermit, ReadError> {
-        let permit = budget.admit(length).await;
-        let read = async {
-            while frame.len() < length {
-                timeout(STALL_MAX, self.read_once(frame, length)).await.map_err(|_| ReadError::Stalled)??;
-            }
-            Ok(permit)
-        };
-        timeout(time_max, read).await.map_err(|_| ReadError::TimedOut(time_max))?
+    ) -> Result<Reservation, ReadError> {
+        let mut permit = client.reserve(PoolKind::Requests, length).await;
+        if let Ok(read) = timeout(SLOW_AFTER.min(time_max), self.read_to(frame, length)).await {
+            return read.map(|()| permit);
+        }
+        // The unfilled part of the buffer takes no memory.
+        permit.resize(frame.len().saturating_sub(UNADMITTED_BYTES_MAX));
+        let slow_permit = client.reserve(PoolKind::SlowRequests, length).await;
+        drop(permit);
+        let read = timeout(time_max.saturating_sub(SLOW_AFTER), self.read_to(frame, length)).await;
+        read.map_err(|_| ReadError::TimedOut(time_max))?.map(|()| slow_permit)
+    }
+
+    /// Cancelling it loses no bytes.
+    async fn read_to(&mut self, frame: &mut BytesMut, length: usize) -> Result<(), ReadError> {
+        while frame.len() < length {
+            timeout(STALL_MAX, self.read_once(frame, length)).await.map_err(|_| ReadError::Stalled)??;
+        }
+        Ok(())
     }
 
     async fn read_once(&mut self, frame: &mut BytesMut, length: usize) -> io::Result<()> {

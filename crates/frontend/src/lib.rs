@@ -5,7 +5,6 @@ pub mod config;
 pub mod frame_reader;
 pub mod handshake;
 pub mod listener;
-pub mod memory_pool;
 pub mod metrics;
 pub mod pipeline;
 pub mod proxy_protocol;

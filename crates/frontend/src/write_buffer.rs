@@ -8,8 +8,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use duolog_resources::{Client, PoolKind, Reservation};
 use tokio::io::AsyncWrite;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 /// Buffers per system call that need no allocation.
 pub const SLICES_MAX: usize = 64;
@@ -19,9 +20,14 @@ const IOV_MAX: usize = 1_024;
 /// The first allocation of a run of small frames.
 const TAIL_BYTES_MIN: usize = 1 << 10;
 
-/// A queue of buffers for vectored writes. Its owner limits its size.
-#[derive(Default)]
+/// A smaller buffer is counted only while its socket blocks, and never causes a disconnect for lack of memory.
+const SMALL_BYTES: usize = 32 << 10;
+/// While others lack memory for their responses, a client that reads nothing for this long is disconnected.
+const SHORTAGE_STALL_MAX: Duration = Duration::from_secs(5);
+
+/// A queue of buffers for vectored writes. It counts in its client's share of the responses' memory.
 pub struct WriteBuffer {
+    memory: Reservation,
     pieces: VecDeque<Bytes>,
     /// The bytes after `pieces`.
     tail: Vec<u8>,
@@ -29,10 +35,40 @@ pub struct WriteBuffer {
     bytes: usize,
     needs_flush: bool,
     /// Set while the socket blocks a write.
-    stall: Option<Pin<Box<Sleep>>>,
+    stall: Option<Stall>,
+}
+
+struct Stall {
+    ends_at: Instant,
+    next_check: Pin<Box<Sleep>>,
+    /// The pool's shortages at the last check.
+    shortages: u64,
 }
 
 impl WriteBuffer {
+    /// An empty buffer.
+    #[must_use]
+    pub fn new(client: &Client) -> Self {
+        let memory = client.count(PoolKind::Responses, 0);
+        Self { memory, pieces: VecDeque::new(), tail: Vec::new(), bytes: 0, needs_flush: false, stall: None }
+    }
+
+    /// The client that it counts for.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        self.memory.client()
+    }
+
+    /// Counts for another client from now on.
+    pub fn set_client(&mut self, client: &Client) {
+        self.memory = client.count(PoolKind::Responses, self.bytes);
+    }
+
+    /// Discards all bytes.
+    pub fn clear(&mut self) {
+        *self = Self::new(self.client());
+    }
+
     /// The number of unwritten bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -54,6 +90,9 @@ impl WriteBuffer {
             self.bytes += piece.len();
             self.pieces.push_back(piece);
         }
+        if self.bytes > SMALL_BYTES {
+            self.memory.resize(self.bytes);
+        }
     }
 
     /// Lets `encode` append to a buffer that consecutive small frames share.
@@ -69,7 +108,7 @@ impl WriteBuffer {
     /// Writes and flushes everything. TLS packs the buffers of one write into as few records as possible.
     ///
     /// # Errors
-    /// Socket errors; `TimedOut` if the client reads nothing for `stall_max`.
+    /// Socket errors; `TimedOut` if the client reads nothing for `stall_max`, or for five seconds while others lack memory.
     pub fn poll_write<W: AsyncWrite + Unpin>(
         &mut self,
         cx: &mut Context<'_>,
@@ -77,12 +116,32 @@ impl WriteBuffer {
         stall_max: Duration,
     ) -> Poll<io::Result<()>> {
         let result = self.poll_drain(cx, Pin::new(output));
+        self.memory.resize(self.bytes);
         if result.is_ready() {
             self.stall = None;
             return result;
         }
-        let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(stall_max)));
-        stall.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
+        self.poll_stall(cx, stall_max).map(|()| Err(io::ErrorKind::TimedOut.into()))
+    }
+
+    /// Resolves when a blocked write has waited for too long.
+    fn poll_stall(&mut self, cx: &mut Context<'_>, stall_max: Duration) -> Poll<()> {
+        let usage = || self.memory.client().pool_usage(PoolKind::Responses);
+        let stall = self.stall.get_or_insert_with(|| Stall {
+            ends_at: Instant::now() + stall_max,
+            next_check: Box::pin(sleep(stall_max.min(SHORTAGE_STALL_MAX))),
+            shortages: usage().shortages,
+        });
+        loop {
+            ready!(stall.next_check.as_mut().poll(cx));
+            let (now, pool) = (Instant::now(), usage());
+            let has_shortage = pool.shortages > stall.shortages || pool.reserved_bytes > pool.limit_bytes;
+            if now >= stall.ends_at || has_shortage && self.bytes > SMALL_BYTES {
+                return Poll::Ready(());
+            }
+            stall.shortages = pool.shortages;
+            stall.next_check.as_mut().reset(stall.ends_at.min(now + SHORTAGE_STALL_MAX));
+        }
     }
 
     fn poll_drain<W: AsyncWrite>(&mut self, cx: &mut Context<'_>, mut output: Pin<&mut W>) -> Poll<io::Result<()>> {
@@ -127,6 +186,7 @@ impl WriteBuffer {
     }
 
     fn consume(&mut self, mut written: usize) {
+        self.client().count_sent(written);
         self.needs_flush = true;
         self.bytes -= written;
         self.stall = None;

@@ -18,7 +18,7 @@ use duolog_types::{AclOperation, Action, Principal, Session, User};
 use super::error::{ApiError, ApiResult};
 use super::listener::{Connection, LongRequestGuard};
 use super::routes::Permission;
-use super::{HttpState, NodeHandles, cross_site};
+use super::{HttpState, NodeHandles, cross_site, shares};
 
 /// The name of the session cookie.
 pub(super) const COOKIE: &str = "duolog_session";
@@ -107,7 +107,7 @@ pub(super) async fn guard(
         request: format!("{} {}", request.method(), request.uri().path()).into(),
     };
     match permission {
-        Permission::Open | Permission::Authenticated | Permission::InHandler(_) => {}
+        Permission::Open | Permission::Authenticated | Permission::DeadLetters | Permission::InHandler(_) => {}
         Permission::Metrics => caller.authorize(Action::on_cluster(AclOperation::Describe))?,
         Permission::Cluster(operation) => caller.authorize(Action::on_cluster(operation))?,
         Permission::Topic(operation) => {
@@ -119,7 +119,12 @@ pub(super) async fn guard(
     }
     request.extensions_mut().insert(caller.clone());
     connection.eviction_guard.protect(true);
-    let mut response = next.run(request).await;
+    let mut response = match permission {
+        Permission::Topic(AclOperation::Read | AclOperation::Write) | Permission::DeadLetters => {
+            shares::run(node.broker.resources(), &caller.session, connection.connections_max, request, next).await
+        }
+        _ => next.run(request).await,
+    };
     connection.eviction_guard.protect(false);
     match response.extensions_mut().remove::<ApiError>() {
         // The explanation is a part of `GET /cluster`, so it needs the same permission.

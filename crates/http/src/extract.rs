@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::error::{ApiError, ApiResult};
 
 /// Largest body. It fits a record of the default `max.message.bytes` in any encoding.
-const BODY_BYTES_MAX: usize = 8 << 20;
+pub(super) const BODY_BYTES_MAX: usize = 8 << 20;
 /// Most values in a JSON body. A value of a few bytes takes a hundred times as much memory once it is parsed.
 const BODY_VALUES_MAX: usize = 100_000;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);

@@ -13,6 +13,7 @@ mod host;
 mod listener;
 mod probes;
 mod routes;
+mod shares;
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;

@@ -37,6 +37,8 @@ pub struct Connection {
     pub peer: SocketAddr,
     pub listener: Arc<str>,
     pub has_tls: bool,
+    /// The limit of all HTTP connections.
+    pub connections_max: usize,
     /// Whether the client connected to a loopback address.
     pub is_loopback: bool,
     /// `None` if every request needs credentials.
@@ -49,11 +51,11 @@ pub struct Connection {
 /// Serves each connection in its own task, until the future is dropped.
 pub async fn serve(ports: Vec<Port>, connections_max: usize, router: Router) {
     let listener = Listener::new("HTTP", ports, connections_max, Arc::default());
-    let serve_one = |accepted| serve_connection(accepted, router.clone());
+    let serve_one = |accepted| serve_connection(accepted, connections_max, router.clone());
     listener.serve(std::future::pending(), &CancellationToken::new(), Duration::ZERO, serve_one).await;
 }
 
-async fn serve_connection(Accepted { stream, peer, config, permit }: Accepted, router: Router) {
+async fn serve_connection(Accepted { stream, peer, config, permit }: Accepted, connections_max: usize, router: Router) {
     let is_loopback = stream.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback());
     let opening = async {
         let established = establish(stream, peer, &config).await?;
@@ -72,6 +74,7 @@ async fn serve_connection(Accepted { stream, peer, config, permit }: Accepted, r
         peer,
         listener: config.name.clone(),
         has_tls: !matches!(stream, Stream::Left(_)),
+        connections_max,
         is_loopback,
         principal,
         long_requests: long_requests.clone(),

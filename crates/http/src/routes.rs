@@ -41,6 +41,8 @@ pub(super) enum Permission {
     Topic(AclOperation),
     /// This operation on the `{group}` of the path.
     Group(AclOperation),
+    /// READ on the dead-letter topic of the `{group}`. The handler checks it.
+    DeadLetters,
     /// What this text says. The handler checks it, or omits what the client may not see.
     InHandler(&'static str),
 }
@@ -51,6 +53,7 @@ impl fmt::Display for Permission {
             Self::Open => return f.write_str("none"),
             Self::Metrics => return f.write_str("DESCRIBE on the cluster; none with auth.public_metrics"),
             Self::Authenticated => return f.write_str("any user"),
+            Self::DeadLetters => return f.write_str("READ on the dead-letter topic"),
             Self::InHandler(text) => return f.write_str(text),
             Self::Cluster(operation) => (operation, "cluster"),
             Self::Topic(operation) => (operation, "topic"),

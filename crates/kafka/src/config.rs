@@ -10,8 +10,6 @@ use duolog_types::limits;
 pub struct KafkaConfig {
     /// Largest request frame in bytes; a larger one closes the connection. Default 100 MiB (`socket.request.max.bytes`).
     pub frame_bytes_max: usize,
-    /// Bytes of in-flight requests across all connections of the node. Default 32 MiB.
-    pub request_budget_bytes: usize,
     /// In-flight requests per connection; reading pauses at the limit. Default 64.
     pub pending_responses_max: usize,
     /// Maximum open connections; further ones are closed immediately. Default 10,000.
@@ -44,7 +42,6 @@ impl Default for KafkaConfig {
     fn default() -> Self {
         Self {
             frame_bytes_max: limits::KAFKA_FRAME_BYTES_MAX,
-            request_budget_bytes: 32 << 20,
             pending_responses_max: 64,
             connections_max: 10_000,
             fetch_bytes_max: 55 << 20,

@@ -23,7 +23,6 @@ mod fetch_sessions;
 mod handler;
 mod protocol;
 mod request_context;
-mod response_budget;
 mod response_limits;
 mod server_state;
 mod throttle;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use duolog_broker::resources::{Client, Reservation};
 use duolog_broker::{Quota, QuotaLimiter, ShareConnection};
-use duolog_frontend::memory_pool::MemoryPermit;
 use duolog_types::{QuotaKind, Session};
 
 use crate::protocol::frame::Frame;
@@ -45,6 +45,8 @@ pub(crate) struct RequestContext {
     pub(crate) added_fields: Vec<u8>,
     /// Closes the connection's share sessions when the connection and its requests have ended.
     pub(crate) share: Arc<ShareConnection>,
+    /// The connection, as the holder of memory.
+    pub(crate) client: Client,
     /// The authenticated client.
     pub(crate) session: Arc<Session>,
     address: IpAddr,
@@ -52,7 +54,7 @@ pub(crate) struct RequestContext {
     throttle: Arc<Throttle>,
     /// A slice of the frame.
     client_id: Bytes,
-    permit: Option<MemoryPermit>,
+    permit: Option<Reservation>,
 }
 
 impl RequestContext {
@@ -61,12 +63,15 @@ impl RequestContext {
         let length = frame.bytes.get(8..10).map_or(0, |bytes| i16::from_be_bytes([bytes[0], bytes[1]]).max(0) as usize);
         let end = (10 + length).min(frame.bytes.len());
         let client_id = frame.bytes.slice(end.min(10)..end);
+        let client = frame.permit.client().clone();
+        client.name(|| String::from_utf8_lossy(&client_id));
         let Peer { address, session, is_librdkafka, throttle, share } = peer.clone();
         Self {
             header,
             body_bytes,
             added_fields: Vec::new(),
             share,
+            client,
             session,
             address,
             is_librdkafka,
@@ -78,7 +83,7 @@ impl RequestContext {
 
     /// Takes the memory permit and clears the client id, which references the frame. A handler that can wait long drops
     /// the request and then the permit.
-    pub(crate) fn take_permit(&mut self) -> Option<MemoryPermit> {
+    pub(crate) fn take_permit(&mut self) -> Option<Reservation> {
         self.client_id = Bytes::new();
         self.permit.take()
     }

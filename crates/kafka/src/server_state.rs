@@ -16,7 +16,6 @@ use crate::protocol::api::SupportedApi;
 use crate::protocol::convert::{KafkaCluster, group_id};
 use crate::protocol::error_codes;
 use crate::request_context::RequestContext;
-use crate::response_budget::UnwrittenResponses;
 
 /// The error fields of a response.
 #[derive(Debug, Clone)]
@@ -41,22 +40,20 @@ pub(crate) struct Shared {
     pub(crate) config: KafkaConfig,
     pub(crate) metrics: Arc<KafkaMetrics>,
     pub(crate) sessions: FetchSessions,
-    pub(crate) unwritten: UnwrittenResponses,
 }
 
 impl ServerState {
     pub(crate) fn new(broker: Broker, apis: &'static [SupportedApi], config: KafkaConfig) -> Self {
         let metrics = Arc::new(KafkaMetrics::default());
         let sessions = FetchSessions::new(config.fetch_sessions_max, metrics.clone());
-        Self(Arc::new(Shared { broker, apis, config, metrics, sessions, unwritten: UnwrittenResponses::default() }))
+        Self(Arc::new(Shared { broker, apis, config, metrics, sessions }))
     }
 
-    /// The current size limit of a response with records.
+    /// The size limit of a response with records.
     pub(crate) fn fetch_bytes_max(&self, quota: Option<Quota>) -> i32 {
-        let bytes_left = i32::try_from(self.unwritten.response_bytes_max()).unwrap_or(i32::MAX);
         // A larger response would be followed by a long pause.
         let burst_bytes = quota.map_or(i32::MAX, |quota| quota.burst_bytes().try_into().unwrap_or(i32::MAX));
-        self.config.fetch_bytes_max.min(bytes_left).min(burst_bytes)
+        self.config.fetch_bytes_max.min(burst_bytes)
     }
 
     /// Maps an error to a Kafka code and message, and counts it.

@@ -3,7 +3,7 @@
 //! The response carries the throttle time and is not delayed. The connection reads no further request for that long,
 //! which also slows clients that ignore the field or get no response.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use duolog_broker::{Quota, QuotaLimiter};
@@ -15,11 +15,12 @@ pub(crate) struct Throttle {
     created: Instant,
     /// Microseconds after `created`; 0 if there is no pause.
     until_us: AtomicU64,
+    is_held: AtomicBool,
 }
 
 impl Default for Throttle {
     fn default() -> Self {
-        Self { created: Instant::now(), until_us: AtomicU64::new(0) }
+        Self { created: Instant::now(), until_us: AtomicU64::new(0), is_held: AtomicBool::new(false) }
     }
 }
 
@@ -33,6 +34,18 @@ impl Throttle {
             self.until_us.fetch_max(until_us, Ordering::Relaxed);
         }
         i32::try_from(pause.as_millis()).unwrap_or(i32::MAX)
+    }
+
+    /// Pauses the connection while a produce waits before it is enqueued. Later ones would overtake it, and a close would drop it.
+    pub(crate) async fn hold_during<T>(&self, wait: impl Future<Output = T>) -> T {
+        self.is_held.store(true, Ordering::Relaxed);
+        let output = wait.await;
+        self.is_held.store(false, Ordering::Relaxed);
+        output
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.is_held.load(Ordering::Relaxed)
     }
 
     /// Waits until the pause has ended.

@@ -38,6 +38,7 @@ impl Config {
                 "http": address(node.ports.http),
                 "grpc": address(node.ports.grpc),
             },
+            "memory": { "limit_bytes": 512 << 20 },
             "broker": { "shutdown_wait_max_ms": 0 },
             "nodes": members.iter().map(member).collect::<Vec<_>>(),
         }))

@@ -36,7 +36,7 @@ impl PoolKind {
 pub(crate) type PerPool<T> = [T; PoolKind::ALL.len()];
 
 /// The limits of a node. The default suits tests; a server derives the sizes from its memory limit.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// The size of [`PoolKind::Requests`].
     pub request_bytes: usize,

@@ -60,7 +60,7 @@ enum Scope {
 struct Connections {
     by_id: BTreeMap<u64, Connection>,
     next_id: u64,
-    counts: BTreeMap<(u8, Scope), usize>,
+    counts: BTreeMap<(Protocol, Scope), usize>,
     /// With the number of their connections.
     owners: BTreeMap<Scope, (Arc<Held>, usize)>,
 }
@@ -97,7 +97,12 @@ impl Resources {
     ///
     /// # Errors
     /// It is over a limit, and must be closed.
-    pub fn connect(&self, session: &Session, protocol: Protocol, admission: Admission) -> Result<Client, TooManyConnections> {
+    pub fn connect(
+        &self,
+        session: &Session,
+        protocol: Protocol,
+        admission: Admission,
+    ) -> Result<Client, TooManyConnections> {
         let mut connections = self.connections.lock();
         self.check(&connections, session, protocol, admission).inspect_err(|_| {
             self.rejected_connections.inc();
@@ -113,9 +118,9 @@ impl Resources {
         self.register(&mut self.connections.lock(), session, protocol, Vec::new())
     }
 
-    /// A client that is its own owner and is not listed. Connections share one until they have authenticated.
+    /// A client that is its own owner and is not listed. For example, connections share one until they have authenticated.
     #[must_use]
-    pub fn unauthenticated(&self) -> Client {
+    pub fn unlisted(&self) -> Client {
         Client::new(self.pools.clone(), Arc::default(), None)
     }
 
@@ -139,7 +144,7 @@ impl Resources {
         protocol: Protocol,
         admission: Admission,
     ) -> Result<(), TooManyConnections> {
-        let count = |scope| connections.counts.get(&(protocol as u8, scope)).copied().unwrap_or(0);
+        let count = |scope| connections.counts.get(&(protocol, scope)).copied().unwrap_or(0);
         let (of_address, of_owner) = (count(Scope::Address(session.host.clone())), count(owner_of(session)));
         match (admission, owner_of(session)) {
             (Admission::Always, _) => Ok(()),
@@ -158,16 +163,24 @@ impl Resources {
         }
     }
 
-    fn register(&self, connections: &mut Connections, session: &Session, protocol: Protocol, scopes: Vec<Scope>) -> Client {
+    fn register(
+        &self,
+        connections: &mut Connections,
+        session: &Session,
+        protocol: Protocol,
+        scopes: Vec<Scope>,
+    ) -> Client {
         for scope in &scopes {
-            *connections.counts.entry((protocol as u8, scope.clone())).or_default() += 1;
+            *connections.counts.entry((protocol, scope.clone())).or_default() += 1;
         }
         let (owner, count) = connections.owners.entry(owner_of(session)).or_default();
         *count += 1;
         let account = Arc::new(Account::new(Holder { connection: Held::default(), owner: owner.clone() }));
         let id = connections.next_id;
         connections.next_id += 1;
-        connections.by_id.insert(id, Connection { session: session.clone(), protocol, account: account.clone(), scopes });
+        connections
+            .by_id
+            .insert(id, Connection { session: session.clone(), protocol, account: account.clone(), scopes });
         let registration = Registration { connections: self.connections.clone(), id };
         Client::new(self.pools.clone(), account, Some(Box::new(registration)))
     }
@@ -178,7 +191,7 @@ impl Drop for Registration {
         let Connections { by_id, counts, owners, .. } = &mut *self.connections.lock();
         let Connection { session, protocol, scopes, .. } = by_id.remove(&self.id).expect("it is registered");
         for scope in scopes {
-            decrement(counts, &(protocol as u8, scope), |count| count);
+            decrement(counts, &(protocol, scope), |count| count);
         }
         decrement(owners, &owner_of(&session), |(_, count)| count);
     }

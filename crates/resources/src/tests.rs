@@ -98,7 +98,8 @@ async fn cancelled_wait_holds_nothing() {
 
 #[test]
 fn connections_are_limited_by_address_and_user() {
-    let node = Resources::new(Limits { connections_per_address_max: 2, connections_per_user_max: 1, ..Limits::default() });
+    let node =
+        Resources::new(Limits { connections_per_address_max: 2, connections_per_user_max: 1, ..Limits::default() });
     let connect = |user, host| node.connect(&session(user, host), Protocol::Kafka, Admission::Limited);
     let open = [connect("ann", 1).unwrap(), connect("bob", 1).unwrap()];
     assert_eq!(connect("ann", 2).unwrap_err(), TooManyConnections::OfUser("ann".into(), 1));
@@ -112,6 +113,7 @@ fn connections_are_limited_by_address_and_user() {
 #[test]
 fn no_user_takes_all_connections() {
     let node = node();
-    let all = |user| Vec::from_iter(from_fn(|| node.connect(&session(user, 1), Protocol::Http, Admission::ShareOf(90)).ok()));
+    let all =
+        |user| Vec::from_iter(from_fn(|| node.connect(&session(user, 1), Protocol::Http, Admission::ShareOf(90)).ok()));
     assert_eq!(["ann", "bob"].map(all).map(|open| open.len()), [80, 9]);
 }

@@ -51,9 +51,6 @@ pub struct RocketmqConfig {
     pub shutdown_grace_ms: u64,
     /// Access control.
     pub access: AccessConfig,
-    /// Bytes of in-flight requests across all connections. Forwarded requests have a second budget of this size.
-    /// Default 64 MiB.
-    pub request_budget_bytes: usize,
     /// Milliseconds without data after which a request is aborted. A request must also be complete within 24 times this
     /// value, and waits at most half of it for memory. Default five seconds.
     pub request_stall_ms_max: u64,
@@ -72,7 +69,6 @@ impl Default for RocketmqConfig {
             clients_max: 100_000,
             shutdown_grace_ms: 5_000,
             access: AccessConfig::default(),
-            request_budget_bytes: 64 << 20,
             request_stall_ms_max: 5_000,
         }
     }
@@ -85,12 +81,10 @@ pub struct RemotingConfig {
     pub cluster_name: String,
     /// Maximum open connections of all ports; further ones are closed immediately. Default 10,000.
     pub connections_max: usize,
-    /// Bytes of in-flight requests across all connections. Default 64 MiB.
-    pub request_budget_bytes: usize,
 }
 
 impl Default for RemotingConfig {
     fn default() -> Self {
-        Self { cluster_name: String::new(), connections_max: 10_000, request_budget_bytes: 64 << 20 }
+        Self { cluster_name: String::new(), connections_max: 10_000 }
     }
 }

@@ -50,13 +50,10 @@ impl FrontEnds {
         }
     }
 
-    /// The memory that requests and unwritten responses hold. It is 0 without clients.
+    /// The memory that this node holds at others for its forwarded requests. It is 0 without clients.
     #[must_use]
-    pub fn reserved_bytes(&self) -> usize {
-        let remoting = self.remoting.as_ref().map(RemotingServer::metrics);
-        let of_remoting =
-            remoting.map_or(0, |of| of.requests_bytes.get() + of.polls_bytes.get() + of.unread_bytes.get());
-        self.grpc.as_ref().map_or(0, RocketmqServer::reserved_bytes) + of_remoting as usize
+    pub fn forwarded_bytes(&self) -> usize {
+        self.grpc.as_ref().map_or(0, RocketmqServer::forwarded_bytes)
     }
 
     /// Serves clients until `stop` is cancelled, and then closes their connections.

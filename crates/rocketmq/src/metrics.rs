@@ -77,7 +77,6 @@ pub struct RocketmqMetrics {
     pub(crate) checks: Counter,
     pub(crate) clients: Gauge,
     pub(crate) connections: Arc<ConnectionMetrics>,
-    pub(crate) requests_bytes: Gauge,
     pub(crate) requests_stalled: Counter,
     pub(crate) requests_crowded_out: Counter,
 }
@@ -94,12 +93,6 @@ impl RocketmqMetrics {
 
     pub(crate) fn count_response(&self, code: Code) {
         self.responses.at(CODES.iter().position(|known| *known == code).unwrap_or(0)).inc();
-    }
-
-    /// Bytes of in-flight requests.
-    #[must_use]
-    pub fn requests_bytes(&self) -> u64 {
-        self.requests_bytes.get()
     }
 
     /// Number of open connections.
@@ -128,7 +121,6 @@ impl RocketmqMetrics {
         registry.register("transaction_checks", "Transaction checks sent to producers", self.checks.clone());
         registry.register("clients", "Registered clients", self.clients.clone());
         self.connections.register(registry);
-        registry.register("requests_bytes", "Bytes of in-flight requests", self.requests_bytes.clone());
         registry.register("requests_stalled", "Requests aborted because they stalled", self.requests_stalled.clone());
         registry.register("requests_crowded_out", "Requests rejected for memory", self.requests_crowded_out.clone());
     }
@@ -163,11 +155,6 @@ pub struct RemotingMetrics {
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
     pub(crate) connections: Arc<ConnectionMetrics>,
-    pub(crate) requests_bytes: Gauge,
-    /// The node's limit on long polls applies to this value.
-    pub(crate) polls_bytes: Gauge,
-    /// The node's limit on unread responses applies to this value.
-    pub(crate) unread_bytes: Gauge,
 }
 
 impl RemotingMetrics {
@@ -185,9 +172,6 @@ impl RemotingMetrics {
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
             connections: Arc::default(),
-            requests_bytes: Gauge::default(),
-            polls_bytes: Gauge::default(),
-            unread_bytes: Gauge::default(),
         }
     }
 
@@ -228,13 +212,6 @@ impl RemotingMetrics {
             ("sent_bytes", "Bytes of frames written to clients", &self.sent_bytes),
         ] {
             registry.register(name, help, counter.clone());
-        }
-        for (name, help, gauge) in [
-            ("requests_bytes", "Memory of in-flight requests, without long polls", &self.requests_bytes),
-            ("polls_bytes", "Memory of in-flight pulls and pops", &self.polls_bytes),
-            ("unread_bytes", "Bytes of frames that wait for a client to read", &self.unread_bytes),
-        ] {
-            registry.register(name, help, gauge.clone());
         }
     }
 }

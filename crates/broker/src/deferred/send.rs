@@ -19,7 +19,7 @@ use crate::monitoring::activity::Volume;
 use crate::partition::produce::{Acks, ExtraReplicas, effective_durability, submit_batch, validate_batch, wait};
 use crate::partition::split::{Part, delayed};
 use crate::partition::validator::rocketmq_rules;
-use crate::partition::{PartitionService, light_flags};
+use crate::partition::{PartitionService, codecs, light_flags};
 use crate::replica::{AckLease, Sequenced};
 
 /// A message to store.
@@ -101,7 +101,14 @@ pub(crate) async fn send_one(
         Origin::Producer => rocketmq_rules(&location.topic.row.name, &location.topic.row.config, now),
         Origin::Broker => ValidationRules::default(),
     };
-    let batch = validate_batch(service, &replica, message.batch, &rules)?;
+    // A message's batch is not compressed, so only the topic's codec can be costly.
+    let (mut turn, mut reservation) = (None, None);
+    if rules.compression.is_some() {
+        turn = Some(service.codecs.turn(location.partition).await);
+        let cost = codecs::cost(&location.topic.row.config, &message.batch);
+        reservation = service.codecs.reserve(service.codecs.reservation_bytes(cost)).await;
+    }
+    let batch = codecs::run(reservation, || validate_batch(service, &replica, message.batch, &rules))?;
     check_batch(&batch, message.delivery)?;
     let light_flags = light_flags::of_message(&location, &batch, message.has_light_queues)?;
     let extra_replicas = ExtraReplicas::required(&location, &replica)?;
@@ -113,6 +120,7 @@ pub(crate) async fn send_one(
         acks,
         None,
     )?;
+    drop(turn);
     let Sequenced { base_offset, lease, entry, deferred_slot, .. } = wait(&replica, response, deadline).await?;
     extra_replicas.wait(&replica, entry, deadline).await?;
     let (durability, _) = effective_durability(&location, acks, false);

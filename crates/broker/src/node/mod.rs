@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_cluster::{CallService, Calls, ThreadSafe};
-use duolog_types::NodeId;
+use duolog_resources::{Admission, Client, Resources, TooManyConnections};
+use duolog_types::{NodeId, Principal, Protocol, Session, UserType};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -42,6 +43,7 @@ pub struct Broker(Arc<ThreadSafe<Services>>);
 /// The services of a node. Each uses only those above it.
 struct Services {
     settings: Arc<Settings>,
+    resources: Resources,
     replicas: Arc<ReplicaManager>,
     metadata: Arc<MetadataCache>,
     authorizer: Authorizer,
@@ -89,6 +91,33 @@ impl Broker {
     #[must_use]
     pub fn settings(&self) -> &Settings {
         &self.0.settings
+    }
+
+    /// The memory pools and the connections of clients.
+    #[must_use]
+    pub fn resources(&self) -> &Resources {
+        &self.0.resources
+    }
+
+    /// Registers an authenticated connection of a protocol that allows `connections_max`. No limit applies to a super user.
+    ///
+    /// # Errors
+    /// It is over a limit, and must be closed.
+    pub fn connect(
+        &self,
+        session: &Session,
+        protocol: Protocol,
+        connections_max: usize,
+    ) -> Result<Client, TooManyConnections> {
+        let is_super =
+            |name| self.0.metadata.catalog().user(name).is_some_and(|row| row.user.user_type == UserType::Super);
+        let admission = match &session.principal {
+            // All of them may come through one proxy.
+            Principal::Anonymous => Admission::Limited,
+            Principal::User(name) if !is_super(name) => Admission::ShareOf(connections_max),
+            Principal::User(_) | Principal::Node => Admission::Always,
+        };
+        self.0.resources.connect(session, protocol, admission)
     }
 
     /// Nodes, topics, queues, leaders and coordinators.

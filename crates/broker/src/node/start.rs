@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use duolog_cluster::{Cluster, ClusterOptions, PrepareReplica, StartError, ThreadSafe};
+use duolog_resources::Resources;
 use duolog_state_store::StoreBudget;
 use tokio::sync::mpsc;
 
@@ -27,6 +28,7 @@ use crate::node::reports::group_overview::{DescribeGroup, ListGroups};
 use crate::node::reports::ranges::ListRanges;
 use crate::node::{Broker, Services};
 use crate::partition::append::AppendBatch;
+use crate::partition::codecs::Codecs;
 use crate::partition::read::boundary::FindBoundary;
 use crate::partition::{PartitionService, compaction, leader_query};
 use crate::replica::manager::ReplicaManager;
@@ -118,10 +120,12 @@ impl Broker {
             producer_ids: Arc::default(),
             reconciled: Arc::default(),
         };
+        let resources = Resources::new(settings.limits);
         let partitions = PartitionService {
             replicas: replicas.clone(),
             metadata: metadata.clone(),
             counters: Arc::default(),
+            codecs: Arc::new(Codecs::new(&resources)),
             read_ahead: Arc::default(),
             tiered_cache: tiered_cache.clone(),
         };
@@ -157,6 +161,7 @@ impl Broker {
         let services = Services {
             authorizer: Authorizer { settings: settings.clone(), metadata: metadata.clone() },
             settings,
+            resources,
             replicas,
             metadata,
             controller,

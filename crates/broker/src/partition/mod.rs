@@ -1,6 +1,7 @@
 //! The partition service: produce, fetch, pull, search, offset lookups, retention and compaction.
 
 pub(crate) mod append;
+pub(crate) mod codecs;
 pub(crate) mod compaction;
 pub(crate) mod delete_records;
 pub(crate) mod describe;
@@ -20,6 +21,7 @@ use duolog_record::group::GroupId;
 
 use crate::metadata::cache::MetadataCache;
 use crate::monitoring::activity::{NodeCounters, Volume};
+use crate::partition::codecs::Codecs;
 use crate::partition::read::read_ahead::ReadAhead;
 use crate::partition::read::reader::PartitionReader;
 use crate::replica::manager::ReplicaManager;
@@ -31,6 +33,7 @@ pub struct PartitionService {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) counters: Arc<NodeCounters>,
+    pub(crate) codecs: Arc<Codecs>,
     pub(crate) read_ahead: Arc<ReadAhead>,
     pub(crate) tiered_cache: Arc<TieredCache>,
 }

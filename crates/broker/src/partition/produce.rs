@@ -7,7 +7,8 @@ use bytes::Bytes;
 use duolog_cluster::DiskState;
 use duolog_leader::sequencer::{Item, ProduceItem, TransactionalWrite};
 use duolog_record::entry::{Deferred, DeferredReason};
-use duolog_record::{RecordBatch, ValidationRules, validate_produced};
+use duolog_record::{CodecCost, RecordBatch, ValidationRules, validate_produced};
+use duolog_resources::Reservation;
 use duolog_types::{
     Durability, FlushPolicy, LogIndex, Offset, ProducerId, ReplicationMode, Term, TimestampMs, TimestampType,
     TransactionError,
@@ -21,7 +22,7 @@ use crate::metadata::image::{PartitionLocation, Topic, TopicRef};
 use crate::monitoring::activity::Volume;
 use crate::partition::split::{Part, split};
 use crate::partition::validator::{batch_error, kafka_rules};
-use crate::partition::{PartitionService, light_flags};
+use crate::partition::{PartitionService, codecs, light_flags};
 use crate::replica::{AckLease, Replica, Sequenced, outcome_unknown};
 
 /// Maximum flush delay for half messages in topics with asynchronous flush.
@@ -69,17 +70,39 @@ pub struct Produced {
     pub lease: Option<AckLease>,
 }
 
+/// The reservations of a produce request. Each is released as early as possible.
+#[derive(Debug, Default)]
+pub struct ProduceMemory {
+    /// That of the records, until their ack point. The caller MUST keep no other slice of their buffer.
+    pub request: Option<Reservation>,
+    /// That of [`PartitionService::codec_bytes`], until the batches are validated.
+    pub codecs: Option<Reservation>,
+}
+
 impl PartitionService {
+    /// What a request must reserve in the pool of codecs; `None` if its batches are cheap to validate.
+    #[must_use]
+    pub fn codec_bytes(&self, partitions: &[ProducePartition]) -> Option<usize> {
+        let catalog = self.metadata.catalog();
+        let cost = |of: &ProducePartition| Some(codecs::cost(&catalog.find(&of.topic).ok()?.row.config, &of.records));
+        self.codecs.reservation_bytes(partitions.iter().filter_map(cost).fold(CodecCost::default(), CodecCost::then))
+    }
+
     /// Produces; each partition is acknowledged at its topic's ack point. Results in order. Transactional batches
     /// need [`crate::TransactionService::produce_in_txn`].
-    pub async fn produce(&self, partitions: Vec<ProducePartition>, acks: Acks) -> Vec<ItemResult<Produced>> {
+    pub async fn produce(
+        &self,
+        partitions: Vec<ProducePartition>,
+        acks: Acks,
+        memory: ProduceMemory,
+    ) -> Vec<ItemResult<Produced>> {
         let started_at = Instant::now();
         let submit = |request| ValidBatch::new(self, request)?.submit(acks, None);
         let partitions = match <[ProducePartition; 1]>::try_from(partitions) {
             // The usual request needs none of the allocations below.
             Ok([request]) => {
-                let result = match submit(request) {
-                    Ok(pending) => pending.finish(self, started_at).await,
+                let result = match codecs::run(memory.codecs, || submit(request)) {
+                    Ok(pending) => pending.finish(self, started_at, memory.request).await,
                     Err(error) => Err(error),
                 };
                 return vec![result];
@@ -88,8 +111,20 @@ impl PartitionService {
         };
         // Submit in the first poll, so that pipelined batches keep their order even while a leader opens its run.
         // `join_all` may yield before it has polled every future once.
-        let pending: Vec<_> = partitions.into_iter().map(submit).collect();
-        join_all(pending.into_iter().map(|pending| async move { pending?.finish(self, started_at).await })).await
+        let pending = codecs::run(memory.codecs, || partitions.into_iter().map(submit).collect());
+        self.finish_all(pending, started_at, memory.request).await
+    }
+
+    /// Waits for the batches of a request. Its memory is released when all have reached their ack points.
+    pub(crate) async fn finish_all(
+        &self,
+        pending: Vec<ItemResult<PendingBatch>>,
+        started_at: Instant,
+        memory: Option<Reservation>,
+    ) -> Vec<ItemResult<Produced>> {
+        let shared = std::iter::repeat_n(Arc::new(memory), pending.len());
+        let all = pending.into_iter().zip(shared);
+        join_all(all.map(|(pending, memory)| async move { pending?.finish(self, started_at, memory).await })).await
     }
 
     /// Revalidates a result of [`Self::produce`]. Call it just before writing the response: while the response was
@@ -202,21 +237,25 @@ fn has_steps(split: Option<&[Part]>) -> bool {
 }
 
 impl PendingBatch {
-    /// Waits for the ack point. `started_at` is the start of the request's timeout.
-    pub(crate) async fn finish(self, service: &PartitionService, started_at: Instant) -> ItemResult<Produced> {
+    /// Waits for the ack point. `started_at` is the start of the request's timeout. It drops `memory` before it waits for
+    /// further replicas, so that a topic without them delays no other.
+    async fn finish(self, service: &PartitionService, started_at: Instant, memory: impl Send) -> ItemResult<Produced> {
         let deadline = started_at + self.timeout;
         // Records with different delivery times have no common offset. Clients count up from the base offset (only
         // Java's understands −1), so it is low enough that all results stay negative.
         let no_offset = Offset(-i64::try_from(self.responses.len()).unwrap_or(i64::MAX));
         let mut kept: Option<Produced> = None;
+        let mut last_entry = None;
         for response in self.responses {
             let Sequenced { base_offset, log_append_time, lease, entry, .. } =
                 wait(&self.replica, response, deadline).await?;
-            self.extra_replicas.wait(&self.replica, entry, deadline).await?;
+            last_entry = last_entry.max(entry);
             let base_offset = if self.is_split { no_offset } else { base_offset };
             let lease = lease.or(kept.and_then(|produced| produced.lease));
             kept = Some(Produced { base_offset, log_append_time, log_start_offset: self.log_start, lease });
         }
+        drop(memory);
+        self.extra_replicas.wait(&self.replica, last_entry, deadline).await?;
         let (counters, took) = (&self.topic.counters, started_at.elapsed());
         service.counters.count_produced(counters, self.replica.id(), self.volume, self.durability, took);
         Ok(kept.expect("a valid batch has a record"))

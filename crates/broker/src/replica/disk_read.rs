@@ -18,3 +18,11 @@ pub(crate) async fn cold<T>(read: impl FnOnce() -> T) -> T {
     let _permit = COLD_READS.acquire().await.expect("the semaphore is never closed");
     tokio::task::block_in_place(read)
 }
+
+/// As [`cold`], for a caller that bounds the threads itself.
+pub(crate) fn leave_worker<T>(work: impl FnOnce() -> T) -> T {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return work();
+    }
+    tokio::task::block_in_place(work)
+}

@@ -8,7 +8,6 @@ use duolog_state::command::TransactionAction;
 use duolog_state::reader;
 use duolog_state::rows::{Participant, Participants};
 use duolog_types::{ProducerIdentity, TransactionError, TransactionNumber, TransactionVersion, TransactionalId};
-use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
@@ -17,7 +16,8 @@ use super::{TransactionService, calls};
 use crate::error::ItemResult;
 use crate::group;
 use crate::group::offset_commit::{OffsetCommits, PartitionOffset};
-use crate::partition::produce::{Acks, ProducePartition, Produced, ValidBatch};
+use crate::partition::codecs;
+use crate::partition::produce::{Acks, ProduceMemory, ProducePartition, Produced, ValidBatch};
 use crate::transaction::TransactionalProducer;
 
 /// Keeps the pipelined requests of each transactional id in order while one of them waits for the coordinator.
@@ -62,6 +62,7 @@ impl TransactionService {
         version: TransactionVersion,
         partitions: Vec<ProducePartition>,
         acks: Acks,
+        memory: ProduceMemory,
     ) -> Vec<ItemResult<Produced>> {
         let turn = self.produce_order.turn(&id).await;
         let validate = |partition| {
@@ -70,7 +71,7 @@ impl TransactionService {
         };
         // Each batch comes with its producer if it must join.
         let batches: Vec<ItemResult<(Option<ProducerIdentity>, ValidBatch)>> =
-            partitions.into_iter().map(validate).collect();
+            codecs::run(memory.codecs, || partitions.into_iter().map(validate).collect());
         let mut joined = None;
         if let Some(identity) = batches.iter().flatten().find_map(|(joining, _)| *joining) {
             let own = batches.iter().flatten().filter(|(joining, _)| *joining == Some(identity));
@@ -93,8 +94,7 @@ impl TransactionService {
         };
         let pending: Vec<_> = batches.into_iter().map(submit).collect();
         drop(turn);
-        join_all(pending.into_iter().map(|pending| async move { pending?.finish(&self.partitions, started_at).await }))
-            .await
+        self.partitions.finish_all(pending, started_at, memory.request).await
     }
 
     /// Like [`crate::GroupCoordinator::commit_offsets`], but the offsets take effect only if the transaction commits. It goes

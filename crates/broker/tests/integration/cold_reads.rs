@@ -45,9 +45,9 @@ fn holds(bytes: &[u8], value: &[u8]) -> bool {
 fn produce(node: &Node, value: &[u8]) {
     let request = ProducePartition { topic: topic(), partition: 0, records: batch_at(TimestampMs(1), value) };
     let broker = node.broker.clone();
-    let task = node
-        .runtime
-        .spawn(async move { broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }).await });
+    let task = node.runtime.spawn(async move {
+        broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()).await
+    });
     until("the produce request completes", || task.is_finished());
     node.runtime.block_on(task).unwrap().remove(0).unwrap();
 }

@@ -43,7 +43,7 @@ fn produce(node: &Node, records: Bytes) -> Result<i64, BrokerError> {
     let request = ProducePartition { topic: topic(), partition: 0, records };
     let produced = node
         .runtime
-        .block_on(node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }))
+        .block_on(node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()))
         .remove(0);
     produced.map(|produced| produced.base_offset.0)
 }

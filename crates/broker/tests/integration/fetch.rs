@@ -24,7 +24,8 @@ fn batch(producer: usize) -> Bytes {
 
 async fn one(node: &Node, producer: usize) {
     let request = ProducePartition { topic: topic(), partition: 0, records: batch(producer) };
-    let produced = node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }).await;
+    let produced =
+        node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()).await;
     assert!(produced[0].is_ok(), "{produced:?}");
 }
 

@@ -126,8 +126,11 @@ impl Node {
         }
         let records = batch.build().unwrap().into_bytes();
         let request = ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition, records };
-        let produced =
-            self.runtime.block_on(self.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }));
+        let produced = self.runtime.block_on(self.broker.partitions().produce(
+            vec![request],
+            Acks::All { timeout: TIMEOUT },
+            Default::default(),
+        ));
         assert!(produced[0].is_ok(), "{produced:?}");
     }
 

@@ -23,7 +23,7 @@ fn batch(mut builder: BatchBuilder, timestamps: &[i64], value_bytes: usize) -> R
 fn produce(node: &Node, topic: &str, batch: RecordBatch, acks: Acks) -> ItemResult<Produced> {
     let request =
         ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition: 0, records: batch.into_bytes() };
-    node.runtime.block_on(node.broker.partitions().produce(vec![request], acks)).swap_remove(0)
+    node.runtime.block_on(node.broker.partitions().produce(vec![request], acks, Default::default())).swap_remove(0)
 }
 
 fn list_offset(node: &Node, topic: &str, query: OffsetQuery) -> i64 {

@@ -39,6 +39,7 @@ fn pull(node: &Node, queue: &Queue, offset: i64, bytes_max: usize) -> Pulled {
         bytes_max,
         filter: Filter::All,
         wait_max: Duration::from_secs(30),
+        client: Default::default(),
     };
     node.runtime.block_on(node.broker.partitions().pull(pull)).unwrap()
 }

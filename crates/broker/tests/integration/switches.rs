@@ -34,7 +34,11 @@ fn is_allowed<T>(result: ItemResult<T>) -> bool {
 
 fn produce(node: &Node, partition: i32) -> ItemResult<i64> {
     let request = vec![ProducePartition { topic: topic(), partition, records: batch("a") }];
-    let mut results = node.runtime.block_on(node.broker.partitions().produce(request, Acks::All { timeout: TIMEOUT }));
+    let mut results = node.runtime.block_on(node.broker.partitions().produce(
+        request,
+        Acks::All { timeout: TIMEOUT },
+        Default::default(),
+    ));
     results.remove(0).map(|produced| produced.base_offset.0)
 }
 

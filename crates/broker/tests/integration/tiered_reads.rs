@@ -229,6 +229,7 @@ fn lite_topics_are_received_and_pulled_from_the_bucket() {
         bytes_max: usize::MAX,
         filter: Filter::All,
         wait_max: TIMEOUT,
+        client: Default::default(),
     };
     assert_eq!(node.runtime.block_on(node.broker.pop().pull_light(pull)).unwrap().messages[0].record.offset, Offset(1));
 }

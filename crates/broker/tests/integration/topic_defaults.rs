@@ -18,7 +18,7 @@ fn accepts(node: &Node, topic: &str) -> bool {
     let request = ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition: 0, records };
     match node
         .runtime
-        .block_on(node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }))
+        .block_on(node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()))
         .remove(0)
     {
         Ok(_) => true,

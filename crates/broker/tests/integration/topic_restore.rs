@@ -257,7 +257,7 @@ fn a_batch_whose_leader_dies_before_the_response_is_restored_once_in_another_clu
         until("the incomplete topic rejects clients", || {
             let request = vec![ProducePartition { topic: topic_ref("new"), partition: 0, records: batch("intruder") }];
             matches!(
-                leader.run(leader.partitions().produce(request, Acks::Leader))[0],
+                leader.run(leader.partitions().produce(request, Acks::Leader, Default::default()))[0],
                 Err(BrokerError::PolicyViolation(_))
             )
         });

@@ -48,8 +48,15 @@ impl Producer {
     }
 
     fn produce(&self, node: &Node, batch: &ProducePartition) -> Result<i64, BrokerError> {
-        let produce =
-            || node.broker.transactions().produce_in_txn(self.of.id.clone(), self.version, vec![batch.clone()], ACKS);
+        let produce = || {
+            node.broker.transactions().produce_in_txn(
+                self.of.id.clone(),
+                self.version,
+                vec![batch.clone()],
+                ACKS,
+                Default::default(),
+            )
+        };
         retry(|| node.runtime.block_on(produce()).remove(0)).map(|produced| produced.base_offset.0)
     }
 
@@ -240,11 +247,18 @@ fn share_group_that_reads_committed_acquires_no_aborted_record() {
 fn transactional_batch_waits_for_a_quorum_in_an_async_topic() {
     let node = Node::with_topic(&[("duolog.replication", "async")]);
     let plain = ProducePartition { topic: topic(), partition: 0, records: batch_at(TimestampMs(1), b"plain") };
-    let produce_plain = || node.runtime.block_on(node.broker.partitions().produce(vec![plain.clone()], ACKS)).remove(0);
+    let produce_plain = || {
+        node.runtime.block_on(node.broker.partitions().produce(vec![plain.clone()], ACKS, Default::default())).remove(0)
+    };
     until("the topic's own mode applies", || produce_plain().is_ok_and(|produced| produced.lease.is_some()));
     let producer = Producer::new(&node, "p", V2, 60_000);
-    let produce =
-        node.broker.transactions().produce_in_txn(producer.of.id.clone(), V2, vec![producer.batch(0, "v", &[])], ACKS);
+    let produce = node.broker.transactions().produce_in_txn(
+        producer.of.id.clone(),
+        V2,
+        vec![producer.batch(0, "v", &[])],
+        ACKS,
+        Default::default(),
+    );
     assert_eq!(node.runtime.block_on(produce).remove(0).unwrap().lease, None);
 }
 
@@ -253,7 +267,13 @@ fn pipelined_batches_wait_for_the_join_in_order() {
     let node = Node::with_topic(&[]);
     let producer = Producer::new(&node, "p", V2, 60_000);
     let produce = |_| {
-        node.broker.transactions().produce_in_txn(producer.of.id.clone(), V2, vec![producer.batch(0, "v", &[])], ACKS)
+        node.broker.transactions().produce_in_txn(
+            producer.of.id.clone(),
+            V2,
+            vec![producer.batch(0, "v", &[])],
+            ACKS,
+            Default::default(),
+        )
     };
     let results = node.runtime.block_on(join_all((0..5).map(produce)));
     assert_eq!(
@@ -270,7 +290,13 @@ fn timeout_successor_and_operator_abort_everything_and_fence() {
         if cause == "timeout" {
             // The timeout may precede any later request.
             let batches = vec![old.batch(0, cause, &[]), old.batch(1, cause, &[])];
-            node.runtime.block_on(node.broker.transactions().produce_in_txn(old.of.id.clone(), V2, batches, ACKS));
+            node.runtime.block_on(node.broker.transactions().produce_in_txn(
+                old.of.id.clone(),
+                V2,
+                batches,
+                ACKS,
+                Default::default(),
+            ));
         } else {
             old.write(&node, cause, 1);
         }
@@ -341,7 +367,7 @@ fn bad_input_is_rejected_and_stores_nothing() {
     assert_eq!(producer.produce(&node, &batch), rejected(TransactionError::NotAdded));
     assert_eq!(producer.commit_offset(&node, 1), rejected(TransactionError::NotAdded));
     assert_eq!(
-        node.runtime.block_on(node.broker.partitions().produce(vec![batch], ACKS)),
+        node.runtime.block_on(node.broker.partitions().produce(vec![batch], ACKS, Default::default())),
         [rejected(TransactionError::MissingTransactionalId)]
     );
     let delayed = producer.batch(1, "v", &[RecordHeader::text("duolog.deliver-at", soon().to_string())]);

@@ -13,9 +13,9 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use duolog_broker::resources::{Client, PoolKind, Reservation};
 use duolog_frontend::frame_reader::{FrameReader, ReadError};
 use duolog_frontend::handshake::{TLS_HANDSHAKE, UNEXPECTED_TLS};
-use duolog_frontend::memory_pool::{MemoryPermit, MemoryPool};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
@@ -35,7 +35,7 @@ pub(crate) struct Frame {
     /// Header and body, without the length.
     pub(crate) bytes: Bytes,
     /// Held until the response is built, or until a waiting request no longer needs its frame.
-    pub(crate) permit: MemoryPermit,
+    pub(crate) permit: Reservation,
 }
 
 /// Frame read errors.
@@ -70,14 +70,14 @@ pub(crate) type Reader<R> = FrameReader<R, READ_AHEAD_BYTES>;
 /// Reads a frame whose first byte has arrived.
 pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
     reader: &mut Reader<R>,
-    budget: &MemoryPool,
+    client: &Client,
     bytes_max: usize,
     time_max: Duration,
 ) -> Result<Frame, FrameError> {
     if let Some(prefix) = reader.unread().first_chunk() {
         let length = checked_length(i32::from_be_bytes(*prefix), HEAD_BYTES_MIN, bytes_max)?;
         if let Some(bytes) = reader.take_frame(LENGTH_BYTES, length) {
-            return Ok(Frame { bytes, permit: budget.admit(length).await });
+            return Ok(Frame { bytes, permit: client.reserve(PoolKind::Requests, length).await });
         }
     }
     // Boxed, so that its timers are not part of every connection.
@@ -88,7 +88,7 @@ pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
         // Reserved but unfilled capacity costs no memory, and a typical frame is never copied.
         let mut frame = BytesMut::with_capacity(if length <= RESERVED_BYTES_MAX { length } else { 0 });
         timeout(time_max, reader.read_head(&mut frame, length)).await.map_err(timed_out)??;
-        let permit = reader.read_rest(&mut frame, length, budget, time_max).await?;
+        let permit = reader.read_rest(&mut frame, length, client, time_max).await?;
         Ok(Frame { bytes: frame.freeze(), permit })
     })
     .await
@@ -113,7 +113,7 @@ mod tests {
     async fn read(bytes: &[u8]) -> Result<Bytes, String> {
         let mut reader = Reader::new(bytes);
         assert!(poll_fn(|cx| reader.poll_fill(cx)).await.unwrap());
-        read_frame(&mut reader, &MemoryPool::new(1_000), 20, Duration::from_secs(60))
+        read_frame(&mut reader, &Client::default(), 20, Duration::from_secs(60))
             .await
             .map(|f| f.bytes)
             .map_err(|e| e.to_string())
@@ -133,9 +133,8 @@ mod tests {
             let mut reader = Reader::new(AsyncReadExt::chain(first, second));
             for expected in &frames {
                 assert!(poll_fn(|cx| reader.poll_fill(cx)).await.unwrap());
-                let frame = read_frame(&mut reader, &MemoryPool::new(1_000), usize::MAX, Duration::from_secs(60))
-                    .await
-                    .unwrap();
+                let frame =
+                    read_frame(&mut reader, &Client::default(), usize::MAX, Duration::from_secs(60)).await.unwrap();
                 assert!(frame.bytes[..] == expected[..], "frame of {} bytes, cut at {cut}", expected.len());
             }
             assert_eq!(reader.capacity(), 0, "an idle reader holds a buffer");

@@ -12,7 +12,7 @@
 //! - The queue polls pending produce requests, and any other pending future moves to its own task. A long poll or slow
 //!   reader delays only the writing of later responses, not their processing.
 //! - An API's [`OrderingClass`] can make a request wait for an earlier response or for earlier offset commits.
-//! - Reading pauses while the bounded queue is full.
+//! - Reading pauses while the bounded queue is full, or a produce waits for a codec.
 //! - Closing the connection aborts its in-flight requests, except commits and LeaveGroup. An enqueued produce stays
 //!   enqueued.
 //! - Commits that the broker has not accepted by then are dropped, because the member may continue on another
@@ -27,13 +27,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use duolog_broker::resources::{Client, PoolKind};
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::frame_reader::ReadError;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_rejection};
 use duolog_frontend::listener::Accepted;
-use duolog_frontend::memory_pool::MemoryPool;
 use duolog_frontend::pipeline::{advance_during, advance_until};
 use duolog_net::Socket;
+use duolog_types::Protocol;
 use futures_util::poll;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -50,10 +51,10 @@ use crate::protocol::frame::{Frame, FrameError, Reader, read_frame};
 use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{CloseReason, Response};
 use crate::request_context::Peer;
-use crate::response_budget::ResponseTurn;
 use crate::server::login::{Authenticator, Reply};
 use crate::server::registry::{self, Pending};
 use crate::server::response_queue::{Computed, Item, ResponseQueue, WriteError};
+use crate::server::response_turn::ResponseTurn;
 use crate::server_state::ServerState;
 
 /// Time allowed for writing earlier responses after a request that closes the connection.
@@ -109,7 +110,7 @@ enum ConnectionError {
 
 /// Serves a connection until the client closes it, violates the protocol, or `stop` is cancelled. After `stop`, pending
 /// responses are written until the caller drops the future.
-pub(crate) async fn run(server: ServerState, budget: MemoryPool, accepted: Accepted, stop: CancellationToken) {
+pub(crate) async fn run(server: ServerState, accepted: Accepted, stop: CancellationToken) {
     let Accepted { permit, stream, peer, config: listener } = accepted;
     // Every wake-up polls the token, which takes a lock. A child's lock is not shared with other connections.
     let stop = stop.child_token();
@@ -118,16 +119,21 @@ pub(crate) async fn run(server: ServerState, budget: MemoryPool, accepted: Accep
     else {
         return;
     };
+    let client =
+        match server.broker.connect(&authenticator.peer.session, Protocol::Kafka, server.config.connections_max) {
+            Ok(client) => client,
+            Err(error) => return log_rejection("Kafka", &listener.name, peer, &error),
+        };
     permit.eviction_guard.protect(true);
     let result = match stream {
         Either::Left(plain) => {
             let (input, output) = plain.into_split();
-            serve(&server, &budget, authenticator, input, output, &stop).await
+            serve(&server, &client, authenticator, input, output, &stop).await
         }
         // One task uses both halves, so their lock is never contended.
         Either::Right(tls) => {
             let (input, output) = tokio::io::split(tls);
-            serve(&server, &budget, authenticator, input, output, &stop).await
+            serve(&server, &client, authenticator, input, output, &stop).await
         }
     };
     if let Err(error) = result {
@@ -169,20 +175,20 @@ async fn open(
 
 async fn serve(
     server: &ServerState,
-    budget: &MemoryPool,
+    client: &Client,
     authenticator: Authenticator,
     input: impl AsyncRead + Unpin,
     output: impl AsyncWrite + Unpin,
     stop: &CancellationToken,
 ) -> Result<(), ConnectionError> {
-    let mut responses = ResponseQueue::new(&server.config, &server.metrics, output);
+    let mut responses = ResponseQueue::new(&server.config, &server.metrics, client, output);
     let ending = Arc::new(CloseState::default());
     let _has_ended = ending.has_ended.clone().drop_guard();
     let commits = Commits { in_flight: Vec::new(), connection: ending };
     let read = tokio::select! {
         biased;
         () = stop.cancelled() => None,
-        read = read_requests(server, budget, authenticator, Reader::new(input), &mut responses, commits) => Some(read),
+        read = read_requests(server, client, authenticator, Reader::new(input), &mut responses, commits) => Some(read),
     };
     match read {
         None => advance_until(&mut responses, ResponseQueue::is_empty).await.map_err(ConnectionError::Write),
@@ -199,7 +205,7 @@ async fn serve(
 /// Reads and starts requests until the end of the stream or the idle timeout.
 async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     server: &ServerState,
-    budget: &MemoryPool,
+    client: &Client,
     mut authenticator: Authenticator,
     mut reader: Reader<R>,
     responses: &mut ResponseQueue<'_, W>,
@@ -211,22 +217,23 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     let mut idle = pin!(sleep(idle_max));
     loop {
         // Backpressure: a client that does not read its responses blocks here.
-        advance_until(responses, ResponseQueue::has_room).await?;
+        advance_until(responses, |queue| queue.has_room() && !authenticator.peer.throttle.is_held()).await?;
         if !next_request(&mut reader, responses, idle.as_mut(), idle_max).await? {
             return Ok(());
         }
         let frame = {
             let read = pin!(async {
                 authenticator.peer.throttle.wait().await;
-                read_frame(&mut reader, budget, server.config.frame_bytes_max, frame_time_max).await
+                read_frame(&mut reader, client, server.config.frame_bytes_max, frame_time_max).await
             });
             advance_during(responses, read).await??
         };
         server.metrics.received_bytes.inc_by(4 + frame.bytes.len() as u64);
+        client.count_request(4 + frame.bytes.len());
         if authenticator.intercepts(server, &frame.bytes)? {
             let reply = Box::pin(authenticator.sasl_request(server, &frame.bytes));
             let Reply(response, close) = advance_during(responses, reply).await??;
-            responses.push(Item::Ready(Ok(Computed { response, reservation: None })));
+            responses.push(Item::Ready(Ok(Computed::from(response))));
             close.map_or(Ok(()), Err)?;
             continue;
         }
@@ -276,7 +283,7 @@ async fn begin(
     api: &SupportedApi,
     frame: Frame,
 ) -> Result<Item, CloseReason> {
-    let class = api.ordering;
+    let (class, client) = (api.ordering, frame.permit.client().clone());
     let pauses_reading = class.is_large() && frame.bytes.len() > WAITING_BYTES_MAX;
     let taken = if pauses_reading { Some(response_turn.take().await) } else { None };
     let waits = taken.is_none() && (class.is_large() || class == OrderingClass::LongPoll);
@@ -304,7 +311,7 @@ async fn begin(
             response = response => response,
         }
     };
-    let mut response = Box::pin(compute(server.clone(), response, turn));
+    let mut response = Box::pin(compute(client, response, turn));
     // Bypass tokio's cooperative budget, so that the first poll takes the request's place in every queue.
     Ok(match poll!(unconstrained(&mut response)) {
         Poll::Ready(response) => Item::Ready(response),
@@ -322,14 +329,14 @@ async fn timed(metrics: Arc<KafkaMetrics>, api: usize, response: Pending) -> Res
 }
 
 async fn compute(
-    server: ServerState,
+    client: Client,
     response: impl Future<Output = Result<Response, CloseReason>>,
     turn: impl Future<Output = Option<OwnedSemaphorePermit>>,
 ) -> Result<Computed, CloseReason> {
     let turn = turn.await;
     let response = response.await?;
     let bytes = if let Response::Frame(pieces) = &response { pieces.bytes() } else { 0 };
-    Ok(Computed { response, reservation: turn.map(|turn| server.unwritten.reserve(turn, bytes)) })
+    Ok(Computed { response, turn, memory: Some(client.count(PoolKind::Responses, bytes)) })
 }
 
 fn log_end(server: &ServerState, listener: &str, peer: SocketAddr, error: &ConnectionError) {

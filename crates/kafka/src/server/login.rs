@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use duolog_broker::resources::PoolKind;
 use duolog_frontend::frame_reader::ReadError;
 use duolog_frontend::handshake::{Stream, log_rejection};
-use duolog_frontend::memory_pool::MemoryPool;
 use duolog_frontend::write_buffer::WriteBuffer;
 use duolog_security::audit;
 use duolog_security::login::{CREDENTIALS_BYTES_MAX, FAILURE_DELAY, Login, LoginError};
@@ -113,7 +113,7 @@ impl Authenticator {
             let Reply(response, close) = self.before_login(server, bytes).await?;
             if let Some(pieces) = response.now()? {
                 server.metrics.sent_bytes.inc_by(pieces.bytes() as u64);
-                let mut buffer = WriteBuffer::default();
+                let mut buffer = WriteBuffer::new(&server.broker.resources().unlisted());
                 buffer.extend(pieces.0);
                 let stall_max = Duration::from_millis(server.config.write_timeout_ms);
                 poll_fn(|cx| buffer.poll_write(cx, stream, stall_max)).await.map_err(FrameError::from)?;
@@ -132,7 +132,7 @@ impl Authenticator {
         if api.key != ApiKey::ApiVersions || !matches!(self.state, State::Handshake) {
             return self.sasl_request(server, &bytes).await;
         }
-        let frame = Frame { bytes, permit: MemoryPool::new(0).admit(0).await };
+        let frame = Frame { bytes, permit: server.broker.resources().unlisted().count(PoolKind::Requests, 0) };
         Ok(Reply(registry::dispatch(server, &self.peer, header, api, frame)?.await?, None))
     }
 

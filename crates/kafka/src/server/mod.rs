@@ -4,13 +4,13 @@ mod connection;
 mod login;
 pub(crate) mod registry;
 mod response_queue;
+mod response_turn;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
 use duolog_frontend::listener::{Listener, Port};
-use duolog_frontend::memory_pool::MemoryPool;
 use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
@@ -18,30 +18,22 @@ use crate::config::KafkaConfig;
 use crate::metrics::KafkaMetrics;
 use crate::server_state::ServerState;
 
-/// A Kafka front end. It can serve several listeners, which share its budget and metrics.
+/// A Kafka front end. It can serve several listeners, which share its metrics.
 pub struct KafkaServer {
     state: ServerState,
-    budget: MemoryPool,
 }
 
 impl KafkaServer {
     /// Creates a front end for a broker.
     #[must_use]
     pub fn new(broker: Broker, config: KafkaConfig) -> Self {
-        let budget = MemoryPool::new(config.request_budget_bytes);
-        Self { state: ServerState::new(broker, registry::supported_apis(), config), budget }
+        Self { state: ServerState::new(broker, registry::supported_apis(), config) }
     }
 
     /// Returns the metrics.
     #[must_use]
     pub fn metrics(&self) -> Arc<KafkaMetrics> {
         self.state.metrics.clone()
-    }
-
-    /// The memory that requests and unwritten responses hold. It is 0 without clients.
-    #[must_use]
-    pub fn reserved_bytes(&self) -> usize {
-        self.budget.reserved_bytes() + self.state.unwritten.bytes()
     }
 
     /// Serves until `shutdown` resolves. It then stops accepting and reading, writes pending responses for up to
@@ -51,8 +43,7 @@ impl KafkaServer {
             let config = &self.state.config;
             let grace = Duration::from_millis(config.shutdown_grace_ms);
             let stop = CancellationToken::new();
-            let serve_connection =
-                |accepted| connection::run(self.state.clone(), self.budget.clone(), accepted, stop.clone());
+            let serve_connection = |accepted| connection::run(self.state.clone(), accepted, stop.clone());
             let listener =
                 Listener::new("Kafka", ports, config.connections_max, self.state.metrics.connections.clone());
             listener.serve(shutdown, &stop, grace, serve_connection).await;

@@ -11,11 +11,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use duolog_frontend::memory_pool::Reservation;
+use duolog_broker::resources::{Client, Reservation};
 use duolog_frontend::pipeline::Pipeline;
 use duolog_frontend::write_buffer::WriteBuffer;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::AsyncWrite;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::{JoinHandle, unconstrained};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -46,13 +47,21 @@ pub(super) enum Item {
 /// A response. For long-poll and large APIs it also holds the connection's response turn.
 pub(super) struct Computed {
     pub(super) response: Response,
-    pub(super) reservation: Option<Reservation>,
+    pub(super) turn: Option<OwnedSemaphorePermit>,
+    /// Counts the response until the write buffer does.
+    pub(super) memory: Option<Reservation>,
+}
+
+impl From<Response> for Computed {
+    fn from(response: Response) -> Self {
+        Self { response, turn: None, memory: None }
+    }
 }
 
 /// Consecutive responses that are written together.
 struct Writing {
     response_count: usize,
-    _reservation: Option<Reservation>,
+    _turn: Option<OwnedSemaphorePermit>,
 }
 
 /// Reason why no further response is written.
@@ -65,8 +74,8 @@ pub(super) enum WriteError {
 }
 
 impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
-    pub(super) fn new(config: &'a KafkaConfig, metrics: &'a KafkaMetrics, output: W) -> Self {
-        Self { config, metrics, output, buffer: WriteBuffer::default(), writing: None, items: VecDeque::new() }
+    pub(super) fn new(config: &'a KafkaConfig, metrics: &'a KafkaMetrics, client: &Client, output: W) -> Self {
+        Self { config, metrics, output, buffer: WriteBuffer::new(client), writing: None, items: VecDeque::new() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -117,13 +126,14 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
 
     /// Starts to write a response, together with the complete frames that follow it. A [`Response::Late`] never
     /// follows, because it must be built after the earlier responses are written.
-    fn begin_writing(&mut self, Computed { response, reservation }: Computed) -> Result<(), CloseReason> {
+    fn begin_writing(&mut self, Computed { response, turn, memory }: Computed) -> Result<(), CloseReason> {
         let Some(pieces) = response.now()? else { return Ok(()) };
         self.buffer.extend(pieces.0);
+        drop(memory);
         let mut response_count = 1;
         while let Some(item) = self.items.pop_front() {
             match item {
-                Item::Ready(Ok(Computed { response: Response::Frame(next), reservation: None })) => {
+                Item::Ready(Ok(Computed { response: Response::Frame(next), turn: None, .. })) => {
                     self.buffer.extend(next.0)
                 }
                 other => {
@@ -134,7 +144,7 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
             response_count += 1;
         }
         self.metrics.sent_bytes.inc_by(self.buffer.bytes() as u64);
-        self.writing = Some(Writing { response_count, _reservation: reservation });
+        self.writing = Some(Writing { response_count, _turn: turn });
         Ok(())
     }
 }
@@ -148,7 +158,7 @@ impl<W: AsyncWrite + Unpin> Pipeline for ResponseQueue<'_, W> {
         }
         let Poll::Ready(Err(error)) = self.poll_write(cx) else { return Ok(()) };
         self.writing = None;
-        self.buffer = WriteBuffer::default();
+        self.buffer.clear();
         self.items.clear();
         Err(error)
     }
@@ -160,7 +170,7 @@ impl Item {
         let Self::Produce { response, started_at } = self else { return };
         let Poll::Ready(result) = response.as_mut().poll(cx) else { return };
         metrics.observe_latency(ApiKey::Produce as usize, started_at.elapsed());
-        *self = Self::Ready(result.map(|response| Computed { response, reservation: None }));
+        *self = Self::Ready(result.map(Computed::from));
     }
 
     /// Makes the item ready if it is a task that has ended.

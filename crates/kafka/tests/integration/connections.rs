@@ -225,10 +225,9 @@ async fn malformed_request_closes_connection() {
 
 #[scenario]
 async fn one_request_larger_than_memory_pool_is_accepted() {
-    let broker = Rc::new(TestNode::start());
+    let broker = Rc::new(node_with_small_budget());
     broker.create_topic("t", 1, &[("max.message.bytes", "4000000")]);
-    let config = KafkaConfig { request_budget_bytes: 1_000, ..KafkaConfig::default() };
-    let server = TestServer::start_with(broker.clone(), config).await;
+    let server = TestServer::start(broker.clone()).await;
     let (mut a, mut b) = (server.client().await, server.client().await);
     let large = produce(-1, 0, vec![7; 3 << 20]);
     let (first, second) = tokio::join!(a.call(9, large.clone()), b.call(9, large));
@@ -246,13 +245,18 @@ fn large_poll() -> FetchRequest {
 /// The budget fits one request, but not two.
 const SMALL_BUDGET: usize = 4_000;
 
+fn node_with_small_budget() -> TestNode {
+    TestNode::start_with(&|settings, _| {
+        settings.limits.request_bytes = SMALL_BUDGET;
+        settings.group_initial_rebalance_delay = Duration::from_secs(600);
+    })
+}
+
 #[scenario]
 async fn waiting_requests_hold_no_memory_permit() {
     const COUNT: usize = 20;
-    let node = TestNode::start_with(&|settings, _| settings.group_initial_rebalance_delay = Duration::from_secs(600));
-    let broker = Rc::new(node.with_topic("t", 1));
-    let config = KafkaConfig { request_budget_bytes: SMALL_BUDGET, ..KafkaConfig::default() };
-    let server = TestServer::start_with(broker.clone(), config).await;
+    let broker = Rc::new(node_with_small_budget().with_topic("t", 1));
+    let server = TestServer::start(broker.clone()).await;
     let protocol = JoinGroupRequestProtocol::default().with_name(text("range")).with_metadata(vec![7_u8; 2_000].into());
     let join = join(3, "waiting", "").with_protocols(vec![protocol]);
     let mut waiting = Vec::new();
@@ -272,8 +276,8 @@ async fn waiting_requests_hold_no_memory_permit() {
 /// Each produce needs the permit of the one before, whose response cannot be written yet.
 #[scenario]
 async fn produces_complete_behind_a_long_poll() {
-    let broker = Rc::new(TestNode::start().with_topic("t", 2));
-    let config = KafkaConfig { request_budget_bytes: SMALL_BUDGET, shutdown_grace_ms: 1, ..KafkaConfig::default() };
+    let broker = Rc::new(node_with_small_budget().with_topic("t", 2));
+    let config = KafkaConfig { shutdown_grace_ms: 1, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
     let mut client = server.client().await;
     client.send(12, &long_poll(0, 600_000)).await;
@@ -287,8 +291,8 @@ async fn produces_complete_behind_a_long_poll() {
 /// A queued fetch keeps its whole frame in memory.
 #[scenario]
 async fn queued_fetch_holds_memory_permit() {
-    let broker = Rc::new(TestNode::start().with_topic("t", 1));
-    let config = KafkaConfig { request_budget_bytes: SMALL_BUDGET, shutdown_grace_ms: 1, ..KafkaConfig::default() };
+    let broker = Rc::new(node_with_small_budget().with_topic("t", 1));
+    let config = KafkaConfig { shutdown_grace_ms: 1, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker, config).await;
     let mut client = server.client().await;
     for _ in 0..3 {

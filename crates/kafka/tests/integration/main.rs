@@ -12,6 +12,7 @@ mod groups;
 mod in_sync;
 mod login;
 mod moves;
+mod neighbours;
 mod quotas;
 mod routing;
 mod share_groups;

@@ -44,7 +44,7 @@ impl Delivery {
         let is_timestamp_pending = !messages.is_empty();
         let receiver = Arc::new(Receiver { server, context, group });
         let (slow, responses) = (receiver.clone(), &receiver.server.responses);
-        let counted = responses.count(&receiver.context, messages.iter().map(Message::encoded_len).sum());
+        let counted = receiver.context.count_response(messages.iter().map(Message::encoded_len).sum());
         let messages = UnreadItems::new(responses, messages, move |left| {
             drop(counted);
             slow.release_message(left);

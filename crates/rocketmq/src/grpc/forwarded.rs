@@ -1,8 +1,8 @@
 //! The leader's side of forwarding. A forwarded request passes through the same service as a client's.
 
 use bytes::Bytes;
+use duolog_broker::resources::PoolKind;
 use duolog_broker::{Call, CallError, CallOptions, CallResult, Traffic};
-use duolog_frontend::memory_pool::Reservation;
 use prost::Message;
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status};
@@ -35,8 +35,9 @@ impl Call for Forwarded {
         if server.stop.is_cancelled() {
             return Err(CallError::NotSent(server.broker.node_id()).into());
         }
-        let context = RequestContext::forwarded(self.origin, self.timeout);
-        let _memory = Reservation::new(&server.metrics.requests_bytes, self.request.len(), None);
+        let context = RequestContext::forwarded(self.origin, self.timeout, server.broker.resources());
+        // It has waited at its sender. A wait here could deadlock two nodes.
+        let _memory = context.client.count(PoolKind::Requests, self.request.len());
         let items = dispatch(Service::new(server.clone()), self.rpc, context, self.request).await;
         items.map_err(|status| RequestError::new(Code::InternalServerError, status.message()))
     }

@@ -7,12 +7,13 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use duolog_broker::api::messages::ConnectionId;
+use duolog_broker::resources::{Client, TooManyConnections};
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::handshake::{self, Established, Stream};
 use duolog_frontend::listener::{Accepted, ConnectionPermit};
@@ -52,7 +53,7 @@ pub(crate) struct Connection {
     transport: Stream,
     /// The part of the preface not yet replayed.
     preface: &'static [u8],
-    peer: Arc<Peer>,
+    pub(crate) peer: Arc<Peer>,
     probation: Option<Probation>,
     abort: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Whether the task has yielded since the last flush; see [`Connection::poll_turn`].
@@ -71,6 +72,9 @@ struct Probation {
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) connection: ConnectionId,
+    pub(crate) address: SocketAddr,
+    /// Set once the connection is authenticated. With signatures, it counts for the user of the first.
+    pub(crate) client: OnceLock<Result<Client, TooManyConnections>>,
     /// Its principal is anonymous if `requires_signature` is set.
     pub(crate) session: Session,
     /// Whether each request names and proves its own user.
@@ -85,6 +89,8 @@ impl Peer {
     pub(crate) fn new(address: SocketAddr, principal: Option<Principal>, listener: &ListenerConfig) -> Self {
         Self {
             connection: ConnectionId(NEXT_ID.fetch_add(1, Ordering::Relaxed)),
+            address,
+            client: OnceLock::new(),
             requires_signature: principal.is_none(),
             session: Session::new(principal.unwrap_or(Principal::Anonymous), address.ip(), listener.name.clone()),
             advertise_client_address: listener.advertise_client_address,

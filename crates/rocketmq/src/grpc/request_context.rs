@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use duolog_broker::api::messages::ConnectionId;
-use duolog_types::{Principal, Session};
+use duolog_broker::resources::{Client, Resources, TooManyConnections};
+use duolog_types::{Principal, Protocol, Session};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
@@ -42,6 +43,9 @@ pub(crate) struct RequestContext {
     pub(crate) releases: bool,
     /// The connection that carried the request; `None` if it was forwarded.
     pub(crate) connection: Option<ConnectionId>,
+    /// The connection, as the holder of memory.
+    pub(crate) client: Client,
+    over_limit: Option<TooManyConnections>,
     /// The client's deadline, if it sent one.
     deadline: Option<Instant>,
     metadata: MetadataMap,
@@ -64,7 +68,14 @@ impl RequestContext {
                 name => format!("{name}/{id}"),
             },
         };
+        let (client, over_limit) = match peer.client.get().cloned() {
+            Some(Ok(client)) => (client, None),
+            other => (Client::default(), other.and_then(Result::err)),
+        };
+        client.name(|| text(CLIENT_ID).unwrap_or_default());
         Self {
+            client,
+            over_limit,
             client_id,
             call: None,
             requires_signature: peer.requires_signature,
@@ -123,8 +134,11 @@ impl RequestContext {
         self.metadata.get(name).and_then(|value| value.to_str().ok())
     }
 
-    /// Rejects a missing or oversized client id.
+    /// Rejects a missing or oversized client id, and a connection over a limit.
     pub(crate) fn check(&self) -> Result<(), RequestError> {
+        if let Some(error) = &self.over_limit {
+            return Err(RequestError::new(Code::TooManyRequests, error.to_string()));
+        }
         match self.sent_client_id().len() {
             // The first node has checked it.
             _ if self.is_forwarded => Ok(()),
@@ -159,8 +173,14 @@ impl RequestContext {
     }
 
     /// The context of a request that another node has forwarded.
-    pub(crate) fn forwarded(Origin { session, client_id, releases }: Origin, timeout: Duration) -> Self {
+    pub(crate) fn forwarded(
+        Origin { session, client_id, releases }: Origin,
+        timeout: Duration,
+        resources: &Resources,
+    ) -> Self {
         Self {
+            client: resources.forwarded(&session, Protocol::Rocketmq),
+            over_limit: None,
             client_id,
             call: None,
             requires_signature: false,
@@ -227,7 +247,8 @@ mod tests {
         assert_eq!((context.client_id.as_str(), context.is_forwarded, context.check()), ("c@1", false, Ok(())));
         assert_eq!(RequestContext::of(MetadataMap::new()).check().unwrap_err().code(), Code::ClientIdRequired);
         for origin in [context.as_release(), context] {
-            let forwarded = RequestContext::forwarded(origin.origin(), Duration::from_secs(1));
+            let forwarded =
+                RequestContext::forwarded(origin.origin(), Duration::from_secs(1), &Resources::new(Default::default()));
             assert_eq!(
                 (forwarded.is_forwarded, forwarded.check(), forwarded.releases),
                 (true, Ok(()), origin.releases)

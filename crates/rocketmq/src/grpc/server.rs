@@ -18,11 +18,11 @@ use crate::common::tasks;
 use crate::common::transaction_checks::Producers;
 use crate::config::RocketmqConfig;
 use crate::grpc::api::sync_lite_subscription::{NotifyEvicted, SyncLite};
-use crate::grpc::auth::access::admit;
+use crate::grpc::auth::access::{admit, connect};
 use crate::grpc::handshake::{self, Connection};
 use crate::grpc::limits::request_budget::{Budgeted, Budgets};
 use crate::grpc::limits::response_budget;
-use crate::grpc::routing::forward::Forwarded;
+use crate::grpc::routing::forward::{self, Forwarded};
 use crate::grpc::server_state::ServerState;
 use crate::grpc::service::Service;
 use crate::grpc::transaction_check;
@@ -65,10 +65,9 @@ impl RocketmqServer {
         self.state.metrics.clone()
     }
 
-    /// The memory that requests, forwarded requests and unread responses hold.
-    pub(crate) fn reserved_bytes(&self) -> usize {
-        let forwarded: usize = self.state.forwarded_budgets.lock().values().map(|pool| pool.reserved_bytes()).sum();
-        self.state.metrics.requests_bytes.get() as usize + forwarded + self.state.responses.bytes()
+    pub(crate) fn forwarded_bytes(&self) -> usize {
+        let budget_bytes = forward::budget_bytes(&self.state) as usize;
+        self.state.forwarded_budgets.lock().values().map(|budget| budget_bytes - budget.available_permits()).sum()
     }
 
     /// Returns the gRPC producers of all nodes, for [`crate::check_transactions`].
@@ -120,6 +119,9 @@ async fn begin_connection(server: ServerState, accepted: Accepted, established: 
     let (peer, listener) = (accepted.peer, accepted.config.name.clone());
     let begin = async {
         match handshake::begin(accepted, limit).await {
+            Ok(connection)
+                if !connection.peer.requires_signature
+                    && !connect(&server, &connection.peer, &connection.peer.session) => {}
             // Sending fails only if the front end has stopped.
             Ok(connection) => drop(established.send(Ok(connection)).await),
             Err(error) if error.is_silent() => {}
@@ -138,8 +140,7 @@ async fn serve_http2(server: ServerState, incoming: mpsc::Receiver<io::Result<Co
     let bytes_max = server.config.message_bytes_max;
     let streams_max = server.config.streams_max;
     let auth = server.clone();
-    let budgets =
-        Budgets::new(&server.config, server.metrics.clone(), move |peer, headers| admit(&auth, peer, headers));
+    let budgets = Budgets::new(&server, move |peer, headers| admit(&auth, peer, headers));
     let service = MessagingServiceServer::new(Service::new(server))
         .max_decoding_message_size(bytes_max)
         // A response may hold several maximum-size messages.

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use duolog_broker::{Broker, CallService};
-use duolog_frontend::memory_pool::MemoryPool;
 use duolog_types::NodeId;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::RocketmqConfig;
@@ -28,7 +28,7 @@ pub(crate) struct Shared {
     pub(crate) metrics: Arc<RocketmqMetrics>,
     pub(crate) clients: Clients,
     /// The memory of the requests that this node has forwarded, by receiver.
-    pub(crate) forwarded_budgets: Mutex<BTreeMap<NodeId, MemoryPool>>,
+    pub(crate) forwarded_budgets: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
     /// Responses that clients have not fully read yet.
     pub(crate) responses: Arc<UnreadResponses>,
     /// Cancelled on shutdown, which ends long polls and telemetry streams.

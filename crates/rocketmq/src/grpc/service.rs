@@ -155,7 +155,7 @@ impl MessagingService for Service {
             pulled.unwrap_or_else(|rejection| vec![pull_message_response::Content::Status(rejection.status())]);
         let bytes: usize = contents.iter().map(pull_message_response::Content::encoded_len).sum();
         quotas::charge_poll(&self.server, &context, || bytes);
-        let counted = self.server.responses.count(&context, bytes);
+        let counted = context.count_response(bytes);
         let unread = UnreadItems::new(&self.server.responses, contents, move |_| drop(counted));
         let contents = std::iter::from_fn(move || unread.next().transpose());
         let items = contents.map(|item| item.map(|content| PullMessageResponse { content: Some(content) }));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::api::queues::Queue;
+use duolog_broker::resources::Client;
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, Session, limits};
 use serde::{Deserialize, Serialize};
@@ -43,6 +44,8 @@ pub(super) struct Request {
     pub(super) origin: Origin,
     /// `None` if another node forwarded the request.
     pub(super) connection: Option<Arc<Connection>>,
+    /// The holder of its memory.
+    pub(super) client: Client,
     /// The remaining time of a forwarded long poll. It replaces the time that the client requested.
     pub(super) hold_left: Option<Duration>,
 }

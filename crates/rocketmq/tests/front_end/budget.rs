@@ -7,6 +7,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_broker::resources::PoolKind;
 use duolog_frontend::config::ListenerConfig;
 use duolog_rocketmq::RocketmqConfig;
 use duolog_rocketmq::proto::settings::PubSub;
@@ -32,11 +33,15 @@ async fn node(stall_ms: u64) -> Node {
 }
 
 async fn node_with(requires_credentials: bool, stall_ms: u64) -> Node {
-    let config = RocketmqConfig { request_budget_bytes: 1 << 20, request_stall_ms_max: stall_ms, ..config() };
+    let config = RocketmqConfig { request_stall_ms_max: stall_ms, ..config() };
     let listener = ListenerConfig { requires_credentials, ..ListenerConfig::default() };
-    let [node] = start_on::<1>(config, &[listener], &|_, _| {}).await;
+    let [node] = start_on::<1>(config, &[listener], &|settings, _| settings.limits.request_bytes = 1 << 20).await;
     node.broker.create_topic("t", 1, &[]);
     node
+}
+
+fn reserved_bytes(node: &Node) -> usize {
+    node.broker.resources().usage(PoolKind::Requests).reserved_bytes
 }
 
 fn large() -> SendMessageRequest {
@@ -115,7 +120,7 @@ async fn partial_request_blocks_others_only_briefly() {
     let node = node(4_000).await;
     let port = node.port;
     let half = tokio::spawn(half_sent(port));
-    eventually("the request has a permit", || node.metrics.requests_bytes() > 0).await;
+    eventually("the request has a permit", || reserved_bytes(&node) > 0).await;
     let mut client = node.client("a").await;
     // Only one of the two fits; the second waits at most half a second.
     let crowded_out = client.send_message(large()).await.unwrap_err();
@@ -123,12 +128,9 @@ async fn partial_request_blocks_others_only_briefly() {
     assert_eq!(timeout(LIMIT, half).await.unwrap().unwrap(), Some(GrpcCode::DeadlineExceeded));
     let sent = timeout(LIMIT, client.send_message(large())).await.unwrap().unwrap().into_inner();
     assert_eq!(sent.status.unwrap().code(), Code::Ok);
+    assert_eq!(reserved_bytes(&node), 0);
     let text = node.metrics.render();
-    for line in [
-        "duolog_rocketmq_requests_stalled_total 1",
-        "duolog_rocketmq_requests_crowded_out_total 1",
-        "duolog_rocketmq_requests_bytes 0",
-    ] {
+    for line in ["duolog_rocketmq_requests_stalled_total 1", "duolog_rocketmq_requests_crowded_out_total 1"] {
         assert!(text.contains(line), "{line} is missing in\n{text}");
     }
     drop(client);
@@ -149,26 +151,29 @@ async fn requests_over_budget_wait_and_are_served() {
     }
     let codes = timeout(3 * LIMIT, sending.join_all()).await.unwrap();
     assert_eq!(codes, vec![Code::Ok; 24]);
-    assert_eq!(node.metrics.requests_bytes(), 0);
+    assert_eq!(reserved_bytes(&node), 0);
     node.stop().await;
 }
 
 #[scenario]
 async fn forwarded_request_does_not_wait_for_the_budget_of_clients() {
-    let config = RocketmqConfig { request_budget_bytes: 1 << 20, request_stall_ms_max: 120_000, ..config() };
-    let nodes = start_on::<2>(config, &[ListenerConfig::default()], &|_, _| {}).await;
+    let config = RocketmqConfig { request_stall_ms_max: 120_000, ..config() };
+    let nodes =
+        start_on::<2>(config, &[ListenerConfig::default()], &|settings, _| settings.limits.request_bytes = 1 << 20)
+            .await;
     create_topic(&nodes, "t", "NORMAL", &[0]);
     let stalled = tokio::spawn(half_sent(nodes[0].port));
-    eventually("a client holds the leader's budget", || nodes[0].metrics.requests_bytes() > 500_000).await;
+    eventually("a client holds the leader's budget", || reserved_bytes(&nodes[0]) > 500_000).await;
     let sent = nodes[1].client("a").await.send_message(large()).await.unwrap().into_inner();
     assert_eq!((sent.status.unwrap().code(), stalled.is_finished()), (Code::Ok, false));
 }
 
 #[scenario]
 async fn node_forwards_at_most_its_share_of_the_leaders_budget() {
-    let config =
-        RocketmqConfig { request_budget_bytes: 1 << 20, request_stall_ms_max: 1_000, retry_ms: 20_000, ..config() };
-    let nodes = start_on::<3>(config, &[ListenerConfig::default()], &|_, _| {}).await;
+    let config = RocketmqConfig { request_stall_ms_max: 1_000, retry_ms: 20_000, ..config() };
+    let nodes =
+        start_on::<3>(config, &[ListenerConfig::default()], &|settings, _| settings.limits.request_bytes = 1 << 20)
+            .await;
     create_topic(&nodes, "t", "NORMAL", &[0]);
     // Two requests fit in a budget, but not in half of one.
     let clients = [nodes[1].client("a").await, nodes[2].client("a").await];
@@ -181,7 +186,7 @@ async fn node_forwards_at_most_its_share_of_the_leaders_budget() {
     };
     nodes.iter().for_each(|node| node.broker.disk.hold_flushes());
     let held = [send(1), send(2)];
-    eventually("the leader has a request of each node", || nodes[0].metrics.requests_bytes() > 600_000).await;
+    eventually("the leader has a request of each node", || reserved_bytes(&nodes[0]) > 600_000).await;
     assert_eq!((send(1).await.unwrap(), nodes[1].metrics.forwarded()), (Code::TooManyRequests, 1));
     nodes.iter().for_each(|node| node.broker.disk.release_flushes());
     for sent in held {
@@ -206,7 +211,7 @@ async fn stalled_request_times_out() {
         let ended = timeout(LIMIT, call(node.port, name, body)).await.expect("the request is aborted");
         assert_eq!(ended, Some(GrpcCode::DeadlineExceeded), "{name} with {} bytes", sent.len());
     }
-    assert_eq!(node.metrics.requests_bytes(), 0);
+    assert_eq!(reserved_bytes(&node), 0);
     node.stop().await;
 }
 
@@ -226,7 +231,7 @@ async fn unsigned_request_takes_no_permit() {
     let node = node_with(true, 20_000).await;
     // The rejection is in the response message, so the headers have no status.
     assert_eq!(timeout(LIMIT / 2, half_sent(node.port)).await.expect("rejected immediately"), None);
-    assert_eq!(node.metrics.requests_bytes(), 0);
+    assert_eq!(reserved_bytes(&node), 0);
     let mut client = node.client("a").await;
     let rejected = client.send_message(large()).await.unwrap().into_inner();
     assert_eq!(rejected.status.unwrap().code(), Code::Unauthorized);

@@ -22,8 +22,8 @@ pub struct BucketConfig {
     /// form `KEY=VALUE,KEY=VALUE`, and replaces the table.
     #[schemars(with = "BTreeMap<String, String>")]
     pub options: BucketOptions,
-    /// Memory for records that consumers read from the bucket, in bytes.
-    pub cache_bytes: usize,
+    /// Memory for records that consumers read from the bucket, in bytes. If unset, it follows `memory.limit_bytes`.
+    pub cache_bytes: Option<usize>,
     /// The rate at which this node uploads backups and tiered records. 0 means no limit.
     pub upload_bytes_per_second: u64,
     /// Milliseconds between two garbage collections, which delete the objects that no topic and no backup needs.
@@ -57,7 +57,7 @@ impl BucketConfig {
             return Err("bucket.restore is set: expected bucket.url too".to_owned());
         }
         for (key, value) in
-            [("cache_bytes", self.cache_bytes as u64), ("collect_interval_ms", self.collect_interval_ms)]
+            [("cache_bytes", self.cache_bytes.unwrap_or(1) as u64), ("collect_interval_ms", self.collect_interval_ms)]
         {
             if value == 0 {
                 return Err(format!("bucket.{key} = 0: expected at least 1"));
@@ -72,7 +72,7 @@ impl Default for BucketConfig {
         Self {
             url: None,
             options: BucketOptions::default(),
-            cache_bytes: 192 << 20,
+            cache_bytes: None,
             upload_bytes_per_second: 0,
             collect_interval_ms: 900_000,
             restore: None,

@@ -18,6 +18,9 @@ broker_groups = 2
 segment_size_bytes = 67108864
 disk_free_bytes_min = 268435456
 
+[memory]
+limit_bytes = 536870912
+
 [broker]
 group_initial_rebalance_delay_ms = 0
 shutdown_wait_max_ms = 0

@@ -6,6 +6,7 @@ mod dev;
 mod keys;
 mod listeners;
 mod load;
+mod memory;
 mod own_id;
 mod redact;
 mod remoting;
@@ -22,6 +23,7 @@ pub use bucket::BucketConfig;
 pub use keys::markdown;
 pub use listeners::{Authentication, Listen, Listener, ResolvedListener};
 pub use load::{FromEnvironment, Loaded};
+pub use memory::Memory;
 pub use security::{Auth, Tls};
 
 /// A configuration error, which a restart cannot fix.
@@ -209,25 +211,10 @@ pub struct Broker {
     /// Maximum time that a node keeps serving after SIGTERM until RocketMQ clients have refreshed their routes, in milliseconds.
     /// `duolog dev` sets 0. The stop timeout of the service manager must be longer.
     pub shutdown_wait_max_ms: u64,
-}
-
-/// Memory budgets.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct Memory {
-    /// Total write buffer size of all state stores, in bytes.
-    pub write_buffer_bytes: usize,
-    /// Total block cache size of all state stores, in bytes.
-    pub block_cache_bytes: usize,
-    /// Recent log entries kept in memory for consumers and followers, across all broker groups, in bytes.
-    pub log_tail_bytes: usize,
-    /// Memory for in-flight Kafka requests across all connections, in bytes.
-    pub connection_bytes: usize,
-    /// Memory for in-flight RocketMQ gRPC requests across all connections, in bytes. Requests forwarded by other nodes
-    /// have a separate pool of the same size.
-    pub rocketmq_request_bytes: usize,
-    /// Memory for in-flight requests of RocketMQ's classic clients across all connections, in bytes.
-    pub remoting_request_bytes: usize,
+    /// The most connections of one address to this node, in each protocol (Kafka's `max.connections.per.ip`). Super users are exempt.
+    pub max_connections_per_ip: u32,
+    /// The most connections of one user to this node, in each protocol. Super users are exempt.
+    pub max_connections_per_user: u32,
 }
 
 /// Logging settings.
@@ -341,19 +328,8 @@ impl Default for Broker {
             renew_max_ms: 10_800_000,
             route_refresh_interval_ms: 30_000,
             shutdown_wait_max_ms: 60_000,
-        }
-    }
-}
-
-impl Default for Memory {
-    fn default() -> Self {
-        Self {
-            write_buffer_bytes: 32 << 20,
-            block_cache_bytes: 16 << 20,
-            log_tail_bytes: 48 << 20,
-            connection_bytes: 32 << 20,
-            rocketmq_request_bytes: 64 << 20,
-            remoting_request_bytes: 64 << 20,
+            max_connections_per_ip: i32::MAX as u32,
+            max_connections_per_user: i32::MAX as u32,
         }
     }
 }

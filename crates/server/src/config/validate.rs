@@ -37,6 +37,7 @@ impl NodeConfig {
         if let Some(address) = self.join.iter().find(|address| host_and_port(address).is_none()) {
             return Err(format!("join has {address:?}: expected a member's host and grpc_port, such as \"b1:7070\""));
         }
+        self.check_memory()?;
         for (i, node) in self.nodes.iter().enumerate() {
             if self.nodes[..i].iter().any(|other| other.id == node.id) {
                 return Err(format!("nodes.id = {}: listed twice", node.id));
@@ -99,6 +100,11 @@ impl Broker {
         let max = limits::PARTITIONS_PER_TOPIC_MAX;
         if !(1..=max).contains(&self.num_partitions) {
             return Err(format!("broker.num_partitions = {}: expected 1 to {max}", self.num_partitions));
+        }
+        for (name, count) in [("ip", self.max_connections_per_ip), ("user", self.max_connections_per_user)] {
+            if count == 0 {
+                return Err(format!("broker.max_connections_per_{name} = 0: expected at least 1"));
+            }
         }
         let levels = &self.message_delay_level;
         levels

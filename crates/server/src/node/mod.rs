@@ -32,6 +32,7 @@ use duolog_kafka::{KafkaConfig, KafkaServer};
 use duolog_rocketmq::{AccessConfig, FrontEnds, RemotingConfig, RocketmqConfig};
 use duolog_security::scram;
 use duolog_types::{NodeId, Protocol, User, UserType, VERSION, quick_build_notice};
+use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use tokio::runtime::Runtime;
 use tokio::task::{JoinHandle, JoinSet};
@@ -65,7 +66,7 @@ enum Stop {
 /// Runs the node until a shutdown signal, its removal or a fatal error. Its threads run on, until [`exit::now`].
 pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     #[cfg(target_env = "gnu")]
-    allocator::configure();
+    allocator::configure(loaded.config.memory_plan().limit_bytes);
     let Loaded { config, environment, warnings } = loaded;
     logging::init(&config.logging).map_err(config::Invalid)?;
     if let Some(notice) = quick_build_notice(VERSION) {
@@ -73,6 +74,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     }
     // This comes before the first write. The start repeats it under the directory's lock.
     NodeFile::check_level(&config.data_dir).map_err(|error| config::Invalid(error.into()))?;
+    tracing::info!(limit_bytes = config.memory_plan().limit_bytes, "set the memory limit");
     open_files::raise_limit();
     for FromEnvironment { key, variable, .. } in environment {
         tracing::info!(key, variable, "config key set by environment variable");
@@ -156,8 +158,9 @@ async fn serve(
 ) -> anyhow::Result<Stop> {
     let stop = CancellationToken::new();
     let authenticator = Arc::new(config.auth.authenticator().map_err(anyhow::Error::msg)?);
+    let memory_bytes = config.memory_plan().limit_bytes;
     let kafka_config = KafkaConfig {
-        request_budget_bytes: config.memory.connection_bytes,
+        frame_bytes_max: KafkaConfig::default().frame_bytes_max.min(memory_bytes / 5),
         connections_max: limits.kafka,
         authenticator: authenticator.clone(),
         reauthentication_ms: config.auth.reauthentication_ms,
@@ -173,6 +176,11 @@ async fn serve(
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics::new()));
     allocator::register_metric(&mut registry);
+    registry.register(
+        "duolog_memory_limit_bytes",
+        "The memory limit of the node",
+        ConstGauge::new(memory_bytes as u64),
+    );
     registry.register_collector(Box::new(ports.certificates));
     broker.register_metrics(&mut registry, config.metrics.per_partition);
     kafka.metrics().register(&mut registry);
@@ -243,17 +251,12 @@ fn rocketmq_config(config: &NodeConfig, limits: ConnectionLimits) -> RocketmqCon
             any_time_zone: auth.signature_any_time_zone,
             ..AccessConfig::default()
         },
-        request_budget_bytes: config.memory.rocketmq_request_bytes,
         ..RocketmqConfig::default()
     }
 }
 
 fn remoting_config(config: &NodeConfig, limits: ConnectionLimits) -> RemotingConfig {
-    RemotingConfig {
-        cluster_name: config.remoting_cluster_name(),
-        connections_max: limits.rocketmq,
-        request_budget_bytes: config.memory.remoting_request_bytes,
-    }
+    RemotingConfig { cluster_name: config.remoting_cluster_name(), connections_max: limits.rocketmq }
 }
 
 fn bootstrap_user(config: &NodeConfig) -> Option<BootstrapUser> {
@@ -266,6 +269,7 @@ fn bootstrap_user(config: &NodeConfig) -> Option<BootstrapUser> {
 }
 
 fn settings(config: &NodeConfig) -> Settings {
+    let memory = config.memory_plan();
     Settings {
         num_partitions: config.broker.num_partitions,
         auto_create_topics: config.broker.auto_create_topics_enable,
@@ -284,9 +288,10 @@ fn settings(config: &NodeConfig) -> Settings {
         ),
         consumer_offset_interval: Duration::from_millis(config.broker.consumer_offset_interval_ms),
         renew_max: Duration::from_millis(config.broker.renew_max_ms),
-        write_buffer_bytes: config.memory.write_buffer_bytes,
-        block_cache_bytes: config.memory.block_cache_bytes,
-        bucket_cache_bytes: config.bucket.cache_bytes,
+        limits: memory.clients,
+        write_buffer_bytes: memory.write_buffer_bytes,
+        block_cache_bytes: memory.block_cache_bytes,
+        bucket_cache_bytes: memory.bucket_cache_bytes,
         bucket_collect_interval: Duration::from_millis(config.bucket.collect_interval_ms),
         group_initial_rebalance_delay: Duration::from_millis(config.broker.group_initial_rebalance_delay_ms),
         broker_configs: broker_configs(config),
@@ -336,6 +341,7 @@ fn broker_configs(config: &NodeConfig) -> Vec<BrokerConfigValue> {
         set("log.cleaner.backoff.ms", broker.compaction_check_interval_ms, default.compaction_check_interval_ms),
         value_of("log.dirs", config.data_dir.display().to_string(), None),
         set("log.retention.check.interval.ms", broker.retention_check_interval_ms, default.retention_check_interval_ms),
+        set("max.connections.per.ip", broker.max_connections_per_ip.into(), default.max_connections_per_ip.into()),
         fixed("max.incremental.fetch.session.cache.slots", &KafkaConfig::default().fetch_sessions_max.to_string()),
         set("num.partitions", u64::from(broker.num_partitions), u64::from(default.num_partitions)),
         set(
@@ -384,7 +390,7 @@ pub fn log_options(config: &NodeConfig) -> LogOptions {
         flush_bytes: config.log.flush_bytes,
         // openraft acknowledges only after a flush, and the leader lease must not expire meanwhile.
         flush_delay_ms_max: u32::try_from(config.raft.election_timeout_min_ms / 4).unwrap_or(u32::MAX),
-        tail_cache_bytes: config.memory.log_tail_bytes,
+        tail_cache_bytes: config.memory_plan().log_tail_bytes,
         allocation_step_bytes: config.log.segment_size_bytes.min(64 << 20),
         ..LogOptions::default()
     }

@@ -7,7 +7,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// Upper bounds, regardless of the open file limit.
 const KAFKA_CONNECTIONS_MAX: usize = 10_000;
 const ROCKETMQ_CONNECTIONS_MAX: usize = 10_000;
-const HTTP_CONNECTIONS_MAX: usize = 256;
+const HTTP_CONNECTIONS_MAX: usize = 1_024;
 /// A lower open file limit leaves the logs and RocksDB fewer than 512 files while all connections are in use.
 const FILES_MIN: usize = 4_096;
 /// What the log and RocksDB of a replica usually need. [`FILES_MIN`] covers the default of four replicas.
@@ -108,7 +108,7 @@ mod tests {
         assert_eq!(files_max("Max open files  unlimited unlimited files"), None);
         assert_eq!(
             ConnectionLimits::of(usize::MAX, 2),
-            ConnectionLimits { kafka: 10_000, rocketmq: 10_000, http: 256 }
+            ConnectionLimits { kafka: 10_000, rocketmq: 10_000, http: 1_024 }
         );
     }
 

@@ -155,7 +155,6 @@ async fn exchange(
 ) -> Arc<KafkaMetrics> {
     let config = KafkaConfig {
         frame_bytes_max: 1 << 20,
-        request_budget_bytes: 1 << 20,
         frame_timeout_ms: 20,
         write_timeout_ms: 20,
         shutdown_grace_ms: 1,

@@ -27,16 +27,14 @@ pub fn endpoints(host: &str) -> Vec<Endpoint> {
 /// The front ends of a running node.
 #[derive(Clone)]
 pub struct Running {
-    kafka: Arc<KafkaServer>,
     rocketmq: Arc<FrontEnds>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
 impl Running {
-    /// The memory that requests and responses hold, of Kafka and of RocketMQ.
-    pub fn reserved_bytes(&self) -> [usize; 2] {
-        [self.kafka.reserved_bytes(), self.rocketmq.reserved_bytes()]
+    pub fn forwarded_bytes(&self) -> usize {
+        self.rocketmq.forwarded_bytes()
     }
 
     /// Closes the ports, and waits until the requests in flight have their responses.
@@ -48,21 +46,15 @@ impl Running {
 }
 
 /// Starts the front ends on the current runtime. Their ports open when the metadata is loaded.
-pub fn start(broker: &Broker, host: &str, network: Network, request_budget_bytes: usize) -> Running {
-    let kafka =
-        Arc::new(KafkaServer::new(broker.clone(), KafkaConfig { request_budget_bytes, ..KafkaConfig::default() }));
+pub fn start(broker: &Broker, host: &str, network: Network) -> Running {
+    let kafka = KafkaServer::new(broker.clone(), KafkaConfig::default());
     let (own_address, cluster_name) = (format!("{host}:{ROCKETMQ_PORT}"), "sim".to_owned());
     let rocketmq = Arc::new(FrontEnds::new(
         broker.clone(),
-        Some(RocketmqConfig { own_address, request_budget_bytes, ..RocketmqConfig::default() }),
-        Some(RemotingConfig { cluster_name, request_budget_bytes, ..RemotingConfig::default() }),
+        Some(RocketmqConfig { own_address, ..RocketmqConfig::default() }),
+        Some(RemotingConfig { cluster_name, ..RemotingConfig::default() }),
     ));
-    let running = Running {
-        kafka: kafka.clone(),
-        rocketmq: rocketmq.clone(),
-        stop: CancellationToken::new(),
-        tasks: TaskTracker::new(),
-    };
+    let running = Running { rocketmq: rocketmq.clone(), stop: CancellationToken::new(), tasks: TaskTracker::new() };
     let (broker, stop) = (broker.clone(), running.stop.clone());
     running.tasks.spawn(async move {
         stop.run_until_cancelled(broker.wait_until_loaded(Broker::METADATA_LOAD_TIMEOUT)).await;

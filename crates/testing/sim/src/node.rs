@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_broker::resources::{Limits, PoolKind};
 use duolog_broker::{Broker, Settings};
 use duolog_cluster::testing::{Hooks, InjectedBugs};
 use duolog_cluster::{CleanerOptions, ClusterOptions, NodeAddress, RaftGroup, RaftTimes, ScrubOptions};
@@ -42,8 +43,8 @@ pub struct Setup {
     pub auto_join: bool,
     /// `None` in a seed without a bucket.
     pub bucket: Option<BucketSetup>,
-    /// The memory of each front end for requests in flight.
-    pub request_budget_bytes: usize,
+    /// The memory pools of each node.
+    pub limits: Limits,
     pub profile: LoadProfile,
     pub bug: Option<InjectedBug>,
 }
@@ -274,12 +275,7 @@ impl SimNode {
             Ok(broker) => {
                 self.check_logs_reach(&broker, &applied);
                 let mut fatal = broker.fatal();
-                let front_ends = front_ends::start(
-                    &broker,
-                    &host(self.id),
-                    self.links.network(self.id),
-                    self.setup.request_budget_bytes,
-                );
+                let front_ends = front_ends::start(&broker, &host(self.id), self.links.network(self.id));
                 *self.life.lock() = Some(NodeProcess { broker, runtime: Handle::current(), front_ends });
                 let reason = fatal.wait_for(Option::is_some).await;
                 reason.expect("the broker lives as long as this process").clone().unwrap_or_default()
@@ -399,9 +395,15 @@ impl SimNode {
         self.inspect(|broker| broker.replication().own_member().incarnation)
     }
 
-    /// See [`front_ends::Running::reserved_bytes`]. Zero if the node is down.
-    pub fn reserved_bytes(&self) -> [usize; 2] {
-        self.life.lock().as_ref().map(|life| life.front_ends.reserved_bytes()).unwrap_or_default()
+    /// The pools that are not empty, with their reserved bytes. None if the node is down.
+    pub fn reservations(&self) -> Vec<(&'static str, usize)> {
+        let Some(life) = &*self.life.lock() else { return Vec::new() };
+        let pools = PoolKind::ALL.map(|pool| (pool.name(), life.broker.resources().usage(pool).reserved_bytes));
+        pools
+            .into_iter()
+            .chain([("forwarded", life.front_ends.forwarded_bytes())])
+            .filter(|(_, bytes)| *bytes > 0)
+            .collect()
     }
 
     /// Number of data groups with a purged log.
@@ -590,9 +592,10 @@ fn cleaner_options(random: &mut Random) -> CleanerOptions {
     }
 }
 
-fn settings(Setup { profile, bucket, .. }: Setup) -> Settings {
+fn settings(Setup { profile, bucket, limits, .. }: Setup) -> Settings {
     let expires_early = profile != LoadProfile::Busy;
     Settings {
+        limits,
         num_partitions: 1,
         auto_create_topics: false,
         delete_topics: true,

@@ -31,6 +31,7 @@ pub fn settings() -> Settings {
         producer_id_expiration_check_interval: Duration::from_secs(600),
         consumer_offset_interval: Duration::from_millis(50),
         renew_max: Duration::from_secs(10_800),
+        limits: Default::default(),
         write_buffer_bytes: 8 << 20,
         block_cache_bytes: 8 << 20,
         bucket_cache_bytes: 32 << 20,

@@ -60,7 +60,8 @@ impl TestNode {
     /// Produces a batch to a partition that this node leads.
     pub fn produce(&self, topic: &str, partition: i32, records: Bytes) {
         let request = vec![ProducePartition { topic: topic_ref(topic), partition, records }];
-        let mut results = self.run(self.partitions().produce(request, Acks::All { timeout: TIMEOUT }));
+        let mut results =
+            self.run(self.partitions().produce(request, Acks::All { timeout: TIMEOUT }, Default::default()));
         results.remove(0).expect("the batch is stored");
     }
 
@@ -84,6 +85,7 @@ impl TestNode {
             bytes_max: 0,
             wait_max: Duration::ZERO,
             isolation: IsolationLevel::ReadUncommitted,
+            client: Default::default(),
         };
         let fetched = self.run(self.partitions().fetch(fetch)).remove(0).expect("this node leads");
         fetched.diverging.expect("the offset is beyond the end").end_offset.0

@@ -9,6 +9,7 @@ use duolog_leader::pop::order_of;
 use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_record::light::LightQueue;
+use duolog_resources::Client;
 use duolog_state::command::{Command, LightAction, LightChange, PartitionCommand};
 use duolog_state::rows::{LightCommit, LightQueueRow};
 use duolog_state::{Response, StateError, TableReader, reader};
@@ -24,6 +25,7 @@ use crate::group::{holder_of, holders_of, redirect_of};
 use crate::message::filter::{CompiledFilter, Filter};
 use crate::monitoring::activity::Volume;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
+use crate::partition::read::memory::ReadMemory;
 use crate::partition::read::reader::LongPoll;
 use crate::partition::read::records::{self, DECOMPRESSED_BYTES_MAX};
 use crate::replica::{PARK_MAX, Replica, disk_read};
@@ -58,6 +60,8 @@ pub struct LightPull {
     pub filter: Filter,
     /// Longest wait for a first message.
     pub wait_max: Duration,
+    /// The connection whose share of the memory bounds the response.
+    pub client: Client,
 }
 
 /// The response to [`LightPull`].
@@ -123,7 +127,8 @@ impl PopService {
             }
             let mut pulled = LightPulled { messages: Vec::new(), next_offset: offset, offsets: start..end };
             let mut has_miss = false;
-            if offset < end {
+            let mut memory = ReadMemory::new(&pull.client);
+            if offset < end && memory.wait().await {
                 let filled = disk_read::cold(|| fill(self, &replica, term, &pull, &filter, &mut pulled)).await;
                 // Return the messages before an unreadable one.
                 if pulled.messages.is_empty()
@@ -136,6 +141,7 @@ impl PopService {
             if !pulled.messages.is_empty() || poll.has_expired() {
                 return Ok(pulled);
             }
+            drop(memory);
             let pause_max = match pulled.next_offset {
                 _ if has_miss => LOAD_WAIT,
                 next if next >= end => pull.wait_max,

@@ -11,6 +11,7 @@ use duolog_leader::pop::{Acquisition, ConnectionId, NewDelivery, Offer, QUEUE_OR
 use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_record::light::LITE_TOPIC_HEADER;
+use duolog_resources::Client;
 use duolog_types::{ConsumptionOrder, DeliveryId, MessageType, Offset, TimestampMs, TopicConfig, TopicPartition};
 use tokio::time::Instant;
 
@@ -27,6 +28,7 @@ use crate::message::properties::{message_group, text};
 use crate::metadata::consumers::{self, Consumer};
 use crate::metadata::image::TopicRef;
 use crate::monitoring::activity::Volume;
+use crate::partition::read::memory::ReadMemory;
 use crate::partition::read::reader::{EndOffsets, LongPoll, MISS_WAIT, PartitionReader};
 use crate::partition::read::records::{self, DECOMPRESSED_BYTES_MAX, RecordScan};
 use crate::replica::PARK_MAX;
@@ -72,6 +74,8 @@ pub struct Receive {
     pub attempts_max: u32,
     /// Longest wait for a first message.
     pub wait_max: Duration,
+    /// The connection whose share of the memory bounds the response.
+    pub client: Client,
 }
 
 impl PopService {
@@ -97,6 +101,13 @@ impl PopService {
             if let Some(attempt_id) = attempt_id.take() {
                 retried_first(&mut readers, &group, attempt_id);
             }
+            let mut memory = ReadMemory::new(&request.client);
+            if !memory.wait().await {
+                match poll.has_expired() {
+                    true => return Ok(Vec::new()),
+                    false => continue,
+                }
+            }
             let mut popped = PopResult {
                 delivered: Vec::new(),
                 proposed: Vec::new(),
@@ -104,6 +115,8 @@ impl PopService {
                 has_more: false,
                 misses: Vec::new(),
                 held_bytes: 0,
+                bytes_max: DECOMPRESSED_BYTES_MAX,
+                memory,
                 parked_until: Instant::now() + PARK_MAX,
             };
             let mut failed = Vec::new();
@@ -143,6 +156,7 @@ impl PopService {
             let until_due =
                 popped.next_due.map_or(SLEEP_MAX, |due| until(due, self.replicas.clock().now()).min(SLEEP_MAX));
             let pause_max = if popped.has_more { Duration::ZERO } else { until_due };
+            drop(popped);
             match wakeup {
                 Some(wakeup) => poll.wait_for(wakeup, pause_max).await,
                 None => poll.wait(&readers, Some(pause_max)).await,
@@ -260,6 +274,9 @@ struct PopResult {
     misses: Vec<Miss>,
     /// Memory held by the records read.
     held_bytes: usize,
+    /// The limit of `held_bytes` in the last read.
+    bytes_max: usize,
+    memory: ReadMemory,
     /// The deadline, shared by all partitions, for waiting on a new group's coordinator.
     parked_until: Instant,
 }
@@ -279,7 +296,11 @@ impl PopResult {
     }
 
     fn is_full(&self, request: &Receive) -> bool {
-        self.count() >= count_max(request) || self.held_bytes >= DECOMPRESSED_BYTES_MAX
+        self.count() >= count_max(request) || !self.has_memory()
+    }
+
+    fn has_memory(&self) -> bool {
+        self.held_bytes < self.bytes_max
     }
 
     /// Keeps a miss, and returns any other error.
@@ -365,6 +386,8 @@ async fn pop_partition(
         return Ok(());
     }
     let log_start = reader.log_start()?;
+    let counted_bytes = popped.memory.held_bytes();
+    popped.bytes_max = counted_bytes + popped.memory.allow(DECOMPRESSED_BYTES_MAX.saturating_sub(counted_bytes));
     // Nothing may await between `take` and `submit`: a cancelled request would lose the acquired messages.
     let acquire = || {
         let attempts_max = request.attempts_max.max(1);
@@ -384,8 +407,9 @@ async fn pop_partition(
         (scan.acquisition, scan.records, error)
     };
     let (acquisition, mut records, error) = reader.run(first, acquire).await;
-    popped.has_more |= popped.held_bytes >= DECOMPRESSED_BYTES_MAX;
-    let is_full = !acquisition.has_capacity() || popped.held_bytes >= DECOMPRESSED_BYTES_MAX;
+    popped.memory.hold(popped.held_bytes);
+    popped.has_more |= !popped.has_memory();
+    let is_full = !acquisition.has_capacity() || !popped.has_memory();
     let taken: Vec<Taken> = acquisition.taken().filter(|taken| records.contains_key(&taken.offset)).collect();
     let exhausted: Vec<Offset> = acquisition.exhausted().collect();
     let [delivery, aside, released] = rand::random::<[u128; 3]>().map(DeliveryId);
@@ -453,7 +477,7 @@ impl QueueScan<'_> {
                 popped.has_more = true;
                 continue;
             }
-            if has_miss || popped.held_bytes >= DECOMPRESSED_BYTES_MAX {
+            if has_miss || !popped.has_memory() {
                 acquisition.release_message(offset);
                 continue;
             }
@@ -495,7 +519,7 @@ impl QueueScan<'_> {
         }
         let mut scan = RecordScan::new(reader, request.filter, self.stable_end);
         while acquisition.has_capacity() && queue.pop.cursor() < self.stable_end {
-            if !scan.has_budget(popped.held_bytes) {
+            if !popped.has_memory() || !scan.has_budget(popped.held_bytes) {
                 popped.has_more = true;
                 return Ok(());
             }

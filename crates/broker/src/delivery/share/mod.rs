@@ -22,6 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_leader::pop::{AcquireMode, AcquiredRange};
 use duolog_record::group::{GroupId, MemberId};
+use duolog_resources::Client;
 use duolog_types::TopicId;
 
 use crate::delivery::share::acknowledgements::AcknowledgementBatch;
@@ -90,6 +91,8 @@ pub struct ShareFetch {
     pub records_max: usize,
     /// Whether `records_max` is exact.
     pub mode: AcquireMode,
+    /// The connection whose share of the memory bounds the response.
+    pub client: Client,
 }
 
 /// The response to a [`ShareRequest`].

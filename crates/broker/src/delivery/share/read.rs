@@ -8,27 +8,17 @@ use duolog_types::{IsolationLevel, Offset, ShareStart, TimestampMs};
 
 use crate::error::{BrokerError, ItemResult};
 use crate::partition::read::list_offsets::OffsetQuery;
-use crate::partition::read::reader::{EndOffsets, PartitionReader, ReadLimits};
+use crate::partition::read::reader::{PartitionReader, ReadLimits};
 use crate::tiering::cache::{Access, ReadResult};
 
 /// Removing records from a smaller batch costs more than sending them.
 const TRIMMED_BYTES_MIN: usize = 4 << 10;
 
-impl EndOffsets {
-    /// The first offset that a consumer with this isolation level may not read.
-    pub(crate) fn readable_end(&self, isolation: IsolationLevel) -> Offset {
-        match isolation {
-            IsolationLevel::ReadUncommitted => self.high_watermark,
-            IsolationLevel::ReadCommitted => self.last_stable_offset,
-        }
-    }
-}
-
 /// The limits and the result of the reads for one acquisition.
 pub(crate) struct ShareRead {
     /// Records below this offset were read before.
     pub(crate) cursor: Offset,
-    /// See [`EndOffsets::readable_end`].
+    /// The first offset that the isolation level hides.
     pub(crate) end: Offset,
     pub(crate) isolation: IsolationLevel,
     pub(crate) bytes_left: usize,

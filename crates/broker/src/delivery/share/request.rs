@@ -24,6 +24,7 @@ use crate::delivery::share::{
 use crate::error::{BrokerError, ItemResult};
 use crate::metadata::image::TopicRef;
 use crate::monitoring::activity::Volume;
+use crate::partition::read::memory::ReadMemory;
 use crate::partition::read::reader::{LongPoll, MISS_WAIT, PartitionReader};
 use crate::replica::PARK_MAX;
 use crate::replica::term::queues::{Commit, Queue};
@@ -63,6 +64,8 @@ impl PopService {
                 mode: fetch.map_or(AcquireMode::RecordLimit, |fetch| fetch.mode),
                 records_left: fetch.map_or(0, |fetch| fetch.records_max),
                 bytes_left: fetch.map_or(0, |fetch| fetch.bytes_max),
+                memory: fetch.filter(|fetch| fetch.records_max > 0).map(|fetch| ReadMemory::new(&fetch.client)),
+                has_memory: false,
                 has_newest_config: false,
                 has_skipped: false,
                 blocking_for: None,
@@ -165,7 +168,11 @@ struct Call<'a> {
     mode: AcquireMode,
     records_left: usize,
     bytes_left: usize,
-    /// Whether a read found only offsets to skip. Records may follow them.
+    /// `None` if the request acquires nothing.
+    memory: Option<ReadMemory>,
+    /// Without it, a visit only acknowledges.
+    has_memory: bool,
+    /// Whether a read lacked memory, or found only offsets to skip. Records may follow.
     has_skipped: bool,
     /// For how long the member has held locks in a partition whose window is full.
     blocking_for: Option<Duration>,
@@ -180,6 +187,10 @@ impl Call<'_> {
         let (name, started_at) = (poll_name(&self.session.key.0), Instant::now());
         let mut poll = LongPoll::new(wait_max, Some(&name));
         loop {
+            if let Some(memory) = &mut self.memory {
+                self.has_memory = memory.wait().await;
+                self.has_skipped |= !self.has_memory;
+            }
             let mut readers = Vec::new();
             for item in items.iter_mut() {
                 if (item.is_fetched || !item.acknowledgements.is_empty())
@@ -188,6 +199,7 @@ impl Call<'_> {
                     item.fail(error);
                 }
             }
+            self.memory.iter_mut().for_each(|memory| memory.hold(memory.held_bytes()));
             poll.set_misses(std::mem::take(&mut self.misses), MISS_WAIT);
             if let Some(age) = self.blocking_for.take() {
                 poll.shorten(age / LOCK_AGE_PER_WAIT);
@@ -247,8 +259,10 @@ impl Call<'_> {
         }
         item.had_start = true;
         let end = reader.leader_offsets(led.term.number)?.readable_end(self.config.isolation);
-        let may_acquire =
-            item.is_fetched && self.records_left > 0 && reader.topic.access(reader.partition.partition).kafka.may_read;
+        let may_acquire = item.is_fetched
+            && self.has_memory
+            && self.records_left > 0
+            && reader.topic.access(reader.partition.partition).kafka.may_read;
         let first = match (may_acquire, item.acknowledgements.is_empty()) {
             (false, _) => None,
             (true, true) => queue.pop.first_available(end, &self.config, replica.clock().now()),
@@ -324,15 +338,21 @@ impl Call<'_> {
         now: TimestampMs,
     ) -> ItemResult<ShareRecords> {
         let mut acquisition = queue.pop.plan_acquisition(end, (self.records_left, self.mode), &self.config, now);
+        let memory = self.memory.as_mut().expect("a request that acquires has memory");
+        let allowed_bytes = if acquisition.wanted().is_some() { memory.allow(self.bytes_left) } else { 0 };
         let mut read = ShareRead {
             cursor: queue.pop.cursor(),
             end,
             isolation: self.config.isolation,
-            bytes_left: self.bytes_left,
+            bytes_left: allowed_bytes,
             at_least_one: self.unsent.deliveries.is_empty(),
             batches: Vec::new(),
         };
         let result = reader.read_share(&mut acquisition, &mut read);
+        let bytes = read.batches.iter().map(Bytes::len).sum::<usize>();
+        if allowed_bytes + bytes > 0 {
+            memory.hold(memory.held_bytes() + bytes);
+        }
         self.has_skipped |= acquisition.has_advanced() && read.batches.is_empty();
         let acquired = queue.pop.acquire(acquisition, &self.session.key.1.0, &self.config, now);
         if acquired.is_empty() {
@@ -351,9 +371,9 @@ impl Call<'_> {
             return Ok(ShareRecords::default());
         }
         let records: u64 = acquired.iter().map(|range| range.offsets.end.0.abs_diff(range.offsets.start.0)).sum();
-        let bytes = read.batches.iter().map(Bytes::len).sum::<usize>() as u64;
-        self.service.partitions.count_consumed(reader, None, [Volume { records, bytes }]);
-        (self.records_left, self.bytes_left) = (self.records_left.saturating_sub(records as usize), read.bytes_left);
+        self.service.partitions.count_consumed(reader, None, [Volume { records, bytes: bytes as u64 }]);
+        self.records_left = self.records_left.saturating_sub(records as usize);
+        self.bytes_left = self.bytes_left.saturating_sub(bytes.max(allowed_bytes - read.bytes_left));
         Ok(ShareRecords { batches: read.batches, acquired })
     }
 }

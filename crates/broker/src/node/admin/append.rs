@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{Admin, wait_for_partition};
 use crate::error::ItemResult;
 use crate::metadata::image::TopicRef;
-use crate::partition::produce::{Acks, ProducePartition};
+use crate::partition::produce::{Acks, ProduceMemory, ProducePartition};
 
 const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -40,7 +40,9 @@ impl Call for Append {
             wait_for_partition(broker, topic.clone(), partition).await?;
             partitions.push(ProducePartition { topic: topic.clone(), partition: partition.cast_signed(), records });
         }
-        let results = broker.partitions().produce(partitions, Acks::All { timeout: ACK_TIMEOUT }).await;
+        let codecs = broker.partitions().codecs.reserve(broker.partitions().codec_bytes(&partitions)).await;
+        let memory = ProduceMemory { request: None, codecs };
+        let results = broker.partitions().produce(partitions, Acks::All { timeout: ACK_TIMEOUT }, memory).await;
         Ok(results.into_iter().map(|result| Ok(broker.partitions().confirm(result?)?.base_offset)).collect())
     }
 }

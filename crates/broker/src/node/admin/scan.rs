@@ -412,6 +412,7 @@ impl Scan<'_> {
             bytes_max: i32::try_from(BYTES_MAX).unwrap_or(i32::MAX),
             wait_max: Duration::from_millis(wait_ms.into()),
             isolation: self.isolation,
+            client: Default::default(),
         };
         let results = self.broker.partitions().inspect(fetch).await;
         if wait_ms > 0 {

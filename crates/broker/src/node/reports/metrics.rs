@@ -220,6 +220,7 @@ impl Broker {
     /// Without `per_partition`, no series has a `partition` label, and lags are summed per topic.
     pub fn register_metrics(&self, registry: &mut Registry, per_partition: bool) {
         let registry = registry.sub_registry_with_prefix("duolog");
+        self.0.resources.register_metrics(registry);
         self.0.metadata.quota_limiter.register_metrics(registry);
         registry.register_collector(Box::new(self.clone()));
         registry.register_collector(Box::new(TopicMetrics { broker: self.clone(), per_partition }));

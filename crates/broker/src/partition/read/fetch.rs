@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_record::BatchView;
+use duolog_resources::Client;
 use duolog_state::rows::AbortedTransaction;
 use duolog_types::{IsolationLevel, LeaderEpoch, NodeId, Offset};
 use tokio::time::Instant;
@@ -18,6 +19,7 @@ use crate::error::{BrokerError, ItemResult};
 use crate::metadata::image::TopicRef;
 use crate::monitoring::activity::Volume;
 use crate::partition::PartitionService;
+use crate::partition::read::memory::ReadMemory;
 use crate::partition::read::reader::{
     Batches, EndOffsets, EpochCheck, FIRST_ROWS, LongPoll, MISS_WAIT, PartitionReader, ReadLimits,
 };
@@ -59,6 +61,8 @@ pub struct Fetch {
     pub wait_max: Duration,
     /// Whether the read stops at the last stable offset.
     pub isolation: IsolationLevel,
+    /// The connection whose share of the memory bounds the response.
+    pub client: Client,
 }
 
 /// The point where a client's log diverges from the leader's (KIP-320).
@@ -145,8 +149,9 @@ impl PartitionService {
         let readers: Vec<_> =
             fetch.partitions.iter().map(|request| self.reader(&request.topic, request.partition)).collect();
         let mut reads: Vec<Option<PartitionRead>> = readers.iter().map(|_| None).collect();
+        let mut memory = ReadMemory::new(&fetch.client);
         loop {
-            read_missing(self, origin, &fetch, &readers, &mut reads).await;
+            read_missing(self, origin, &fetch, &readers, &mut reads, &mut memory).await;
             let has_error = reads.iter().flatten().any(|read| read.response.is_err() && read.miss.is_none());
             let ready_bytes: usize = reads.iter().flatten().map(|read| read.ready_bytes).sum();
             let misses: Vec<Miss> = reads.iter().flatten().filter_map(|read| read.miss.clone()).collect();
@@ -201,10 +206,14 @@ async fn read_missing(
     fetch: &Fetch,
     readers: &[ItemResult<PartitionReader>],
     reads: &mut [Option<PartitionRead>],
+    memory: &mut ReadMemory,
 ) {
     // One deadline for all partitions, so that their waits do not add up.
     let parked_until = Instant::now() + PARK_MAX;
     let mut total_bytes: usize = reads.iter().flatten().map(|read| read.volume.bytes as usize).sum();
+    memory.hold(total_bytes);
+    // After one wait for memory has timed out, only records that are in memory are read.
+    let mut has_timed_out = false;
     for ((request, reader), slot) in fetch.partitions.iter().zip(readers).zip(reads) {
         if slot.is_some() {
             continue;
@@ -212,8 +221,8 @@ async fn read_missing(
         let remaining_bytes = usize::try_from(fetch.bytes_max).unwrap_or(0).saturating_sub(total_bytes);
         let bytes_max = remaining_bytes.min(usize::try_from(request.bytes_max).unwrap_or(0));
         // The first batch of the response is always returned, so that a consumer never gets stuck.
-        let at_least_one = total_bytes == 0;
-        let mut may_recover = false;
+        let mut at_least_one = total_bytes == 0;
+        let (mut may_recover, mut allowed_bytes) = (false, bytes_max);
         let read = async {
             let reader = reader.as_ref().map_err(BrokerError::clone)?;
             let offsets = reader.check_replica(request.epoch, parked_until).await.map_err(|error| match error {
@@ -221,8 +230,17 @@ async fn read_missing(
                 BrokerError::NotLeader { .. } => service.replicas.not_leader(reader.replica.id()),
                 error => error,
             })?;
+            let has_records = request.fetch_offset < offsets.readable_end(fetch.isolation);
+            let is_cold = has_records && !reader.is_in_memory(request.fetch_offset);
+            if is_cold && at_least_one {
+                has_timed_out = has_timed_out || !memory.wait().await;
+                at_least_one = !has_timed_out;
+            }
+            if has_records {
+                allowed_bytes = memory.allow(bytes_max);
+            }
             let limits = ReadLimits {
-                bytes_max,
+                bytes_max: allowed_bytes,
                 batches_max: BATCHES_MAX,
                 needed_end: offsets.high_watermark,
                 at_least_one,
@@ -230,7 +248,6 @@ async fn read_missing(
                 access: if origin == Origin::Operator { Access::Lookup } else { Access::Sequential },
             };
             let read = || read_partition(origin, reader, request, fetch.isolation, offsets, limits);
-            let is_cold = request.fetch_offset < offsets.high_watermark && !reader.is_in_memory(request.fetch_offset);
             let read = if is_cold { disk_read::cold(read).await } else { read() };
             let fetched = read.as_ref().ok().and_then(|read| read.response.as_ref().ok());
             if offsets.is_follower && fetched.is_none_or(|fetched| fetched.diverging.is_some()) {
@@ -247,7 +264,10 @@ async fn read_missing(
         };
         let mut read = read.await.unwrap_or_else(|error| PartitionRead::without_records(Err(error)));
         read.is_final &= !may_recover;
+        // A response that memory has cut short cannot reach `bytes_min`.
+        read.is_final |= allowed_bytes < bytes_max && read.ready_bytes >= allowed_bytes && read.response.is_ok();
         total_bytes += read.volume.bytes as usize;
+        memory.hold(total_bytes);
         *slot = Some(read);
     }
 }
@@ -257,7 +277,7 @@ fn read_partition(
     reader: &PartitionReader,
     request: &FetchPartition,
     isolation: IsolationLevel,
-    EndOffsets { term, last_stable_offset, high_watermark, log_end, is_follower }: EndOffsets,
+    offsets @ EndOffsets { term, last_stable_offset, high_watermark, log_end, is_follower }: EndOffsets,
     limits: ReadLimits,
 ) -> ItemResult<PartitionRead> {
     let offset = request.fetch_offset;
@@ -274,10 +294,7 @@ fn read_partition(
     if diverging.is_none() && !(log_start_offset..=log_end).contains(&offset) {
         log_start_offset = check_range()?;
     }
-    let end = match isolation {
-        IsolationLevel::ReadUncommitted => high_watermark,
-        IsolationLevel::ReadCommitted => last_stable_offset,
-    };
+    let end = offsets.readable_end(isolation);
     let last_stable_offset = last_stable_offset.max(log_start_offset);
     let mut fetched = Fetched { high_watermark, last_stable_offset, log_start_offset, diverging, ..Fetched::default() };
     let may_read = origin == Origin::Operator || reader.topic.access(reader.partition.partition).kafka.may_read;

@@ -3,6 +3,7 @@
 pub(crate) mod boundary;
 pub(crate) mod fetch;
 pub(crate) mod list_offsets;
+pub(crate) mod memory;
 pub(crate) mod pull;
 pub(crate) mod read_ahead;
 pub(crate) mod reader;

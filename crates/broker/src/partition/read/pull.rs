@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use duolog_record::Record;
 use duolog_record::group::GroupId;
+use duolog_resources::Client;
 use duolog_types::{Offset, Term, TopicPartition};
 
 use crate::error::ItemResult;
@@ -11,9 +12,10 @@ use crate::message::filter::{CompiledFilter, Filter};
 use crate::metadata::image::TopicRef;
 use crate::monitoring::activity::Volume;
 use crate::partition::PartitionService;
+use crate::partition::read::memory::ReadMemory;
 use crate::partition::read::read_ahead::{ReadAhead, WINDOW_BYTES_MAX, Window};
 use crate::partition::read::reader::{EndOffsets, LongPoll, PartitionReader};
-use crate::partition::read::records::{self, RecordScan};
+use crate::partition::read::records::{self, DECOMPRESSED_BYTES_MAX, RecordScan};
 use crate::tiering::cache::ReadResult;
 
 /// The most pulls for which a cold pull reads ahead.
@@ -38,6 +40,8 @@ pub struct Pull {
     pub filter: Filter,
     /// Longest wait for a first message.
     pub wait_max: Duration,
+    /// The connection whose share of the memory bounds the response.
+    pub client: Client,
 }
 
 /// The response to [`Pull`].
@@ -78,7 +82,11 @@ impl PartitionService {
                 log_start_offset,
                 last_stable_offset: last_stable_offset.max(log_start_offset),
             };
+            let mut memory = ReadMemory::new(&pull.client);
+            let has_records = offset < pulled.last_stable_offset;
+            let may_read = has_records && memory.wait().await;
             let mut collector = Collector {
+                bytes_max: if may_read { memory.allow(pull.bytes_max.min(DECOMPRESSED_BYTES_MAX)) } else { 0 },
                 reader: &reader,
                 pull: &pull,
                 filter: &filter,
@@ -87,7 +95,7 @@ impl PartitionService {
                 pulled_bytes: 0,
             };
             collector.add_from_window(&self.read_ahead, term);
-            if !collector.is_full() {
+            if may_read && !collector.is_full() {
                 let from = collector.pulled.next_offset;
                 let read = || collector.fill().map(|()| collector.read_window(&self.read_ahead, term));
                 if let Err(error) = reader.run(from, read).await {
@@ -98,7 +106,8 @@ impl PartitionService {
                 self.count_consumed(&reader, Some(&pull.group), pulled.records.iter().map(Volume::of_record));
                 return Ok(pulled);
             }
-            let has_more = offset < pulled.next_offset && pulled.next_offset < pulled.last_stable_offset;
+            drop(memory);
+            let has_more = (!may_read || offset < pulled.next_offset) && pulled.next_offset < pulled.last_stable_offset;
             offset = pulled.next_offset;
             poll.wait([&reader], has_more.then_some(Duration::ZERO)).await;
         }
@@ -111,6 +120,8 @@ struct Collector<'a> {
     pull: &'a Pull,
     filter: &'a CompiledFilter,
     pulled: &'a mut Pulled,
+    /// The request's limit, or less if memory is short.
+    bytes_max: usize,
     /// The size of the records that were tested.
     held_bytes: usize,
     /// The size of those that matched.
@@ -124,7 +135,7 @@ impl Collector<'_> {
     }
 
     fn is_full(&self) -> bool {
-        self.capacity() == 0 || self.pulled_bytes >= self.pull.bytes_max.max(1)
+        self.capacity() == 0 || self.pulled_bytes >= self.bytes_max.max(1)
     }
 
     /// Takes records until the response is full, and adds those that match.

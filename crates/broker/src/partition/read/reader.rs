@@ -13,7 +13,7 @@ use duolog_record::BatchView;
 use duolog_record::group::GroupId;
 use duolog_state::rows::AbortedTransaction;
 use duolog_state::{TableReader, reader};
-use duolog_types::{LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
+use duolog_types::{IsolationLevel, LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
 use futures_util::future::{BoxFuture, select_all};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -66,6 +66,16 @@ pub(crate) struct EndOffsets {
     pub(crate) log_end: Offset,
     /// Whether they are those of the applied state, which may lag the leader.
     pub(crate) is_follower: bool,
+}
+
+impl EndOffsets {
+    /// The first offset that a consumer with this isolation level may not read.
+    pub(crate) fn readable_end(&self, isolation: IsolationLevel) -> Offset {
+        match isolation {
+            IsolationLevel::ReadUncommitted => self.high_watermark,
+            IsolationLevel::ReadCommitted => self.last_stable_offset,
+        }
+    }
 }
 
 /// The limits of a read.

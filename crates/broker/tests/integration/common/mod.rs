@@ -76,8 +76,11 @@ impl Node {
     /// Produces to partition 0 of topic "t".
     pub fn produce_to_first_partition(&self, records: Bytes) {
         let request = ProducePartition { topic: topic(), partition: 0, records };
-        let produced =
-            self.runtime.block_on(self.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }));
+        let produced = self.runtime.block_on(self.broker.partitions().produce(
+            vec![request],
+            Acks::All { timeout: TIMEOUT },
+            Default::default(),
+        ));
         assert!(produced[0].is_ok(), "{produced:?}");
     }
 
@@ -122,6 +125,7 @@ pub fn pull_request(offset: Offset) -> Pull {
         bytes_max: usize::MAX,
         filter: Filter::All,
         wait_max: Duration::ZERO,
+        client: Default::default(),
     }
 }
 
@@ -141,6 +145,7 @@ pub fn fetch_request(partition: i32, from: i64, bytes_max: i32, wait_ms_max: i32
         bytes_max,
         wait_max: Duration::from_millis(wait_ms_max as u64),
         isolation: IsolationLevel::ReadUncommitted,
+        client: Default::default(),
     }
 }
 

@@ -70,9 +70,11 @@ fn produce(node: &Node, count: usize) {
             partition,
             records: records.clone(),
         });
-        let produced = node
-            .runtime
-            .block_on(node.broker.partitions().produce(partitions.collect(), Acks::All { timeout: TIMEOUT }));
+        let produced = node.runtime.block_on(node.broker.partitions().produce(
+            partitions.collect(),
+            Acks::All { timeout: TIMEOUT },
+            Default::default(),
+        ));
         assert!(produced.iter().all(Result::is_ok), "{produced:?}");
     }
 }

@@ -157,7 +157,8 @@ fn changing_the_binding_loses_no_message() {
     let node = Node::with_topic(&[("message.type", "LITE")]);
     for records in [batch(LITE_TOPIC_HEADER, [("v", "a b")]), batch("other", [("v", "a")])] {
         let request = ProducePartition { topic: topic(), partition: 0, records };
-        let produced = node.runtime.block_on(node.broker.partitions().produce(vec![request], Acks::Leader));
+        let produced =
+            node.runtime.block_on(node.broker.partitions().produce(vec![request], Acks::Leader, Default::default()));
         assert!(matches!(produced[0], Err(BrokerError::InvalidRecord(_))), "{produced:?}");
     }
     produce(&node, &["a0", "b0", "a1", "b1"]);
@@ -197,6 +198,7 @@ fn light_message_queue_follows_commits_and_retention() {
             bytes_max: usize::MAX,
             filter: Filter::All,
             wait_max: Duration::from_millis(HOUR_MS),
+            client: Default::default(),
         };
         pop.pull_light(pull).map(|pulled| pulled.map(|pulled| pulled.messages[0].record.value.clone().unwrap()))
     };

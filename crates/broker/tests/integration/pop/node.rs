@@ -35,6 +35,7 @@ pub fn request() -> Receive {
         attempt_id: None,
         attempts_max: 17,
         wait_max: Duration::ZERO,
+        client: Default::default(),
     }
 }
 

@@ -56,6 +56,7 @@ impl<'a> Member<'a> {
                 bytes_max: 1 << 20,
                 records_max,
                 mode: AcquireMode::RecordLimit,
+                client: Default::default(),
             }),
         };
         self.node.broker.pop().share(&self.connection, request, &|_| Ok(())).await.unwrap().partitions.remove(0)

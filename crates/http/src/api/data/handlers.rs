@@ -15,7 +15,7 @@ use super::configs::{self, Owner};
 use super::{Context, clients, groups, lite_topics, messages, now, produce, read, resend, reset, topics};
 use crate::error::ApiResult;
 use crate::extract::{Json, Name, Path, Query, RawBody};
-use crate::routes::Permission::{Cluster, Group, InHandler, Topic};
+use crate::routes::Permission::{Cluster, DeadLetters, Group, InHandler, Topic};
 use crate::routes::{Routes, route};
 
 pub(in crate::api) fn add(routes: &mut Routes) {
@@ -49,7 +49,7 @@ pub(in crate::api) fn add(routes: &mut Routes) {
         route!(alter_group_configs),
     );
     routes.api(InHandler("READ on the group and its topics; DESCRIBE for a preview"), route!(reset_offsets));
-    routes.api(InHandler("READ on the dead-letter topic"), route!(read_dead_letters));
+    routes.api(DeadLetters, route!(read_dead_letters));
 }
 
 /// Lists the topics.

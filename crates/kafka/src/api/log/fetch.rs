@@ -110,7 +110,8 @@ impl Handler for FetchRequest {
         let denied = denied_topics(&server, context, is_replica, &partitions);
         let mut permitted = partitions.clone();
         permitted.retain(|partition| !denied.contains_key(&partition.topic));
-        let fetch = Fetch { partitions: permitted, bytes_min, bytes_max, wait_max, isolation };
+        let fetch =
+            Fetch { partitions: permitted, bytes_min, bytes_max, wait_max, isolation, client: context.client.clone() };
         let (fetched, revoked) = if fetch.partitions.is_empty() {
             (Vec::new(), BTreeMap::new())
         } else {

@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use duolog_broker::BrokerError;
 use duolog_broker::api::{Acks, ItemResult, ProducePartition, Produced, TopicRef};
+use duolog_broker::resources::PoolKind;
+use duolog_broker::{BrokerError, ProduceMemory};
 use duolog_record::{BatchView, Compression};
 use duolog_types::{AclOperation, AclResourceType, Action, NodeId, QuotaKind};
 use kafka_protocol::ResponseError;
@@ -69,9 +70,9 @@ impl Handler for ProduceRequest {
     };
     type Output = Encoded;
 
-    /// Enqueues during the first poll, before the broker's first await.
+    /// Enqueues during the first poll, unless it waits for a codec.
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
-        let (header, frame_bytes, listener) = (context.header, context.body_bytes, context.listener());
+        let (header, frame_bytes) = (context.header, context.body_bytes);
         let limiter = server.broker.metadata().quota_limiter();
         let quota = context.quota(limiter, QuotaKind::Produce);
         let throttle_ms = quota.map_or(0, |quota| context.throttle().charge(limiter, quota, frame_bytes));
@@ -116,7 +117,13 @@ impl Handler for ProduceRequest {
                 };
                 indexes.push((partition.index, outcome));
             }
-            topics.push((topic.name, topic.topic_id, indexes));
+            topics.push((TopicName(StrBytes::from_string(topic.name.to_string())), topic.topic_id, indexes));
+        }
+        // Only the records may keep the frame alive, because its reservation ends at their ack point.
+        drop((named, request.unknown_tagged_fields));
+        let mut memory = ProduceMemory { request: context.take_permit(), codecs: None };
+        if let Some(bytes) = server.broker.partitions().codec_bytes(&partitions) {
+            memory.codecs = Some(context.throttle().hold_during(context.client.reserve(PoolKind::Codecs, bytes)).await);
         }
         let required_acks =
             if acks == ACKS_ALL { Acks::All { timeout: duration(request.timeout_ms) } } else { Acks::Leader };
@@ -125,19 +132,16 @@ impl Handler for ProduceRequest {
             Some(id) => {
                 let version = transaction_version(header.version, TRANSACTION_V2_FROM);
                 // Boxed, so that this large future is not part of every produce.
-                Box::pin(server.broker.transactions().produce_in_txn(id, version, partitions, required_acks)).await
+                Box::pin(server.broker.transactions().produce_in_txn(id, version, partitions, required_acks, memory))
+                    .await
             }
-            None => server.broker.partitions().produce(partitions, required_acks).await,
+            None => server.broker.partitions().produce(partitions, required_acks, memory).await,
         };
         let depends_on_lease = results.iter().flatten().any(|produced| produced.lease.is_some());
         if !depends_on_lease || acks == ACKS_NONE {
-            return Encoded(reply(&server, listener, header, acks, topics, results, throttle_ms));
+            return Encoded(reply(&server, context.listener(), header, acks, topics, results, throttle_ms));
         }
-        // The response may queue behind others, so the lease is checked again at write time. Copy the names, because a
-        // slice would pin the frame until then.
-        for (name, ..) in &mut topics {
-            *name = TopicName(StrBytes::from_string(name.to_string()));
-        }
+        // The response may queue behind others, so the lease is checked again at write time.
         let listener = context.session.listener.clone();
         let build = move || reply(&server, &listener, header, acks, topics, results, throttle_ms);
         Encoded(Ok(Response::Late(Box::new(build))))

@@ -89,6 +89,7 @@ fn translate(
         bytes_max: usize::try_from(request.max_bytes.min(bytes_max)).unwrap_or(0),
         records_max: usize::try_from(request.max_records).unwrap_or(0),
         mode: acquire_mode(mode)?,
+        client: context.client.clone(),
     };
     let partitions = request.topics.into_iter().flat_map(|topic| {
         topic.partitions.into_iter().map(move |named| {

@@ -33,7 +33,7 @@ pub(crate) async fn handle(
     let queue = Queue::find(&server, request.message_queue.as_ref())?;
     server.broker.metadata().check_readable(queue.partition)?;
     let nothing_yet = || Ok(vec![Content::Status(nothing()), Content::NextOffset(request.offset)]);
-    if !quotas::admit_poll(&server, &context).await || !server.responses.wait_for_capacity(&context).await {
+    if !quotas::admit_poll(&server, &context).await || !context.wait_for_capacity().await {
         return nothing_yet();
     }
     let wait = request.long_polling_timeout.as_ref().and_then(from_duration).unwrap_or(POLL_MS).min(2 * POLL_MS);
@@ -53,7 +53,7 @@ pub(crate) async fn handle(
         match result {
             Err(rejection) if rejection.is_transient() && backoff.wait().await => {}
             // Check again: many waiting requests may have seen the same free capacity.
-            Ok(_) if !server.responses.has_capacity(&context) => return nothing_yet(),
+            Ok(_) if !context.has_capacity() => return nothing_yet(),
             result => return result,
         }
     }
@@ -80,6 +80,7 @@ async fn pull_locally(
         bytes_max: usize::MAX,
         filter: filter_of(request.filter_expression.as_ref())?,
         wait_max: wait,
+        client: context.client.clone(),
     };
     let group = pull.group.clone();
     check_not_paused(server, &group, queue)?;

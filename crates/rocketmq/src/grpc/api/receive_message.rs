@@ -50,7 +50,7 @@ pub(crate) async fn handle(
     context: RequestContext,
     mut request: ReceiveMessageRequest,
 ) -> Result<Vec<Message>, RequestError> {
-    if !quotas::admit_poll(&server, &context).await || !server.responses.wait_for_capacity(&context).await {
+    if !quotas::admit_poll(&server, &context).await || !context.wait_for_capacity().await {
         return Ok(Vec::new());
     }
     let mut queue = request.message_queue.clone().unwrap_or_default();
@@ -196,6 +196,7 @@ fn receive_of(
         attempt_id: attempt_id(request)?,
         attempts_max: settings::attempts_max(config, server.clients.attempts_max(&context.client_id)),
         wait_max: Duration::ZERO,
+        client: context.client.clone(),
     })
 }
 

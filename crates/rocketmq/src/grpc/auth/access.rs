@@ -6,8 +6,9 @@
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
+use duolog_frontend::handshake::log_rejection;
 use duolog_security::audit;
-use duolog_types::{AclOperation, AclResourceType, Principal, UserStatus};
+use duolog_types::{AclOperation, AclResourceType, Principal, Protocol, Session, UserStatus};
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 
@@ -70,12 +71,22 @@ pub(crate) fn admit(server: &ServerState, peer: &Peer, headers: &HeaderMap) -> b
     }
     let context = RequestContext::new(peer, MetadataMap::from_headers(headers.clone()));
     match verify_recent_signature(server, &context) {
+        Ok(()) if !connect(server, peer, context.session()) => false,
         Ok(()) => {
             peer.probation.cancel();
             true
         }
         Err(rejection) => rejection.is_transient(),
     }
+}
+
+/// Registers an authenticated connection, once. Returns `false` if it is over a limit.
+pub(crate) fn connect(server: &ServerState, peer: &Peer, session: &Session) -> bool {
+    let register = || {
+        let client = server.broker.connect(session, Protocol::Rocketmq, server.config.connections_max);
+        client.inspect_err(|error| log_rejection("RocketMQ", &session.listener, peer.address, error))
+    };
+    peer.client.get_or_init(register).is_ok()
 }
 
 /// Validates the request's signature and its age. A failure goes to the audit log.

@@ -25,7 +25,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_frontend::memory_pool::{MemoryPermit, MemoryPool, Reservation};
+use duolog_broker::resources::{Client, PoolKind, Reservation};
 use http_body::{Body, Frame};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
@@ -33,9 +33,9 @@ use tonic::Status;
 use tonic::body::Body as TonicBody;
 use tonic::codegen::{BoxFuture, Service, http};
 
-use crate::config::RocketmqConfig;
 use crate::grpc::handshake::Peer;
 use crate::grpc::limits::request_limits::{MessageSchema, Scanner};
+use crate::grpc::server_state::ServerState;
 use crate::metrics::RocketmqMetrics;
 
 /// gRPC message prefix: compression flag and length.
@@ -46,7 +46,11 @@ const UNADMITTED_BYTES_MAX: usize = 16 << 10;
 const STALLS_MAX: u32 = 24;
 /// Path suffix of the only client-streaming RPC.
 const STREAM_PATH_END: &str = "/Telemetry";
-pub(crate) const EXHAUSTED: &str = "the node's request memory budget is exhausted: send fewer or smaller requests";
+const POLL_PATH_ENDS: [&str; 2] = ["/ReceiveMessage", "/PullMessage"];
+/// What a long poll counts in addition to its message.
+const POLL_OVERHEAD_BYTES: usize = 4 << 10;
+pub(crate) const EXHAUSTED: &str =
+    "this client's share of the node's request memory is exhausted: send fewer or smaller requests";
 
 /// Checks whether the headers authenticate the request, if its listener requires that.
 type IsSigned = Arc<dyn Fn(&Peer, &http::HeaderMap) -> bool + Send + Sync>;
@@ -54,7 +58,8 @@ type IsSigned = Arc<dyn Fn(&Peer, &http::HeaderMap) -> bool + Send + Sync>;
 /// A front end's budgets. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Budgets {
-    clients: MemoryPool,
+    /// The holder for requests whose signature this node cannot check yet.
+    unauthenticated: Client,
     message_bytes_max: usize,
     stall_max: Duration,
     metrics: Arc<RocketmqMetrics>,
@@ -63,15 +68,14 @@ pub(crate) struct Budgets {
 
 impl Budgets {
     pub(crate) fn new(
-        config: &RocketmqConfig,
-        metrics: Arc<RocketmqMetrics>,
+        server: &ServerState,
         is_signed: impl Fn(&Peer, &http::HeaderMap) -> bool + Send + Sync + 'static,
     ) -> Self {
         Self {
-            clients: MemoryPool::new(config.request_budget_bytes),
-            message_bytes_max: config.message_bytes_max,
-            stall_max: Duration::from_millis(config.request_stall_ms_max),
-            metrics,
+            unauthenticated: server.broker.resources().unlisted(),
+            message_bytes_max: server.config.message_bytes_max,
+            stall_max: Duration::from_millis(server.config.request_stall_ms_max),
+            metrics: server.metrics.clone(),
             is_signed: Arc::new(is_signed),
         }
     }
@@ -102,10 +106,14 @@ where
         let is_signed = (self.budgets.is_signed)(peer, request.headers());
         let path = request.uri().path();
         let (is_stream, shape) = (path.ends_with(STREAM_PATH_END), MessageSchema::of_path(path));
+        let client =
+            peer.client.get().and_then(|client| client.as_ref().ok()).unwrap_or(&self.budgets.unauthenticated).clone();
+        let is_poll = POLL_PATH_ENDS.iter().any(|end| path.ends_with(end));
         let reservations = Arc::new(Mutex::new(Vec::new()));
         let request = request.map(|body| BudgetedBody {
             inner: body,
-            budget: self.budgets.clients.clone(),
+            client,
+            pool: if is_poll { PoolKind::LongPolls } else { PoolKind::Requests },
             metrics: self.budgets.metrics.clone(),
             reservations: reservations.clone(),
             messages: Messages::new(self.budgets.message_bytes_max, shape),
@@ -126,19 +134,20 @@ where
 }
 
 /// Resolves to `None` if the wait for a permit times out.
-type PermitFuture = Pin<Box<dyn Future<Output = Option<MemoryPermit>> + Send>>;
+type PermitFuture = Pin<Box<dyn Future<Output = Option<Reservation>> + Send>>;
 
 /// A request body. A unary request with more than one message is rejected.
 pub(crate) struct BudgetedBody<T> {
     inner: T,
-    budget: MemoryPool,
+    client: Client,
+    pool: PoolKind,
     metrics: Arc<RocketmqMetrics>,
     reservations: Arc<Mutex<Vec<Reservation>>>,
     messages: Messages,
     is_stream: bool,
     is_signed: bool,
-    /// A frame that waits for its permit, and the permit's size.
-    waiting: Option<(Frame<Bytes>, PermitFuture, usize)>,
+    /// A frame that waits for its permit.
+    waiting: Option<(Frame<Bytes>, PermitFuture)>,
     /// Start time of the current message.
     started_at: Instant,
     stall_max: Duration,
@@ -155,10 +164,10 @@ where
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = &mut *self;
-        if let Some((_, admitting, bytes)) = &mut this.waiting {
-            let (permit, bytes) = (ready!(admitting.as_mut().poll(context)), *bytes);
+        if let Some((_, admitting)) = &mut this.waiting {
+            let permit = ready!(admitting.as_mut().poll(context));
             let frame = this.waiting.take().map(|(frame, ..)| frame);
-            return Poll::Ready(frame.map(|frame| this.admitted(permit, bytes, frame)));
+            return Poll::Ready(frame.map(|frame| this.admitted(permit, frame)));
         }
         // Being polled again means that the previous message has been consumed.
         if this.is_stream && this.messages.is_between() {
@@ -191,15 +200,15 @@ where
         if bytes == 0 {
             return Poll::Ready(Some(Ok(frame)));
         }
-        if let Some(permit) = this.budget.try_admit(bytes) {
-            return Poll::Ready(Some(this.admitted(Some(permit), bytes, frame)));
-        }
-        let (budget, wait_max) = (this.budget.clone(), this.stall_max / 2);
-        let mut admitting: PermitFuture = Box::pin(async move { timeout(wait_max, budget.admit(bytes)).await.ok() });
+        this.client.count_request(bytes);
+        let (client, pool, wait_max) = (this.client.clone(), this.pool, this.stall_max / 2);
+        let bytes = bytes + if pool == PoolKind::LongPolls { POLL_OVERHEAD_BYTES } else { 0 };
+        let mut admitting: PermitFuture =
+            Box::pin(async move { timeout(wait_max, client.reserve(pool, bytes)).await.ok() });
         match admitting.as_mut().poll(context) {
-            Poll::Ready(permit) => Poll::Ready(Some(this.admitted(permit, bytes, frame))),
+            Poll::Ready(permit) => Poll::Ready(Some(this.admitted(permit, frame))),
             Poll::Pending => {
-                this.waiting = Some((frame, admitting, bytes));
+                this.waiting = Some((frame, admitting));
                 Poll::Pending
             }
         }
@@ -211,17 +220,12 @@ where
 }
 
 impl<T> BudgetedBody<T> {
-    fn admitted(
-        &mut self,
-        permit: Option<MemoryPermit>,
-        bytes: usize,
-        frame: Frame<Bytes>,
-    ) -> Result<Frame<Bytes>, Status> {
+    fn admitted(&mut self, permit: Option<Reservation>, frame: Frame<Bytes>) -> Result<Frame<Bytes>, Status> {
         let Some(permit) = permit else {
             self.metrics.requests_crowded_out.inc();
             return Err(Status::resource_exhausted(EXHAUSTED));
         };
-        self.reservations.lock().push(Reservation::new(self.metrics.requests_bytes.clone(), bytes, Some(permit)));
+        self.reservations.lock().push(permit);
         Ok(frame)
     }
 

@@ -3,9 +3,7 @@
 //!
 //! One task periodically scans all open responses. A promptly read response costs one map entry, and no task or timer.
 //!
-//! Unread bytes are also accounted. A host gets no new messages while its unread bytes exceed the remaining budget. No
-//! host can therefore take much more than half of the budget, and a host that keeps up is always served. Because a host
-//! may be a proxy, its clients without unread bytes are still served while an eighth of the budget is free.
+//! Unread bytes count in the pool of responses. A connection without room there gets no new messages.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,8 +11,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
+use duolog_broker::resources::{PoolKind, Reservation};
 use parking_lot::Mutex;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -25,36 +24,13 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Scans per timeout period. A timeout is detected at most one scan interval late.
 const SCANS: u32 = 4;
 
-/// Budget for message bytes in open responses, across all hosts.
-const BYTES_MAX: usize = 256 << 20;
-/// Interval and number of capacity checks.
-const CAPACITY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-const CAPACITY_CHECKS: u32 = 20;
+const CAPACITY_WAIT: Duration = Duration::from_secs(1);
 
 /// A front end's open responses.
 pub(crate) struct UnreadResponses {
     idle_timeout: Duration,
-    bytes: Mutex<Bytes>,
     open: Mutex<HashMap<u64, Weak<dyn Watched>>>,
     next: AtomicU64,
-}
-
-/// Message bytes in open responses.
-#[derive(Default)]
-struct Bytes {
-    all: usize,
-    /// By host, and by client of a host.
-    of: HashMap<Reader, usize>,
-}
-
-/// A host, or one of its clients.
-type Reader = (String, Option<String>);
-
-/// Accounts a response's bytes until dropped.
-pub(crate) struct BudgetGuard {
-    responses: Arc<UnreadResponses>,
-    readers: [Reader; 2],
-    bytes: usize,
 }
 
 /// A type-erased open response.
@@ -83,41 +59,7 @@ struct Left<T> {
 
 impl UnreadResponses {
     pub(crate) fn new(idle_timeout: Duration) -> Self {
-        Self { idle_timeout, bytes: Mutex::default(), open: Mutex::default(), next: AtomicU64::new(0) }
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes.lock().all
-    }
-
-    /// Whether a client may get more messages.
-    pub(crate) fn has_capacity(&self, context: &RequestContext) -> bool {
-        let bytes = self.bytes.lock();
-        let [of_host, of_client] = readers(context).map(|reader| bytes.of.get(&reader).copied().unwrap_or_default());
-        let left = BYTES_MAX.saturating_sub(bytes.all);
-        of_host <= left || of_client == 0 && left > BYTES_MAX / 8
-    }
-
-    /// Like `has_capacity`, but waits briefly for capacity.
-    pub(crate) async fn wait_for_capacity(&self, context: &RequestContext) -> bool {
-        for _ in 0..CAPACITY_CHECKS {
-            if self.has_capacity(context) {
-                return true;
-            }
-            sleep(CAPACITY_CHECK_INTERVAL).await;
-        }
-        false
-    }
-
-    /// Accounts a response to a client.
-    pub(crate) fn count(self: &Arc<Self>, context: &RequestContext, bytes: usize) -> BudgetGuard {
-        let readers = readers(context);
-        let mut counted = self.bytes.lock();
-        counted.all += bytes;
-        for reader in &readers {
-            *counted.of.entry(reader.clone()).or_default() += bytes;
-        }
-        BudgetGuard { responses: self.clone(), readers, bytes }
+        Self { idle_timeout, open: Mutex::default(), next: AtomicU64::new(0) }
     }
 
     fn scan(&self, now: Instant) {
@@ -129,24 +71,22 @@ impl UnreadResponses {
     }
 }
 
-impl Drop for BudgetGuard {
-    fn drop(&mut self) {
-        let mut counted = self.responses.bytes.lock();
-        counted.all -= self.bytes;
-        for reader in &self.readers {
-            if let Some(own) = counted.of.get_mut(reader) {
-                *own -= self.bytes;
-                if *own == 0 {
-                    counted.of.remove(reader);
-                }
-            }
-        }
+impl RequestContext {
+    /// Whether the client may get more messages.
+    pub(crate) fn has_capacity(&self) -> bool {
+        self.client.available_bytes(PoolKind::Responses) > 0
     }
-}
 
-fn readers(context: &RequestContext) -> [Reader; 2] {
-    let host = &context.session().host;
-    [(host.to_string(), None), (host.to_string(), Some(context.client_id.clone()))]
+    /// Like `has_capacity`, but waits briefly. The leader, which reads the messages, may be another node.
+    pub(crate) async fn wait_for_capacity(&self) -> bool {
+        timeout(CAPACITY_WAIT, self.client.reserve(PoolKind::Responses, 1)).await.is_ok()
+    }
+
+    /// Counts a response to the client.
+    pub(crate) fn count_response(&self, bytes: usize) -> Reservation {
+        self.client.count_sent(bytes);
+        self.client.count(PoolKind::Responses, bytes)
+    }
 }
 
 /// Scans the open responses until the front end stops.
@@ -228,6 +168,8 @@ impl<T: Send> Watched for Remaining<T> {
 
 #[cfg(test)]
 mod tests {
+    use duolog_broker::resources::{Limits, Resources};
+    use duolog_types::Protocol;
     use tokio::sync::oneshot;
     use tonic::Code;
     use tonic::metadata::MetadataMap;
@@ -266,27 +208,22 @@ mod tests {
 
     #[test]
     fn stalled_reader_leaves_capacity_for_others() {
-        let context = |host: u8, client_id: &str| {
+        let resources = Resources::new(Limits { response_bytes: 256 << 20, ..Limits::default() });
+        let context = |host: u8| {
             let mut context = RequestContext::at([10, 0, 0, host], MetadataMap::new());
-            context.client_id = client_id.to_owned();
+            context.client = resources.forwarded(context.session(), Protocol::Rocketmq);
             context
         };
-        let (greedy, neighbour, other) = (context(1, "a"), context(1, "b"), context(2, "c"));
-        let responses = Arc::new(UnreadResponses::new(TIMEOUT));
+        let (greedy, neighbour, other) = (context(1), context(1), context(2));
         let mut unread = Vec::new();
-        while responses.has_capacity(&greedy) {
-            unread.push(responses.count(&greedy, BYTES_MAX / 8));
+        while greedy.has_capacity() {
+            unread.push(greedy.count_response(32 << 20));
         }
-        assert_eq!(unread.len(), 5, "half, and what is above it with the last");
-        let read = responses.count(&other, BYTES_MAX / 8);
-        assert!(
-            responses.has_capacity(&other) && !responses.has_capacity(&greedy) && responses.has_capacity(&neighbour)
-        );
-        let more = [1, 2].map(|_| responses.count(&neighbour, BYTES_MAX / 8));
-        let another = context(1, "of many names");
-        assert!(!responses.has_capacity(&another) && responses.has_capacity(&context(3, "d")), "nothing is left");
-        drop((unread, read, more));
-        assert!(responses.has_capacity(&greedy) && responses.bytes.lock().of.is_empty());
+        assert_eq!(unread.len(), 4, "half of the pool");
+        unread.extend([&neighbour, &other].map(|context| context.count_response(1 << 20)));
+        assert!(other.has_capacity() && neighbour.has_capacity() && !greedy.has_capacity());
+        drop(unread);
+        assert!(greedy.has_capacity());
     }
 
     #[test]

@@ -1,13 +1,14 @@
 //! Forwarding of an authenticated request to another node, as a call between nodes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::CallError;
-use duolog_frontend::memory_pool::{MemoryPermit, MemoryPool};
 use duolog_types::NodeId;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use crate::grpc::limits::request_budget::EXHAUSTED;
@@ -153,18 +154,26 @@ fn check_poll(status: &Status) -> Result<(), RequestError> {
     }
 }
 
+/// The memory of a node for the requests that others forward to it: half of its pool.
+pub(crate) fn budget_bytes(server: &ServerState) -> u32 {
+    u32::try_from(server.broker.settings().limits.request_bytes / 2).unwrap_or(u32::MAX)
+}
+
 /// Waits for this node's share of the receiver's budget for forwarded requests. A request counts once for each possible sender.
 async fn admit(
     server: &ServerState,
     node: NodeId,
     bytes: usize,
     deadline: Instant,
-) -> Result<MemoryPermit, RequestError> {
+) -> Result<OwnedSemaphorePermit, RequestError> {
     let nodes = server.broker.replication().topology().nodes.len();
-    let new_budget = || MemoryPool::new(server.config.request_budget_bytes);
+    let new_budget = || Arc::new(Semaphore::new(budget_bytes(server) as usize));
     let budget = server.forwarded_budgets.lock().entry(node).or_insert_with(new_budget).clone();
     let deadline = deadline.min(Instant::now() + Duration::from_millis(server.config.request_stall_ms_max) / 2);
-    timeout_at(deadline, budget.admit(bytes * nodes.saturating_sub(1).max(1))).await.map_err(|_| {
+    // Long polls hold small permits, and must not starve a large request.
+    let weight =
+        u32::try_from(bytes * nodes.saturating_sub(1).max(1)).unwrap_or(u32::MAX).min(budget_bytes(server) / 4 * 3);
+    timeout_at(deadline, budget.acquire_many_owned(weight)).await.ok().and_then(Result::ok).ok_or_else(|| {
         server.metrics.requests_crowded_out.inc();
         RequestError::new(Code::TooManyRequests, EXHAUSTED)
     })

@@ -108,6 +108,7 @@ pub(super) async fn heartbeat(server: &Server, request: &Request) -> Result<Comm
         last_seen_at: Instant::now(),
         bytes,
     };
+    request.client.name(|| &client.identity.client_id);
     server.broker.metadata().record_rocketmq_client();
     members::announce_change(server, server.clients.register(client)?);
     response

@@ -22,6 +22,7 @@ pub(super) mod transaction;
 use std::sync::Arc;
 
 use duolog_broker::{Call, CallOptions, CallResult, Traffic};
+use duolog_types::Protocol;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 
@@ -196,6 +197,7 @@ impl Call for routing::Forwarded {
     async fn serve(self, server: &Server) -> CallResult<Self> {
         let Self { command, origin, hold } = self;
         let name = name(command.code).unwrap_or_default();
-        handle(server, &Request { name, command, origin, connection: None, hold_left: hold }).await
+        let client = server.broker.resources().forwarded(&origin.session, Protocol::Remoting);
+        handle(server, &Request { client, name, command, origin, connection: None, hold_left: hold }).await
     }
 }

@@ -174,7 +174,13 @@ fn with_broadcasting_client(server: &Server, request: &Request, group: &GroupId)
     let client = server.clients.get(request.connection.as_ref()?.id)?;
     client.consumer_groups.get(group)?.is_broadcasting().then(|| {
         let command = request.command.clone().with(BROADCASTING_CLIENT, &client.identity.client_id);
-        Request { command, origin: request.origin.clone(), connection: request.connection.clone(), ..*request }
+        Request {
+            command,
+            origin: request.origin.clone(),
+            connection: request.connection.clone(),
+            client: request.client.clone(),
+            ..*request
+        }
     })
 }
 
@@ -199,6 +205,7 @@ async fn read(
         bytes_max,
         filter,
         wait_max: until.saturating_duration_since(Instant::now()),
+        client: request.client.clone(),
     };
     let broadcasting_client = command.optional_text(BROADCASTING_CLIENT);
     let position = PullPosition { group, broadcasting_client, partition: queue.partition, offset };
@@ -244,6 +251,7 @@ async fn read_light(
         bytes_max,
         filter,
         wait_max: until.saturating_duration_since(Instant::now()),
+        client: request.client.clone(),
     };
     let pulled = match server.broker.pop().pull_light(pull).await {
         Ok(pulled) => pulled,

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use duolog_broker::api::messages::ConnectionId;
-use duolog_broker::prometheus::Gauge;
+use duolog_broker::resources::Client;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -54,8 +54,7 @@ impl Drop for PendingCall<'_> {
 }
 
 impl Connection {
-    /// `unread_on_node` counts the unwritten bytes of all connections.
-    pub(super) fn new(requires_signature: bool, unread_on_node: Gauge) -> Self {
+    pub(super) fn new(requires_signature: bool, client: &Client) -> Self {
         // The gRPC front end numbers its connections from 0.
         static NEXT_ID: AtomicU64 = AtomicU64::new(1 << 63);
         Self {
@@ -64,7 +63,7 @@ impl Connection {
             throttled_sends: tokio::sync::Mutex::new(()),
             requires_signature,
             unreadable_warning: Once::new(),
-            outbox: Mutex::new(Outbox::new(unread_on_node)),
+            outbox: Mutex::new(Outbox::new(client)),
             writer: AtomicWaker::new(),
             calls: Mutex::default(),
             next_opaque: AtomicI32::new(0),
@@ -150,6 +149,7 @@ impl Connection {
 
 #[cfg(test)]
 mod tests {
+    use duolog_broker::resources::{Limits, PoolKind, Resources};
     use futures_util::FutureExt;
 
     use super::*;
@@ -162,7 +162,7 @@ mod tests {
 
     #[tokio::test]
     async fn calls_end_with_their_response_or_the_connection() {
-        let connection = Connection::new(false, Gauge::default());
+        let connection = Connection::new(false, &Client::default());
         let [mut first, mut second, mut third] = [(); 3].map(|()| Box::pin(connection.call(request(), LONG)));
         for call in [&mut first, &mut second, &mut third] {
             assert_eq!(call.now_or_never(), None);
@@ -181,14 +181,14 @@ mod tests {
 
     #[test]
     fn client_that_does_not_read_gets_only_small_responses() {
-        let unread = Gauge::default();
-        let connection = Connection::new(false, unread.clone());
+        let client = Resources::new(Limits { response_bytes: 140 << 20, ..Limits::default() }).unlisted();
+        let connection = Connection::new(false, &client);
         let large = Command::success().with_body(vec![0_u8; 8 << 20]);
         let response_codes: Vec<i32> = (0..9).map(|opaque| connection.respond(opaque, large.clone())).collect();
         assert_eq!(response_codes[7..], [codes::SUCCESS, codes::SYSTEM_BUSY]);
         assert_eq!(connection.respond(9, Command::success()), codes::SUCCESS);
         assert!(!connection.notify(request()));
         connection.close();
-        assert_eq!(unread.get(), 0);
+        assert_eq!(client.pool_usage(PoolKind::Responses).reserved_bytes, 0);
     }
 }

@@ -21,12 +21,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use duolog_broker::prometheus::Gauge;
+use duolog_broker::resources::{Client, PoolKind, Reservation, TooManyConnections};
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::frame_reader::ReadError;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_rejection};
 use duolog_frontend::listener::{Accepted, EvictionGuard};
-use duolog_frontend::memory_pool::{MemoryPool, Reservation};
 use duolog_frontend::pipeline::{Pipeline, advance_during, advance_until};
 use duolog_net::Socket;
 use duolog_types::{Principal, Protocol, Session};
@@ -66,28 +65,9 @@ const REQUESTS_MAX: usize = 4 * CALLS_MAX;
 const UNWRITTEN_BYTES_MAX: usize = 4 << 20;
 /// The same for a client that has yet to authenticate.
 const UNAUTHENTICATED_UNWRITTEN_BYTES_MAX: usize = 4 << 10;
-/// The memory for large frames of clients that have yet to authenticate.
-const UNAUTHENTICATED_BUDGET_BYTES: usize = 16 << 20;
-/// The memory of the long polls of one connection, and of all connections. A typical pull counts as 5 KiB.
-const POLL_BYTES_MAX: usize = 64 << 20;
-const NODE_POLL_BYTES_MAX: u64 = 512 << 20;
-/// What a request and each of its fields count in addition to the frame.
+/// What a request and each of its fields count in addition to the frame. A typical pull counts as 5 KiB.
 const REQUEST_OVERHEAD_BYTES: usize = 3 << 10;
 const FIELD_OVERHEAD_BYTES: usize = 100;
-
-/// The request memory that all connections share.
-#[derive(Clone)]
-pub(super) struct Budgets {
-    clients: MemoryPool,
-    /// A signature covers the body, so a client's first frame is read before it can be checked.
-    unauthenticated: MemoryPool,
-}
-
-impl Budgets {
-    pub(super) fn new(request_bytes: usize) -> Self {
-        Self { clients: MemoryPool::new(request_bytes), unauthenticated: MemoryPool::new(UNAUTHENTICATED_BUDGET_BYTES) }
-    }
-}
 
 /// Why a connection ends before the front end stops.
 #[derive(Debug, thiserror::Error)]
@@ -96,30 +76,30 @@ enum End {
     Input(#[from] InputError),
     #[error("no request for {} s", IDLE_TIME_MAX.as_secs())]
     Idle,
-    #[error("the client read no response for {} s", WRITE_STALL_MAX.as_secs())]
+    #[error("the client has stopped reading its responses")]
     WriteStalled,
+    #[error(transparent)]
+    OverLimit(#[from] TooManyConnections),
 }
 
 /// Serves a connection until it ends or the front end stops, and then completes its requests.
-pub(super) async fn run(server: Server, budgets: Budgets, accepted: Accepted) {
+pub(super) async fn run(server: Server, unauthenticated: Client, accepted: Accepted) {
     let Accepted { permit, stream, peer, config } = accepted;
     // Every wake-up polls the token, which takes a lock. A child's lock is not shared with other connections.
     let stop = server.stop.child_token();
     let opened = stop.run_until_cancelled(Box::pin(open(&server, stream, peer, &config))).await;
     let Some(Some((stream, origin, requires_signature))) = opened else { return };
-    permit.eviction_guard.protect(!requires_signature);
-    let connection = Arc::new(Connection::new(requires_signature, server.metrics.unread_bytes.clone()));
-    let scope =
-        Scope { server: &server, budgets: &budgets, connection: &connection, eviction_guard: &permit.eviction_guard };
+    let connection = Arc::new(Connection::new(requires_signature, &unauthenticated));
+    let scope = Scope { server: &server, connection: &connection, eviction_guard: &permit.eviction_guard };
     match stream {
         Either::Left(plain) => {
             let (input, output) = plain.into_split();
-            Task::new(scope, origin, output).serve(Reader::new(input), &stop).await;
+            Task::new(scope, origin, unauthenticated, output).serve(Reader::new(input), &stop).await;
         }
         Either::Right(tls) => {
             // One task uses both halves, so their lock is never contended.
             let (input, output) = tokio::io::split(tls);
-            Task::new(scope, origin, output).serve(Reader::new(input), &stop).await;
+            Task::new(scope, origin, unauthenticated, output).serve(Reader::new(input), &stop).await;
         }
     }
 }
@@ -172,7 +152,6 @@ fn store_host(server: &Server, listener: &ListenerConfig, local: SocketAddr) -> 
 #[derive(Clone, Copy)]
 struct Scope<'a> {
     server: &'a Server,
-    budgets: &'a Budgets,
     connection: &'a Arc<Connection>,
     eviction_guard: &'a EvictionGuard,
 }
@@ -183,11 +162,12 @@ struct Task<'a, W> {
     origin: Origin,
     /// Whether the client has yet to send a valid signature.
     is_unauthenticated: bool,
+    /// Shared with other connections until this one is authenticated. With signatures, it counts for the user of the first.
+    client: Client,
     output: W,
-    /// Each future queues its response, and returns the bytes that it counted as.
-    requests: FuturesUnordered<BoxFuture<'a, usize>>,
-    polls: FuturesUnordered<BoxFuture<'a, usize>>,
-    poll_bytes: usize,
+    /// Each future queues its response.
+    requests: FuturesUnordered<BoxFuture<'a, ()>>,
+    polls: FuturesUnordered<BoxFuture<'a, ()>>,
     /// When the last request passed authentication.
     last_seen_at: Instant,
     idle: Pin<Box<Sleep>>,
@@ -202,15 +182,15 @@ impl<W> Drop for Task<'_, W> {
 }
 
 impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
-    fn new(scope: Scope<'a>, origin: Origin, output: W) -> Self {
+    fn new(scope: Scope<'a>, origin: Origin, client: Client, output: W) -> Self {
         Self {
             scope,
             origin,
-            is_unauthenticated: scope.connection.requires_signature,
+            is_unauthenticated: true,
+            client,
             output,
             requests: FuturesUnordered::new(),
             polls: FuturesUnordered::new(),
-            poll_bytes: 0,
             last_seen_at: Instant::now(),
             idle: Box::pin(sleep(IDLE_TIME_MAX)),
         }
@@ -218,6 +198,11 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
 
     async fn serve<R: AsyncRead + Unpin>(mut self, mut reader: Reader<R>, stop: &CancellationToken) {
         let reading = async {
+            if !self.scope.connection.requires_signature
+                && let Err(error) = self.connect()
+            {
+                return error.into();
+            }
             loop {
                 if let Err(end) = self.read_request(&mut reader).await {
                     break end;
@@ -241,13 +226,23 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         .await;
     }
 
+    /// Registers the connection once it is authenticated.
+    fn connect(&mut self) -> Result<(), TooManyConnections> {
+        let Scope { server, connection, eviction_guard } = self.scope;
+        self.client = server.broker.connect(&self.origin.session, Protocol::Remoting, server.config.connections_max)?;
+        connection.outbox.lock().set_client(&self.client);
+        self.is_unauthenticated = false;
+        eviction_guard.protect(true);
+        Ok(())
+    }
+
     /// Reads a frame, and starts its request.
     async fn read_request<R: AsyncRead + Unpin>(&mut self, reader: &mut Reader<R>) -> Result<(), End> {
-        let Scope { server, budgets, connection, eviction_guard } = self.scope;
+        let Scope { server, connection, .. } = self.scope;
         advance_until(self, Self::has_room).await?;
-        let budget = if self.is_unauthenticated { &budgets.unauthenticated } else { &budgets.clients };
         let Frame { mut command, form, bytes, permit } = {
-            let read = pin!(read_frame(reader, budget));
+            let client = self.client.clone();
+            let read = pin!(read_frame(reader, &client));
             advance_during(self, read).await??
         };
         server.metrics.received_bytes.inc_by(bytes as u64);
@@ -263,10 +258,15 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
             return Ok(());
         }
         self.last_seen_at = Instant::now();
-        if self.is_unauthenticated && self.origin.session.principal != Principal::Anonymous {
-            self.is_unauthenticated = false;
-            eviction_guard.protect(true);
+        if self.is_unauthenticated
+            && self.origin.session.principal != Principal::Anonymous
+            && let Err(error) = self.connect()
+        {
+            respond(server, connection, &command, RemotingError::new(codes::SYSTEM_BUSY, error.to_string()).into());
+            advance_until(self, |_| connection.outbox.lock().bytes() == 0).await?;
+            return Err(error.into());
         }
+        self.client.count_request(bytes);
         let bytes = bytes + REQUEST_OVERHEAD_BYTES + command.fields.len() * FIELD_OVERHEAD_BYTES;
         if api::LONG_POLLS.contains(&command.code) {
             self.start_poll(command, bytes);
@@ -275,36 +275,37 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         let permit = match permit {
             Some(permit) => permit,
             None => {
-                let budget = if self.is_unauthenticated { &budgets.unauthenticated } else { &budgets.clients };
-                let admit = pin!(budget.admit(bytes));
+                let client = self.client.clone();
+                let admit = pin!(client.reserve(PoolKind::Requests, bytes));
                 advance_during(self, admit).await?
             }
         };
-        let request = self.start(command, Reservation::new(&server.metrics.requests_bytes, bytes, Some(permit)));
+        let request = self.start(command, permit);
         self.requests.push(request);
         Ok(())
     }
 
     fn start_poll(&mut self, command: Command, bytes: usize) {
         let Scope { server, connection, .. } = self.scope;
-        if self.poll_bytes + bytes > POLL_BYTES_MAX || server.metrics.polls_bytes.get() > NODE_POLL_BYTES_MAX {
-            let remark = "too many pulls are held: divide the queues among more consumers or nodes";
+        let Some(permit) = self.client.try_reserve(PoolKind::LongPolls, bytes) else {
+            let remark =
+                "too many pulls are held: divide the queues among more consumers or nodes, or raise memory.limit_bytes";
             respond(server, connection, &command, RemotingError::new(codes::SYSTEM_BUSY, remark).into());
             return;
-        }
-        self.poll_bytes += bytes;
-        let poll = self.start(command, Reservation::new(&server.metrics.polls_bytes, bytes, None));
+        };
+        let poll = self.start(command, permit);
         self.polls.push(poll);
     }
 
     /// The future of the request that was just read. `FuturesUnordered` first polls futures in the order of insertion.
-    fn start(&self, command: Command, reservation: Reservation<&'a Gauge>) -> BoxFuture<'a, usize> {
+    fn start(&self, command: Command, reservation: Reservation) -> BoxFuture<'a, ()> {
         let (server, connection, started_at) = (self.scope.server, self.scope.connection, self.last_seen_at);
         let request = Request {
             name: api::name(command.code).unwrap_or_default(),
             command,
             origin: self.origin.clone(),
             connection: Some(connection.clone()),
+            client: self.client.clone(),
             hold_left: None,
         };
         let serve = async move {
@@ -316,7 +317,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
             });
             server.metrics.observe_latency(metric_index(request.command.code), started_at.elapsed());
             respond(server, connection, &request.command, response);
-            reservation.release()
+            drop(reservation);
         };
         // Once tokio's cooperative budget is used up, a channel returns Pending without taking a send. A later send
         // could then overtake it.
@@ -355,7 +356,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
             End::Input(InputError::Read(ReadError::Socket(_))) | End::Idle => {
                 tracing::debug!(%peer, %end, "connection closed")
             }
-            End::Input(_) | End::WriteStalled => {
+            End::Input(_) | End::WriteStalled | End::OverLimit(_) => {
                 self.scope.server.metrics.connections.broken.inc();
                 log_rejection(PROTOCOL, &self.origin.session.listener, peer, end);
             }
@@ -367,10 +368,8 @@ impl<W: AsyncWrite + Unpin> Pipeline for Task<'_, W> {
     type Error = End;
 
     fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
-        while let Poll::Ready(Some(_)) = self.requests.poll_next_unpin(cx) {}
-        while let Poll::Ready(Some(bytes)) = self.polls.poll_next_unpin(cx) {
-            self.poll_bytes -= bytes;
-        }
+        while let Poll::Ready(Some(())) = self.requests.poll_next_unpin(cx) {}
+        while let Poll::Ready(Some(())) = self.polls.poll_next_unpin(cx) {}
         self.write(cx)
     }
 

@@ -15,7 +15,6 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use self::connection_task::Budgets;
 use super::api::transaction::RemotingProducers;
 use super::server_state::{Server, ServerState};
 use super::{api, members};
@@ -30,14 +29,12 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// The front end of RocketMQ's remoting protocol.
 pub struct RemotingServer {
     state: Server,
-    budgets: Budgets,
 }
 
 impl RemotingServer {
     /// Creates a front end for a broker.
     #[must_use]
     pub fn new(broker: Broker, config: RemotingConfig) -> Self {
-        let budgets = Budgets::new(config.request_budget_bytes);
         let state = ServerState {
             broker,
             config,
@@ -46,7 +43,7 @@ impl RemotingServer {
             signers: Default::default(),
             stop: CancellationToken::new(),
         };
-        Self { state: Server(Arc::new(state)), budgets }
+        Self { state: Server(Arc::new(state)) }
     }
 
     /// This node's clients, for [`duolog_broker::clients::register_calls`].
@@ -84,7 +81,9 @@ impl RemotingServer {
             let mut tasks = JoinSet::new();
             api::register_calls(server);
             tasks.spawn(members::expire(server.clone()));
-            let serve_connection = |accepted| connection_task::run(server.clone(), self.budgets.clone(), accepted);
+            // A signature covers the body, so a client's first frame is read before it can be checked.
+            let unauthenticated = server.broker.resources().unlisted();
+            let serve_connection = |accepted| connection_task::run(server.clone(), unauthenticated.clone(), accepted);
             let listener = Listener::new(
                 connection_task::PROTOCOL,
                 ports,

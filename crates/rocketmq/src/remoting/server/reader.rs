@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use duolog_broker::resources::{Client, Reservation};
 use duolog_frontend::frame_reader::{FrameReader, ReadError, UNADMITTED_BYTES_MAX};
-use duolog_frontend::memory_pool::{MemoryPermit, MemoryPool};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::remoting::protocol::codec::{self, FrameError, HeaderForm, LENGTH_BYTES};
@@ -22,7 +22,7 @@ pub(super) struct Frame {
     /// Its size on the wire.
     pub(super) bytes: usize,
     /// `None` for a small frame.
-    pub(super) permit: Option<MemoryPermit>,
+    pub(super) permit: Option<Reservation>,
 }
 
 /// Why no further frame can be read.
@@ -36,13 +36,13 @@ pub(super) enum InputError {
 
 pub(super) type Reader<R> = FrameReader<R, READ_BYTES>;
 
-/// Reads the next frame. A large one takes its permit from `budget`.
+/// Reads the next frame. A large one reserves its memory.
 ///
 /// # Cancel safety
 /// A part of the frame may be lost.
 pub(super) async fn read_frame<R: AsyncRead + Unpin>(
     reader: &mut Reader<R>,
-    budget: &MemoryPool,
+    client: &Client,
 ) -> Result<Frame, InputError> {
     let length = codec::frame_length(reader.read_u32().await.map_err(ReadError::from)?.to_be_bytes())?;
     let (is_small, bytes) = (length <= UNADMITTED_BYTES_MAX, LENGTH_BYTES + length);
@@ -59,7 +59,7 @@ pub(super) async fn read_frame<R: AsyncRead + Unpin>(
         return Ok(Frame { command, form, bytes, permit: None });
     }
     // Boxed, so that its timers are not part of every read.
-    let permit = Box::pin(reader.read_rest(&mut frame, length, budget, FRAME_TIME_MAX)).await?;
+    let permit = Box::pin(reader.read_rest(&mut frame, length, client, FRAME_TIME_MAX)).await?;
     let frame = frame.freeze();
     let (command, form) = codec::decode(&frame, |body| frame.slice_ref(body))?;
     Ok(Frame { command, form, bytes, permit: Some(permit) })
@@ -67,6 +67,7 @@ pub(super) async fn read_frame<R: AsyncRead + Unpin>(
 
 #[cfg(test)]
 mod tests {
+    use duolog_broker::resources::{Limits, PoolKind, Resources};
     use futures_util::FutureExt;
 
     use super::*;
@@ -85,24 +86,25 @@ mod tests {
         let sizes = [0, 9, UNADMITTED_BYTES_MAX, 30, READ_BYTES / 3, 3 * READ_BYTES, 1];
         let commands =
             sizes.map(|size: usize| Command::success().with_body(Vec::from_iter((0..size).map(|at| at as u8))));
-        let (stream, budget) = (stream_of(&commands), MemoryPool::new(1_000));
+        let (stream, client) = (stream_of(&commands), Client::default());
         for cut in 0..100 {
             let (first, second) = stream.split_at(cut);
             let mut reader = Reader::new(AsyncReadExt::chain(first, second));
             for expected in &commands {
-                assert!(read_frame(&mut reader, &budget).await.unwrap().command == *expected, "cut at {cut}");
+                assert!(read_frame(&mut reader, &client).await.unwrap().command == *expected, "cut at {cut}");
             }
-            assert!(matches!(read_frame(&mut reader, &budget).await, Err(InputError::Read(ReadError::HalfFrame))));
+            assert!(matches!(read_frame(&mut reader, &client).await, Err(InputError::Read(ReadError::HalfFrame))));
         }
     }
 
     #[tokio::test]
     async fn only_a_large_frame_waits_for_memory() {
         let stream = stream_of(&[Command::success(), Command::success().with_body(vec![0_u8; UNADMITTED_BYTES_MAX])]);
-        let (mut reader, budget) = (Reader::new(&stream[..]), MemoryPool::new(100));
-        let taken = [budget.admit(50).await, budget.admit(50).await];
-        assert!(read_frame(&mut reader, &budget).await.unwrap().permit.is_none());
-        let mut large = Box::pin(read_frame(&mut reader, &budget));
+        let (mut reader, client) =
+            (Reader::new(&stream[..]), Resources::new(Limits { request_bytes: 100, ..Limits::default() }).unlisted());
+        let taken = client.reserve(PoolKind::Requests, 100).await;
+        assert!(read_frame(&mut reader, &client).await.unwrap().permit.is_none());
+        let mut large = Box::pin(read_frame(&mut reader, &client));
         assert!((&mut large).now_or_never().is_none());
         drop(taken);
         assert!(large.await.unwrap().permit.is_some());

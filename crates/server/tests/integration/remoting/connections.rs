@@ -13,7 +13,7 @@ use crate::common::{Cluster, Layout, wait_for, wait_for_some};
 const NOT_SUPPORTED: i32 = 3;
 const SERVICE_NOT_AVAILABLE: i32 = 14;
 const TOPIC_NOT_EXIST: i32 = 17;
-const POLLS_BYTES: &str = "duolog_remoting_polls_bytes";
+const POLLS_BYTES: &str = r#"duolog_memory_pool_reserved_bytes{pool="long_polls"}"#;
 
 #[test]
 fn responses_have_the_form_of_the_request() {
@@ -120,7 +120,7 @@ fn one_way_sends_get_no_response_and_outlive_their_connection() {
 
 #[test]
 fn held_pulls_block_nothing_and_end_with_their_connection() {
-    let cluster = start(1);
+    let cluster = super::setup::start_with(1, "[memory]\nlimit_bytes = 2147483648\n");
     let mut client = broker(&cluster, 0);
     send_first(&mut client);
     // More than the limit of other requests.

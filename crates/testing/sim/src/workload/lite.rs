@@ -190,6 +190,7 @@ async fn receive(
         attempt_id: None,
         attempts_max: u32::MAX,
         wait_max: Duration::from_millis(200),
+        client: Default::default(),
     };
     let call = |broker: Broker| async move {
         broker.pop().sync_lite(sync).await?;

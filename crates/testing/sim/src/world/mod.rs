@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use duolog_broker::resources::Limits;
 use duolog_checker::check::{self, Findings};
 use duolog_checker::history::{Event, History, PartitionKey, Run, Value};
 use duolog_checker::reach::Reach;
@@ -95,20 +96,13 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     let bucket = BucketSetup::choose(&mut random, bug).filter(|_| !matches!(theme, Theme::Large | Theme::LostQuorum));
     let store = Arc::new(Mutex::new(SimBucket::new(random.fork())));
     // With the small budget, requests wait for memory on all nodes, also those that nodes forward to each other.
-    let request_budget_bytes = if theme != Theme::Large && random.one_in(4) { 4 << 10 } else { 32 << 20 };
+    let request_bytes = if theme != Theme::Large && random.one_in(4) { 16 << 10 } else { 32 << 20 };
+    let limits = Limits { request_bytes, ..Limits::default() };
     for node in 0..theme.nodes_max() {
         links.set_latency_between(node, CLIENT_HOST, Some(random.ms(CLIENT_LATENCY_MS)));
         links.set_window_bytes_between(node, CLIENT_HOST, CLIENT_WINDOW_BYTES);
     }
-    let setup = Setup {
-        broker_groups: theme.broker_groups(),
-        has_racks,
-        auto_join,
-        bucket,
-        request_budget_bytes,
-        profile,
-        bug,
-    };
+    let setup = Setup { broker_groups: theme.broker_groups(), has_racks, auto_join, bucket, limits, profile, bug };
     let nodes: Vec<Arc<SimNode>> = (0..theme.nodes_max())
         .map(|id| SimNode::new(id, home, random.fork(), links.clone(), store.clone(), setup))
         .map(Arc::new)

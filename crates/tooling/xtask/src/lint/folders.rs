@@ -14,7 +14,7 @@ const ORDER: &[(&str, &str)] = &[
     ("cluster", "options replica_list control admin backup node testing"),
     (
         "kafka",
-        "config protocol metrics fetch_sessions throttle request_context response_budget server_state response_limits authorization handler api server",
+        "config protocol metrics fetch_sessions throttle request_context server_state response_limits authorization handler api server",
     ),
     ("rocketmq", "proto config metrics common grpc remoting front_ends testing"),
     (

@@ -7,7 +7,7 @@ use duolog_types::{Offset, TimestampMs};
 use super::{COUNT_MAX, DELIVERIES_MAX, PopResult, QueueScan};
 use crate::delivery::lite::{self, Candidate, LiteSubscriptions, Subscriber};
 use crate::error::ItemResult;
-use crate::partition::read::records::{self, DECOMPRESSED_BYTES_MAX};
+use crate::partition::read::records;
 use crate::replica::term::queues::Queue;
 use crate::tiering::cache::ReadResult;
 
@@ -100,6 +100,6 @@ impl QueueScan<'_> {
     }
 
     fn has_room(&self, cost: usize) -> bool {
-        self.acquisition.has_capacity() && self.popped.held_bytes < DECOMPRESSED_BYTES_MAX && cost < COST_MAX
+        self.acquisition.has_capacity() && self.popped.has_memory() && cost < COST_MAX
     }
 }

@@ -49,7 +49,7 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
     let partition = id.map(|_| queue.partition.partition.cast_signed());
     let config = server.broker.metadata().group_config(&group);
     let receive =
-        receive_of(command, consumer(request, group.clone()), TopicRef::Id(queue.partition.topic), partition, &config)?;
+        receive_of(request, consumer(request, group.clone()), TopicRef::Id(queue.partition.topic), partition, &config)?;
     let hold = request.hold_left.unwrap_or(receive.wait_max);
     let until = Instant::now() + hold;
     if !quotas::admit_poll(server, request).await {
@@ -71,7 +71,7 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
 
 /// The field `initMode` is ignored: the group's `consumption.start` applies.
 fn receive_of(
-    command: &Command,
+    Request { command, client, .. }: &Request,
     consumer: Consumer,
     topic: TopicRef,
     partition: Option<i32>,
@@ -105,6 +105,7 @@ fn receive_of(
         attempt_id: attempt_id.map(str::to_owned),
         attempts_max: config.attempts_max().unwrap_or(ATTEMPTS_MAX),
         wait_max: Duration::from_millis(poll_ms).min(HOLD_MAX),
+        client: client.clone(),
     })
 }
 

@@ -68,6 +68,7 @@ async fn read(
         bytes_max: usize::MAX,
         filter: Filter::All,
         wait_max: Duration::from_millis(200),
+        client: Default::default(),
     };
     let pulled = cluster.attempt(node, |broker| async move { broker.partitions().pull(request).await }).await.ok()?;
     if from < pulled.log_start_offset.0 {

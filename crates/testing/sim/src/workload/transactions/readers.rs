@@ -99,6 +99,7 @@ impl AccountReader {
             bytes_max: usize::MAX,
             filter: Filter::All,
             wait_max: Duration::from_millis(POLL_MS),
+            client: Default::default(),
         };
         let pulled = self
             .clients
@@ -125,6 +126,7 @@ impl AccountReader {
             attempt_id: None,
             attempts_max: 16,
             wait_max: Duration::from_millis(POLL_MS),
+            client: Default::default(),
         };
         let cluster = &self.clients.cluster;
         let delivered = cluster.attempt(self.node, |broker| async move { broker.pop().receive(request).await }).await?;

@@ -63,9 +63,8 @@ pub async fn final_read(clients: &Clients) {
 /// Checks that all memory permits have returned. No request is in flight.
 async fn check_memory(clients: &Clients) {
     for node in clients.cluster.nodes.iter() {
-        if !eventually(async || node.reserved_bytes() == [0, 0]).await {
-            let ([kafka, rocketmq], id) = (node.reserved_bytes(), node.id);
-            clients.report(format!("the idle node {id} reserves {kafka} bytes for Kafka and {rocketmq} for RocketMQ"));
+        if !eventually(async || node.reservations().is_empty()).await {
+            clients.report(format!("the idle node {} has reservations: {:?}", node.id, node.reservations()));
         }
     }
 }

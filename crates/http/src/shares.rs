@@ -1,0 +1,76 @@
+//! The connections and the memory of requests that read or write records (ADR 0081).
+//!
+//! They share three quarters of the connections. The rest stays free for probes, metrics and administration.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes, HttpBody, to_bytes};
+use axum::extract::Request;
+use axum::http::{HeaderValue, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use duolog_admin_api::ErrorCode;
+use duolog_broker::resources::{Admission, PoolKind, Reservation, Resources};
+use duolog_types::{Protocol, Session};
+use tokio::time::timeout;
+
+use crate::error::ApiError;
+use crate::extract::BODY_BYTES_MAX;
+
+/// A body exists as text, as parsed records and as a batch.
+const BODY_COPIES: usize = 3;
+/// A request starts only if its client has this much room for the response.
+const RESPONSE_BYTES: usize = 1 << 20;
+const MEMORY_WAIT: Duration = Duration::from_secs(5);
+
+/// A body that counts until it is written.
+struct Counted {
+    body: Bytes,
+    _memory: Reservation,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
+
+/// Runs a request within its client's shares.
+pub(super) async fn run(
+    resources: &Resources,
+    session: &Session,
+    connections_max: usize,
+    request: Request,
+    next: Next,
+) -> Response {
+    let client = match resources.connect(session, Protocol::Http, Admission::ShareOf((3 * connections_max).div_ceil(4)))
+    {
+        Ok(client) => client,
+        Err(error) => return too_many(error),
+    };
+    let body_bytes = request.body().size_hint().upper().unwrap_or(u64::MAX).min(BODY_BYTES_MAX as u64) as usize;
+    client.count_request(body_bytes);
+    let reserving = async {
+        if body_bytes == 0 {
+            drop(client.reserve(PoolKind::Responses, RESPONSE_BYTES).await);
+        }
+        client.reserve(PoolKind::Requests, BODY_COPIES * body_bytes).await
+    };
+    let Ok(_memory) = timeout(MEMORY_WAIT, reserving).await else {
+        return too_many("this client's share of the node's memory is exhausted: send fewer requests at a time");
+    };
+    let (head, body) = next.run(request).await.into_parts();
+    let body = to_bytes(body, usize::MAX).await.expect("a handler's body is in memory");
+    client.count_sent(body.len());
+    let counted = Counted { _memory: client.count(PoolKind::Responses, body.len()), body };
+    Response::from_parts(head, Body::from(Bytes::from_owner(counted)))
+}
+
+/// The connection closes, or a client that retries would keep it.
+fn too_many(message: impl Display) -> Response {
+    let mut response = ApiError::new(ErrorCode::TooManyRequests, message).into_response();
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    response
+}

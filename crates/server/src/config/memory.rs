@@ -1,0 +1,158 @@
+//! The memory limit of a node, and its division among the caches and pools (ADR 0081).
+
+use std::fs;
+use std::path::Path;
+use std::sync::LazyLock;
+
+use duolog_broker::resources::Limits;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::NodeConfig;
+
+const MIB: usize = 1 << 20;
+const LIMIT_BYTES_MIN: usize = 256 * MIB;
+/// The program, its threads and its open stores.
+const BASE_BYTES: usize = 96 * MIB;
+
+static DEFAULT_LIMIT_BYTES: LazyLock<usize> = LazyLock::new(|| default_limit_bytes(Path::new("/")));
+
+/// Memory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Memory {
+    /// The node's memory, in bytes: at least 256 MiB. It sizes all caches and pools. If unset, it is three quarters of the limit
+    /// of the node's container or service, or else a quarter of the machine's memory. The page cache uses the rest.
+    pub limit_bytes: Option<usize>,
+    /// Total write buffer size of all state stores, in bytes. If unset, it follows the limit.
+    pub write_buffer_bytes: Option<usize>,
+    /// Total block cache size of all state stores, in bytes. If unset, it follows the limit.
+    pub block_cache_bytes: Option<usize>,
+    /// Recent log entries kept in memory for consumers and followers, across all broker groups, in bytes. If unset, it follows
+    /// the limit.
+    pub log_tail_bytes: Option<usize>,
+}
+
+/// The effective sizes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemoryPlan {
+    pub limit_bytes: usize,
+    pub write_buffer_bytes: usize,
+    pub block_cache_bytes: usize,
+    pub log_tail_bytes: usize,
+    pub bucket_cache_bytes: usize,
+    pub clients: Limits,
+}
+
+impl MemoryPlan {
+    fn total_bytes(&self) -> usize {
+        let Limits { request_bytes, slow_request_bytes, long_poll_bytes, response_bytes, codec_bytes, .. } =
+            self.clients;
+        let pools = request_bytes + slow_request_bytes + long_poll_bytes + response_bytes + codec_bytes;
+        let caches = [self.write_buffer_bytes, self.block_cache_bytes, self.log_tail_bytes, self.bucket_cache_bytes];
+        caches.into_iter().fold(BASE_BYTES + pools, usize::saturating_add)
+    }
+}
+
+impl NodeConfig {
+    /// Divides the limit. A fifth stays for replication, connections and the allocator.
+    #[must_use]
+    pub fn memory_plan(&self) -> MemoryPlan {
+        let limit_bytes = self.memory.limit_bytes.unwrap_or_else(|| *DEFAULT_LIMIT_BYTES);
+        let percent = |share: usize| limit_bytes.saturating_sub(BASE_BYTES) / 100 * share;
+        MemoryPlan {
+            limit_bytes,
+            // Larger write buffers prolong the recovery, and the page cache serves an older tail as well.
+            write_buffer_bytes: self.memory.write_buffer_bytes.unwrap_or(percent(8).min(256 * MIB)),
+            log_tail_bytes: self.memory.log_tail_bytes.unwrap_or(percent(12).min(1_024 * MIB)),
+            block_cache_bytes: self.memory.block_cache_bytes.unwrap_or(percent(4)),
+            bucket_cache_bytes: self.bucket.cache_bytes.unwrap_or(percent(12)),
+            clients: Limits {
+                // A broker group queues at most this much.
+                request_bytes: percent(8).min(64 * MIB),
+                slow_request_bytes: percent(4),
+                long_poll_bytes: percent(6),
+                response_bytes: percent(20),
+                codec_bytes: percent(6),
+                connections_per_address_max: self.broker.max_connections_per_ip as usize,
+                connections_per_user_max: self.broker.max_connections_per_user as usize,
+            },
+        }
+    }
+
+    pub(super) fn check_memory(&self) -> Result<(), String> {
+        let plan = self.memory_plan();
+        let (limit_bytes, total_bytes) = (plan.limit_bytes, plan.total_bytes());
+        if limit_bytes < LIMIT_BYTES_MIN {
+            return Err(format!("memory.limit_bytes = {limit_bytes}: expected at least {LIMIT_BYTES_MIN} (256 MiB)"));
+        }
+        if total_bytes > limit_bytes {
+            return Err(format!(
+                "memory.limit_bytes = {limit_bytes}: the caches and pools need {total_bytes}. Raise it, or lower the sizes \
+                 in [memory] and bucket.cache_bytes"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Reads the memory of the machine and the limits of this process's cgroups, of either version, below `root`.
+fn default_limit_bytes(root: &Path) -> usize {
+    let read = |path: &Path| fs::read_to_string(root.join(path)).unwrap_or_default();
+    let (memory, cgroups) = (read("proc/meminfo".as_ref()), read("proc/self/cgroup".as_ref()));
+    let kib = memory
+        .lines()
+        .find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse::<usize>().ok());
+    let machine_bytes = kib.unwrap_or(0) << 10;
+    let mut limits = Vec::new();
+    for (controllers, cgroup) in cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/")) {
+        let (mount, files): (_, &[_]) = match controllers {
+            "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
+            "memory" => ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"]),
+            _ => continue,
+        };
+        // The limit of a parent applies too.
+        for dir in Path::new(cgroup).ancestors().map(|cgroup| Path::new(mount).join(cgroup)) {
+            limits.extend(files.iter().filter_map(|file| read(&dir.join(file)).trim().parse::<usize>().ok()));
+        }
+    }
+    let cgroup_bytes = limits.into_iter().min().filter(|bytes| *bytes < machine_bytes);
+    cgroup_bytes.map_or(machine_bytes / 4, |bytes| bytes / 4 * 3).max(LIMIT_BYTES_MIN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::load::parse;
+    use crate::config::tests::GOOD;
+
+    #[test]
+    fn default_follows_the_cgroup_or_the_machine() {
+        for (cgroup, file, limit, expected_mib) in [
+            ("0::/", "memory.max", "max", 2_048),
+            ("0::/", "memory.max", "1073741824", 768),
+            ("0::/system.slice/duolog.service", "system.slice/memory.high", "1073741824", 768),
+            ("0::/", "memory.max", "1000", 256),
+            ("4:memory:/docker/1f", "memory/memory.limit_in_bytes", "1073741824", 768),
+            ("4:memory:/", "memory/memory.limit_in_bytes", "9223372036854771712", 2_048),
+        ] {
+            let (root, file) = (tempfile::tempdir().unwrap(), format!("sys/fs/cgroup/{file}"));
+            for (name, text) in
+                [("proc/meminfo", "MemTotal:  8388608 kB"), ("proc/self/cgroup", cgroup), (&file, limit)]
+            {
+                let path = root.path().join(name);
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, format!("{text}\n")).unwrap();
+            }
+            assert_eq!(default_limit_bytes(root.path()), expected_mib * MIB, "{cgroup} {file} {limit}");
+        }
+    }
+
+    #[test]
+    fn sizes_must_fit_the_limit() {
+        let check = |keys: &str| parse(&format!("{GOOD}[memory]\n{keys}"), &[]).map(drop);
+        assert_eq!(check("limit_bytes = 268435456"), Ok(()));
+        assert!(check("limit_bytes = 268435455").unwrap_err().contains("expected at least"));
+        assert!(check("limit_bytes = 268435456\nlog_tail_bytes = 100000000").unwrap_err().contains("Raise it"));
+    }
+}
