@@ -29,6 +29,9 @@ use crate::replica::{Replica, disk_read, outcome_unknown};
 
 /// Maximum records per round.
 const ROUND_RECORDS_MAX: usize = 256;
+/// How many more may overtake a backlog, and how many timers a round reads to find them.
+const TURNS_MAX: usize = 64;
+const TURN_ROWS: usize = 4_096;
 /// Approximate byte limit per round.
 const ROUND_BYTES_MAX: usize = 8 << 20;
 /// A check has at most this much of a key. A round counts compressed bytes, so whole keys could take gigabytes.
@@ -53,7 +56,7 @@ pub(crate) async fn check(service: DeferredService, term: Arc<LeaderTerm>) {
     loop {
         term.timers.in_doubt.wait_for_timer().await;
         match Box::pin(run_round(&service, &term)).await {
-            Ok(ROUND_RECORDS_MAX) => {}
+            Ok(ROUND_RECORDS_MAX..) => {}
             Ok(_) => sleep(PAUSE).await,
             Err(error) => {
                 tracing::debug!(broker_group = %term.replica.id(), %error, "failed to check prepared records");
@@ -94,7 +97,11 @@ fn find_due(service: &DeferredService, term: &LeaderTerm, now: TimestampMs) -> I
     };
     let may_park = service.replicas.expiry_time().is_some();
     let (mut due, mut bytes) = (Vec::new(), 0);
-    for reader::Timer { time, partition, address } in term.timers.in_doubt.scan(read)? {
+    let oldest = term.timers.in_doubt.scan(read)?;
+    let read = |from| reader::timers_from(&*tables, TimerKind::InDoubt, from, TURN_ROWS);
+    let turns = term.timers.in_doubt.take_turns(oldest.get(ROUND_RECORDS_MAX - 1), now, TURNS_MAX, read)?;
+    // They come first, because the oldest may reach the byte limit.
+    for reader::Timer { time, partition, address } in turns.into_iter().chain(oldest) {
         if time > now || bytes > ROUND_BYTES_MAX {
             break;
         }

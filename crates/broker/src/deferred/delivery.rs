@@ -25,8 +25,11 @@ use crate::message::DeferredHandle;
 use crate::replica::term::LeaderTerm;
 use crate::replica::{Replica, Sequenced};
 
-/// Maximum submitted references that are not yet applied.
+/// How many of the oldest messages are submitted before they are applied.
 const SUBMITTED_MAX: usize = 1_024;
+/// How many more may overtake a backlog, and how many timers a scan reads to find them.
+const TURNS_MAX: usize = 256;
+const TURN_ROWS: usize = 8_192;
 /// Initial number of timers to read; grows if all are due.
 const PAGE: usize = 16;
 /// Minimum pause after a scan that submitted messages, so that those due meanwhile share one entry.
@@ -110,15 +113,18 @@ impl Task {
         // The timers of submitted messages come first.
         let read = |from| due(&*tables, from, now, self.submitted.len() + PAGE);
         let timers = self.term.timers.deliveries.scan(read)?;
-        for timer in timers {
+        let read = |from| reader::timers_from(&*tables, TimerKind::Delivery, from, TURN_ROWS);
+        let count = TURNS_MAX.saturating_sub(self.submitted.len().saturating_sub(SUBMITTED_MAX));
+        let turns = self.term.timers.deliveries.take_turns(timers.get(SUBMITTED_MAX - 1), now, count, read)?;
+        for timer in timers.into_iter().chain(turns) {
             if timer.time > now {
                 return Ok(timer.time);
             }
-            // At the limit, the next completion triggers another scan.
-            if self.submitted.len() < SUBMITTED_MAX && !self.submitted.contains(&timer.address) {
+            if !self.submitted.contains(&timer.address) {
                 self.submit(&timer)?;
             }
         }
+        // After a full page, the next completion triggers another scan.
         Ok(TimestampMs(i64::MAX))
     }
 
@@ -160,9 +166,9 @@ fn due(
     mut page: usize,
 ) -> Result<Vec<Timer>, StateError> {
     loop {
-        let timers = reader::timers_from(tables, TimerKind::Delivery, from, page.min(SUBMITTED_MAX + 1))?;
+        let timers = reader::timers_from(tables, TimerKind::Delivery, from, page.min(SUBMITTED_MAX))?;
         let is_enough =
-            page > SUBMITTED_MAX || timers.len() < page || timers.last().is_some_and(|last| last.time > now);
+            page >= SUBMITTED_MAX || timers.len() < page || timers.last().is_some_and(|last| last.time > now);
         if is_enough {
             return Ok(timers);
         }

@@ -18,7 +18,7 @@ use duolog_record::Record;
 use duolog_state::command::{CheckBack, Command, DeferredCommand};
 use duolog_state::keys::TimerKind;
 use duolog_state::rows::{DeferredRow, DeferredState};
-use duolog_state::{Response, reader};
+use duolog_state::{Response, TableReader, reader};
 use duolog_types::{BrokerGroupId, TimestampMs};
 use futures_util::future::{OptionFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -48,6 +48,8 @@ const UNREADABLE_BACKOFF_MAX: Duration = Duration::from_secs(14 * 3_600);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum messages per scan of a broker group.
 const SCAN_MESSAGES_MAX: usize = 128;
+/// Timers that a scan reads behind a backlog, to find those of other topics.
+const TURN_ROWS: usize = 32_768;
 /// Approximate byte limit per scan.
 const SCAN_BYTES_MAX: usize = 8 << 20;
 
@@ -139,7 +141,7 @@ async fn wait_in_group(replica: Arc<Replica>) {
 async fn of_group(service: &DeferredService, term: &LeaderTerm) -> ItemResult<Vec<TransactionCheck>> {
     let Some(now) = term.replica.clock().confirmed() else { return Ok(Vec::new()) };
     let (overdue, mut due): (Vec<Due>, Vec<Due>) =
-        due(term, now)?.into_iter().partition(|due| due.checks >= CHECKS_MAX);
+        disk_read::cold(|| due(term, now)).await?.into_iter().partition(|due| due.checks >= CHECKS_MAX);
     join_all(overdue.iter().map(|due| give_up(service, due))).await;
     let claim = |due: &Due| check(due.handle, due.checks, now, CLAIM_TIME);
     let claims: Vec<CheckBack> = due.iter().map(claim).collect();
@@ -171,26 +173,36 @@ pub(super) fn is_too_old(record: &Record, now: TimestampMs) -> bool {
     now > store_time(record) + AGE_MAX
 }
 
-/// Due half messages, oldest first, up to the limits of one scan.
+/// Due half messages, up to the limits of one scan: the oldest, and as many that overtake a backlog.
 fn due(term: &LeaderTerm, now: TimestampMs) -> ItemResult<Vec<Due>> {
     let tables = term.replica.tables();
     let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, SCAN_MESSAGES_MAX);
     let timers = term.timers.check_backs.scan(read)?;
-    let mut due = Vec::new();
-    let mut bytes = 0;
-    for timer in timers.into_iter().take_while(|timer| timer.time <= now) {
-        let row = reader::deferred(&*tables, timer.partition, timer.address)?;
+    let (mut due, count) = with_rows(&*tables, &timers, now)?;
+    let last = timers[..count].last().filter(|_| count < timers.len() || count == SCAN_MESSAGES_MAX);
+    let last = last.filter(|_| timers.get(count).is_none_or(|next| next.time <= now));
+    let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, TURN_ROWS);
+    due.extend(with_rows(&*tables, &term.timers.check_backs.take_turns(last, now, count, read)?, now)?.0);
+    Ok(due)
+}
+
+/// The open half messages of the first timers, up to the byte limit. Also returns the number of these timers.
+fn with_rows(tables: &dyn TableReader, timers: &[reader::Timer], now: TimestampMs) -> ItemResult<(Vec<Due>, usize)> {
+    let (mut due, mut bytes, mut count) = (Vec::new(), 0, 0);
+    for timer in timers.iter().take_while(|timer| timer.time <= now) {
+        count += 1;
+        let row = reader::deferred(tables, timer.partition, timer.address)?;
         let Some(row) = row else { continue };
         let DeferredState::Half { checks, .. } = row.state else { continue };
         bytes += row.size_bytes as usize;
         if bytes > SCAN_BYTES_MAX && !due.is_empty() {
-            break;
+            return Ok((due, count - 1));
         }
         let (partition, address) = (timer.partition, timer.address);
         let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
         due.push(Due { handle, row, checks });
     }
-    Ok(due)
+    Ok((due, count))
 }
 
 async fn give_up(service: &DeferredService, due: &Due) {

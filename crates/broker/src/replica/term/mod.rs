@@ -15,6 +15,7 @@ pub(crate) mod queues;
 pub(crate) mod tiering;
 pub(crate) mod timers;
 pub(crate) mod transactions;
+mod turns;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -13,6 +13,8 @@ use duolog_types::TimestampMs;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::turns::{Position, Turns};
+
 /// Notifies the leader's tasks of stored deferred messages.
 pub(crate) struct Timers {
     pub(crate) deliveries: LowTime,
@@ -85,6 +87,7 @@ pub(crate) struct LowTime {
     known: Mutex<(TimestampMs, Address)>,
     /// Notified by the first timer that is stored after a scan began.
     first_stored: Notify,
+    turns: Mutex<Turns>,
 }
 
 impl Default for LowTime {
@@ -93,6 +96,7 @@ impl Default for LowTime {
             lowest: AtomicI64::new(i64::MIN),
             known: Mutex::new((TimestampMs(i64::MIN), Address::FIRST)),
             first_stored: Notify::new(),
+            turns: Mutex::default(),
         }
     }
 }
@@ -124,11 +128,29 @@ impl LowTime {
         read: impl FnOnce((TimestampMs, Address)) -> Result<Vec<Timer>, StateError>,
     ) -> Result<Vec<Timer>, StateError> {
         let mut known = self.known.lock();
-        *known = (*known).min((TimestampMs(self.lowest.swap(i64::MAX, Ordering::SeqCst)), Address::FIRST));
+        let stored = (TimestampMs(self.lowest.swap(i64::MAX, Ordering::SeqCst)), Address::FIRST);
+        self.turns.lock().rewind_to(stored);
+        *known = stored.min(*known);
         let timers = read(*known)?;
         let end = (TimestampMs(i64::MAX), Address::FIRST);
         *known = timers.first().map_or(end, |timer| (timer.time, timer.address));
         Ok(timers)
+    }
+
+    /// Due timers of all topics in turn, at most `count`, to serve after the result of a scan. `last` is the last timer of a full page.
+    pub(crate) fn take_turns(
+        &self,
+        last: Option<&Timer>,
+        now: TimestampMs,
+        count: usize,
+        read: impl FnOnce(Position) -> Result<Vec<Timer>, StateError>,
+    ) -> Result<Vec<Timer>, StateError> {
+        let mut turns = self.turns.lock();
+        let Some(last) = last.filter(|last| last.time <= now) else {
+            *turns = Turns::default();
+            return Ok(Vec::new());
+        };
+        turns.take(last, now, count, read)
     }
 }
 

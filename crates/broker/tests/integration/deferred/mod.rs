@@ -5,6 +5,7 @@ mod check_times;
 mod kafka_producers;
 pub mod node;
 mod search;
+mod turns;
 
 use std::time::{Duration, Instant};
 
