@@ -62,6 +62,7 @@
 //! | `GET /topics/{topic}/partitions/{partition}/records/{offset}/trace` | | [`Trace`] |
 //! | `POST /topics/{topic}/partitions/{partition}/records/{offset}/resend` | [`Resend`] | [`Resent`] |
 //! | `POST /topics/{topic}/partitions/{partition}/records/{offset}/deliver` | [`Deliver`] | [`Delivered`] |
+//! | `GET /clients` | ?[`ClientQuery`] | [`ClientList`], after one second |
 //! | `GET /producers` | | [`ProducerList`] |
 //! | `GET /groups` | | [`GroupList`] |
 //! | `GET /groups/{group}` | ?[`Page`] | [`GroupDetails`] |
@@ -100,6 +101,7 @@ mod security;
 mod topics;
 mod transactions;
 mod upgrade;
+mod usage;
 
 pub use backups::*;
 pub use balancer::*;
@@ -116,3 +118,4 @@ pub use security::*;
 pub use topics::*;
 pub use transactions::*;
 pub use upgrade::*;
+pub use usage::*;

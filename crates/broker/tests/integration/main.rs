@@ -26,3 +26,4 @@ mod topic_defaults;
 mod topic_restore;
 mod topics;
 mod transactions;
+mod usage;

@@ -5,6 +5,7 @@ mod alter;
 mod balancer;
 mod can_stop;
 mod clean;
+mod clients;
 pub(crate) mod debug;
 mod drain;
 mod expiry;
@@ -34,6 +35,8 @@ pub enum ClusterCommand {
     Status(status::StatusCommand),
     /// Checks cluster health. Exit code 0: healthy, 1: degraded, 2: unavailable.
     Health(health::HealthCommand),
+    /// Lists the heaviest clients, and the memory pools of each node.
+    Clients(clients::ClientsCommand),
     /// Lists the connected RocketMQ producers.
     Producers(producers::ProducersCommand),
     /// Checks whether a node can stop now without an outage. Exit code 0: yes, 1: no.
@@ -69,6 +72,7 @@ impl ClusterCommand {
         match self {
             Self::Status(command) => run::block_on(status::run(command))?,
             Self::Health(command) => return run::block_on(health::run(command)),
+            Self::Clients(command) => run::block_on(clients::run(command))?,
             Self::Producers(command) => run::block_on(producers::run(command))?,
             Self::CanStop(command) => return run::block_on(can_stop::run(command)),
             Self::AddNode(command) => run::block_on(add_node::run(command))?,

@@ -14,6 +14,7 @@ mod recovery;
 mod session;
 mod transactions;
 mod upgrade;
+mod usage;
 mod users;
 
 use axum::http::header;
@@ -33,6 +34,7 @@ pub(super) fn add(routes: &mut Routes) {
     diagnostics::add(routes);
     durability::add(routes);
     expiry::add(routes);
+    usage::add(routes);
     data::add(routes);
     transactions::add(routes);
     users::add(routes);

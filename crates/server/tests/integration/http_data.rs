@@ -308,6 +308,7 @@ fn user_reaches_only_what_acls_allow() {
         ("POST /topics/orders/records/raw", "x"),
         ("POST /topics/orders/partitions/0/records/0/resend", "{}"),
         ("POST /topics/orders/partitions/0/records/0/deliver", r#"{"group":"g"}"#),
+        ("GET /clients", ""),
         ("GET /producers", ""),
         ("DELETE /topics/orders", ""),
         ("GET /groups/g", ""),

@@ -9,6 +9,7 @@ pub mod scan;
 pub mod stop_check;
 pub mod survey;
 pub mod transactions;
+pub mod usage;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,6 +67,7 @@ pub(super) fn register_calls(broker: &Broker) {
     calls.register::<transactions::ListTransactions>(&admin);
     calls.register::<transactions::Describe>(&admin);
     calls.register::<transactions::Abort>(&admin);
+    calls.register::<usage::MeasureUsage>(&admin);
 }
 
 /// Waits briefly until this node serves a partition that may be new.

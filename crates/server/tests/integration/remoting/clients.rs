@@ -57,3 +57,19 @@ fn clients_of_other_nodes_are_listed_once_and_get_a_resent_message() {
     assert_eq!(commands.json(&resend("g")), json!({ "client_id": "c", "failure": null }));
     listening.join().unwrap();
 }
+
+#[test]
+fn the_connections_of_a_client_are_one_row_of_the_heaviest_clients() {
+    let cluster = start(1);
+    let commands = Commands::of(&cluster);
+    let mut connections = [0, 0].map(|node| broker(&cluster, node));
+    for connection in &mut connections {
+        let body = json!({ "clientID": "c", "producerDataSet": [{ "groupName": "shop" }] }).to_string().into();
+        assert_eq!(connection.call(Frame { body, ..Frame::new(34, &[]) }).code, SUCCESS);
+    }
+    let list = commands.json(&["cluster", "clients", "--sort", "connections", "--limit", "1"]);
+    let row = ["user", "host", "protocol", "client_id", "connections"].map(|field| &list["clients"][0][field]);
+    assert_eq!(json!(row), json!(["ANONYMOUS", "127.0.0.1", "remoting", "c", 2]), "{list}");
+    assert_eq!(list["pools"][0]["name"], "requests");
+    assert!(commands.fails(&["cluster", "clients", "--limit", "1001"]).contains("at most 1000"));
+}
