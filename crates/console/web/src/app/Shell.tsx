@@ -5,6 +5,7 @@ import { api, call, isConnected, needsLogin } from "../api/client";
 import { type Live, useLive } from "../api/live";
 import type { Cluster, Identity } from "../api/schema";
 import { BackupsPage } from "../backups/BackupsPage";
+import { ClientsPage } from "../clients/ClientsPage";
 import { DurabilityPage } from "../durability/DurabilityPage";
 import { GroupPage } from "../groups/GroupPage";
 import { GroupsPage } from "../groups/GroupsPage";
@@ -29,6 +30,7 @@ const SECTIONS = [
   ["producers", "Producers"],
   ["groups", "Consumer groups"],
   ["transactions", "Transactions"],
+  ["clients", "Clients"],
   ["backups", "Backups"],
   ["security", "Security"],
 ] as const;
@@ -53,6 +55,8 @@ function page([section, name, tab]: string[], identity: Identity, cluster: Live<
       return name === undefined ? <GroupsPage /> : <GroupPage key={name} id={name} tab={tab} />;
     case "transactions":
       return <TransactionsPage />;
+    case "clients":
+      return <ClientsPage />;
     case "backups":
       return <BackupsPage />;
     case "security":

@@ -6,6 +6,7 @@ const PATHS = {
   producers: "M2.5 6h4v4h-4zM6.5 8h7M11 5.5 13.5 8 11 10.5",
   groups: "M2 8h4m0 0c2.5 0 1.5-4.5 4.5-4.5M6 8c2.5 0 1.5 4.5 4.5 4.5M10.5 2h3v3h-3zM10.5 11h3v3h-3z",
   transactions: "M2.5 5h11M11 2.5 13.5 5 11 7.5M13.5 11h-11M5 8.5 2.5 11 5 13.5",
+  clients: "M2.5 3h11v7.5h-11zM8 10.5v3M5.5 13.5h5",
   backups: "M2 3h12v3H2zM3 6v7h10V6M6.5 8.8h3",
   security: "M3.5 7h9v6.5h-9zM5.5 7V4.8a2.5 2.5 0 0 1 5 0V7M8 9.7v1.2",
   check: "M3.5 8.5 6.5 11.5 12.5 4.5",
