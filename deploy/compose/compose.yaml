@@ -16,6 +16,8 @@ x-node: &node
   depends_on:
     certificates: { condition: service_completed_successfully }
   restart: unless-stopped
+  # A node sizes its caches and pools for three quarters of it. The page cache also counts towards it.
+  mem_limit: ${NODE_MEMORY:-2g}
   # On SIGTERM, a node transfers leadership, waits for at most broker.shutdown_wait_max_ms, and flushes.
   stop_grace_period: 120s
 

@@ -9,6 +9,8 @@ services:
     pull_policy: never
     # Without it, podman 4.3 kills the node at once.
     stop_grace_period: 30s
+    # The node sizes its caches and pools for 512 MiB. The page cache also counts towards this limit.
+    mem_limit: 1g
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]

@@ -343,11 +343,43 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologFsyncSlow", job="duolog", instance="a"}', value: 1 }
 
+  - name: DuologMemoryPoolExhausted
+    interval: 1m
+    input_series:
+      - { series: 'duolog_memory_pool_shortages_total{job="duolog", instance="a", pool="long_polls"}', values: 0x9 1+1x50 }
+      - { series: 'duolog_memory_pool_shortages_total{job="duolog", instance="a", pool="codecs"}', values: 0x9 5x50 }
+      - { series: 'duolog_memory_pool_waiting{job="duolog", instance="b", pool="responses"}', values: 0x9 5x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 19m
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="DuologMemoryPoolExhausted", job="duolog", instance="a", pool="long_polls"}', value: 1 }
+          - { labels: '{alertname="DuologMemoryPoolExhausted", job="duolog", instance="b", pool="responses"}', value: 1 }
+
+  - name: DuologMemoryAboveLimit
+    interval: 1m
+    input_series:
+      - { series: 'process_resident_memory_bytes{job="duolog", instance="a"}', values: 400x9 600x50 }
+      - { series: 'duolog_memory_limit_bytes{job="duolog", instance="a"}', values: 512x60 }
+      - { series: 'process_resident_memory_bytes{job="duolog", instance="b"}', values: 600x60 }
+      - { series: 'duolog_memory_limit_bytes{job="duolog", instance="b"}', values: 1024x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 14m
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="DuologMemoryAboveLimit", job="duolog", instance="a"}', value: 1 }
+
   - name: DuologConnectionsRefused
     interval: 1m
     input_series:
       - { series: 'duolog_kafka_connections_refused_total{job="duolog", instance="a"}', values: 0x9 5x50 }
       - { series: 'duolog_rocketmq_connections_refused_total{job="duolog", instance="b"}', values: 0x9 5x50 }
+      - { series: 'duolog_remoting_connections_refused_total{job="duolog", instance="c"}', values: 0x9 5x50 }
+      - { series: 'duolog_connections_over_limit_total{job="duolog", instance="d"}', values: 0x9 5x50 }
     promql_expr_test:
       - expr: *firing
         eval_time: 9m
@@ -356,6 +388,8 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologConnectionsRefused", job="duolog", instance="a"}', value: 1 }
           - { labels: '{alertname="DuologConnectionsRefused", job="duolog", instance="b"}', value: 1 }
+          - { labels: '{alertname="DuologConnectionsRefused", job="duolog", instance="c"}', value: 1 }
+          - { labels: '{alertname="DuologConnectionsRefused", job="duolog", instance="d"}', value: 1 }
 
   - name: DuologCertificateExpiring
     interval: 1m

@@ -319,10 +319,28 @@ groups:
           summary: "The p99 of fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
           runbook_url: docs/operations/runbook.md#when-latency-is-high
 
+      - alert: DuologMemoryPoolExhausted
+        expr: increase(duolog_memory_pool_shortages_total[2m]) > 0 or duolog_memory_pool_waiting > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Clients of {{ $labels.instance }} lack memory in the pool {{ $labels.pool }}."
+          runbook_url: docs/operations/runbook.md#when-memory-is-short
+
+      - alert: DuologMemoryAboveLimit
+        expr: process_resident_memory_bytes > duolog_memory_limit_bytes
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanize1024 }}B, which is above its memory limit."
+          runbook_url: docs/operations/runbook.md#when-memory-is-short
+
       - alert: DuologConnectionsRefused
         expr: |-
           increase(duolog_kafka_connections_refused_total[5m]) > 0
             or increase(duolog_rocketmq_connections_refused_total[5m]) > 0
+            or increase(duolog_remoting_connections_refused_total[5m]) > 0
+            or increase(duolog_connections_over_limit_total[5m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has reached a connection limit."

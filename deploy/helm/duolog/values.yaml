@@ -132,11 +132,14 @@ grafanaDashboard:
   labels:
     grafana_dashboard: "1"
 
-# The page cache counts towards a memory limit, so a low limit slows consumers that are behind.
+# A node sizes its caches and pools for three quarters of the memory limit: see docs/operations/memory.md.
+# The page cache counts towards the limit, so a low limit slows consumers that are behind. Change the request with it.
 resources:
   requests:
     cpu: 500m
-    memory: 1Gi
+    memory: 2Gi
+  limits:
+    memory: 2Gi
 
 # required: no two pods share a machine. preferred: they may, and one failure may then stop the cluster.
 antiAffinity: required
