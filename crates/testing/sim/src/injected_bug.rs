@@ -116,6 +116,8 @@ pub enum InjectedBug {
     LostChecks,
     /// A decided id is forgotten at once, so a late prepare publishes its record again.
     ForgottenIds,
+    /// The well-behaved client has the owner of its neighbours, as if a node had no shares per owner.
+    SharedOwner,
 }
 
 impl InjectedBug {
@@ -131,7 +133,7 @@ impl InjectedBug {
             | Self::EndlessCancellation
             | Self::RestlessBalancer => Some(Theme::Scale),
             Self::UnfencedRebuild | Self::WorstSurvivor => Some(Theme::LostQuorum),
-            Self::UnconfirmedAck => Some(Theme::Modes),
+            Self::UnconfirmedAck | Self::SharedOwner => Some(Theme::Modes),
             _ => None,
         }
     }

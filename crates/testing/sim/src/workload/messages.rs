@@ -49,7 +49,7 @@ pub async fn run(clients: Clients) {
         nodes: nodes.iter().map(|node| address(node.id)).collect(),
         is_present: Box::new(move |node| nodes[node].is_present()),
         topics: cluster.message_topics.to_vec(),
-        remoting_groups: broker_groups(cluster, &remoting.name),
+        remoting_groups: broker_groups(cluster, &remoting.name).expect("the topic was created"),
         producers_divisor: 2,
         slowdown: clients.profile.divisor(),
         invisible: INVISIBLE,
@@ -67,11 +67,11 @@ pub async fn run(clients: Clients) {
     clients.messages.borrow().iter().for_each(MessageClients::end_load);
 }
 
-/// The broker group of each partition.
-fn broker_groups(cluster: &SimCluster, topic: &str) -> Vec<u16> {
+/// The broker group of each partition; `None` if no running node knows the topic.
+pub(super) fn broker_groups(cluster: &SimCluster, topic: &str) -> Option<Vec<u16>> {
     let name = TopicRef::Name(topic.to_owned());
     let view = cluster.nodes.iter().find_map(|node| node.inspect(|broker| broker.metadata().topic(&name).ok())?);
-    view.expect("the topic was created").partitions.iter().map(|partition| partition.broker_group.0 as u16).collect()
+    Some(view?.partitions.iter().map(|partition| partition.broker_group.0 as u16).collect())
 }
 
 impl Clients {

@@ -15,6 +15,7 @@ mod extra;
 mod groups;
 mod lite;
 mod messages;
+pub mod neighbours;
 mod records;
 mod shares;
 mod topics;

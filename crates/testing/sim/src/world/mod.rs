@@ -2,6 +2,7 @@
 
 mod faults;
 mod last_copy;
+mod neighbours;
 mod objects;
 mod placement;
 mod restore;
@@ -102,6 +103,8 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         links.set_latency_between(node, CLIENT_HOST, Some(random.ms(CLIENT_LATENCY_MS)));
         links.set_window_bytes_between(node, CLIENT_HOST, CLIENT_WINDOW_BYTES);
     }
+    let neighbours = neighbours::choose(plan);
+    let limits = if neighbours.is_some() { workload::neighbours::limits() } else { limits };
     let setup = Setup { broker_groups: theme.broker_groups(), has_racks, auto_join, bucket, limits, profile, bug };
     let nodes: Vec<Arc<SimNode>> = (0..theme.nodes_max())
         .map(|id| SimNode::new(id, home, random.fork(), links.clone(), store.clone(), setup))
@@ -143,7 +146,7 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     };
     (0..NODES).for_each(|node| world.start_process(node));
     let mut errors: Vec<String> =
-        world.live(plan.seed, plan.load).err().map(|error| error.to_string()).into_iter().collect();
+        world.live(plan.seed, plan.load, neighbours).err().map(|error| error.to_string()).into_iter().collect();
     let is_complete = errors.is_empty();
     world.fault_log.borrow_mut().extend(world.describe_cluster());
     if is_complete && cluster.has_bucket() {
@@ -209,7 +212,7 @@ pub struct World {
 }
 
 impl World {
-    fn live(&mut self, seed: u64, load: Duration) -> duolog_simulator::Result {
+    fn live(&mut self, seed: u64, load: Duration, neighbours: Option<Random>) -> duolog_simulator::Result {
         let is_created = Rc::new(Cell::new(false));
         let created = is_created.clone();
         let cluster = self.clients.cluster.clone();
@@ -226,6 +229,7 @@ impl World {
         self.load.0 = self.now_ms();
         let (clients, random) = (self.clients.clone(), self.random.fork());
         self.sim.client(workload::run(clients, random));
+        let neighbours = neighbours.map(|random| self.start_neighbours(random));
         self.for_time(CALM)?;
         self.plan_changes();
         let upgrade = self.plan_upgrade(seed, load);
@@ -243,6 +247,9 @@ impl World {
         self.finish_drain()?;
         self.finish_changes()?;
         self.finish_upgrade(&upgrade)?;
+        if let Some(stop) = &neighbours {
+            self.finish_neighbours(stop)?;
+        }
         self.fill_one_disk()?;
         self.load.1 = self.now_ms();
         self.clients.phase.set(Phase::Drain);
