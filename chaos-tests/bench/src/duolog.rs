@@ -75,7 +75,7 @@ impl Duolog {
             if let Some(keys) = &self.setup.config {
                 config.merge(keys.clone());
             }
-            config.write(&node)?;
+            self.write_config(config, &node)?;
             self.start_node(&mut node)?;
             self.nodes.lock().push(node);
         }
@@ -98,7 +98,7 @@ impl Duolog {
         let (members, ports) = (Vec::from_iter(self.ports()), Ports::default_of(self.port_ids.end));
         ports.check_free()?;
         let mut node = Node::create(&self.binary, &self.dir, members.len() as u64, ports)?;
-        Config::joining("local", &node, ports, &members).write(&node)?;
+        self.write_config(Config::joining("local", &node, ports, &members), &node)?;
         self.start_node(&mut node)?;
         self.nodes.lock().push(node);
         self.wait_ready()
@@ -229,6 +229,19 @@ impl Duolog {
     pub fn packed_bytes_per_node(&self) -> Result<f64> {
         let bytes = self.metrics()?.mean_of_nodes("duolog_broker_group_cleaner_repacked_bytes_total");
         bytes.context("the metrics have no repacked bytes")
+    }
+
+    /// Omits the memory limit for a binary that does not know the key.
+    fn write_config(&self, mut config: Config, node: &Node) -> Result<()> {
+        config.write(node)?;
+        let check = client_command(&self.binary).args(["config", "check"]).arg(node.config()).output();
+        let check = check.with_context(|| format!("cannot run {}", self.binary.display()))?;
+        let errors = String::from_utf8_lossy(&check.stderr);
+        if errors.lines().any(|line| line.contains("unknown") && line.contains("limit_bytes")) {
+            config.merge(serde_json::json!({ "memory": { "limit_bytes": null } }));
+            config.write(node)?;
+        }
+        Ok(())
     }
 
     fn start_node(&self, node: &mut Node) -> Result<()> {

@@ -20,7 +20,7 @@ import (
 )
 
 var (
-	consumerCount = flag.Int("consumers", 16, "the members of a share group")
+	consumerCount = flag.Int("consumers", 16, "the number of consumers")
 	pollRecords   = flag.Int("poll", 500, "the records that a share consumer asks for; the default is that of Java and franz-go")
 	releaseStep   = flag.Int64("release", 0, "share consumers release one in so many records once; 0 releases none")
 )

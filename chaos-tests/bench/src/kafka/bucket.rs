@@ -32,6 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Conditions alternate this often, so that each gets the same share of the machine's noise.
 const SLICE: Duration = Duration::from_secs(1);
 const MIB: f64 = (1 << 20) as f64;
+const CACHE_MIB: u32 = 192;
 const SMALL_CACHE_MIB: u32 = 64;
 /// In `bucket-slow-partitions`, the producers and the retention check are this much faster than in real time.
 const TIME_FACTOR: u32 = 60;
@@ -101,7 +102,9 @@ fn measure(case: Case, script: &Script, store: &Side, lab: &Lab, program: &Path)
     });
     let check_interval_ms = if matches!(case, Case::SlowPartitions) { 300_000 / TIME_FACTOR } else { 1_000 };
     let mut config = json!({
-        "bucket": { "url": environment["BUCKET_URL"], "options": options },
+        "bucket": { "url": environment["BUCKET_URL"], "options": options, "cache_bytes": CACHE_MIB << 20 },
+        // The limit makes room for that cache. The log tail and the write buffers must not grow with it.
+        "memory": { "limit_bytes": 2_u64 << 30, "log_tail_bytes": 48 << 20, "write_buffer_bytes": 32 << 20 },
         "broker": { "retention_check_interval_ms": check_interval_ms },
     });
     if matches!(case, Case::Memory) {

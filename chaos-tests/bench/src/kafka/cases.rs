@@ -1,6 +1,7 @@
 //! The Kafka benchmark cases.
 
 use super::hot_path::{CALLS_1, CALLS_64, Case as HotPath, IDLE, KEYED_1000, PACED, STREAM_1K, STREAM_100B};
+use super::neighbours::{self, Case as Neighbours};
 use super::payload::Payload;
 use super::side::{KafkaFlush, Topic};
 use super::transactions::{self, TransactionLoad};
@@ -19,6 +20,8 @@ pub const END_TO_END_RECORDS: u32 = 4_000;
 pub enum Case {
     /// From `load.go`, which creates its own topic.
     HotPath(HotPath),
+    /// From `load_neighbours.go`.
+    Neighbours(Neighbours),
     /// From one of Kafka's Java tools.
     Tool(ToolLoad, Payload, Topic),
     /// From `transaction_load.go`.
@@ -80,6 +83,12 @@ pub fn suites() -> Vec<Suite> {
     let secure = [("tls-scram-1k-sync-sync", Case::Tool(ToolLoad::Produce, KIB, TOPIC))];
     let async_streams = ["sync-async", "async-async"]
         .map(|mode| (mode_case(DISKS[0].0, "stream-1k", mode), Case::HotPath(HotPath::Mode(STREAM_1K, mode))));
+    let beside = [
+        ("wait-consumers", neighbours::CONSUMERS),
+        ("wait-slow-uplinks", neighbours::SLOW_UPLINKS),
+        ("wait-recompression", neighbours::RECOMPRESSION),
+    ]
+    .map(|(name, load)| (name, Case::Neighbours(Neighbours::Beside(load))));
     vec![
         hot_path(WarmPeer, &table),
         suite(Baseline, modes(DISKS[0].0).chain(async_streams)),
@@ -102,6 +111,10 @@ pub fn suites() -> Vec<Suite> {
         data_groups(24),
         hot_path(Baseline, &[("connections", HotPath::Connections)]),
         hot_path(Baseline, &[("memory", HotPath::Memory)]),
+        Suite { nodes: 1, ..suite(Baseline, [("limit-30-consumers", Case::Neighbours(Neighbours::AfterRestart))]) },
+        suite(Itself, [("limit-300-consumers", Case::Neighbours(Neighbours::WithStream))]),
+        Suite { nodes: 1, ..suite(WarmPeer, beside) },
+        suite(FreshPeer, [("wait-frozen-follower", Case::Neighbours(Neighbours::FrozenFollower))]),
         hot_path(Baseline, &[("leader-kill", HotPath::LeaderKill)]),
         hot_path(FreshPeer, &[("leader-kill-versus-kafka", HotPath::LeaderKill)]),
         hot_path(Nothing, &[("elections", HotPath::Elections)]),

@@ -7,6 +7,7 @@ mod catch_up;
 mod go;
 mod hot_path;
 pub mod nats;
+mod neighbours;
 mod payload;
 mod scale;
 mod side;
@@ -114,6 +115,7 @@ impl Bench for KafkaBench<'_> {
         match *case {
             Case::HotPath(case) => self.hot_path().measure(&case),
             Case::Tool(load, payload, topic) => self.with_topic(&topic, |topic| self.tool(load, payload, topic)),
+            Case::Neighbours(case) => neighbours::measure(&self.hot_path(), case),
             Case::CreateTopics { per_request } => self.create_topics(per_request),
             Case::Transactions(load) => {
                 self.with_topic(&cases::TRANSACTION_TOPIC, |topic| self.transactions(load, topic))
