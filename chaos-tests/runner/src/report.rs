@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use duolog_checker::check::check_back::CheckBackCounts;
 use duolog_checker::check::messages::MessageCounts;
+use duolog_checker::check::nodes::memory::PeakMemory;
 use duolog_checker::check::restored::RestoredCounts;
 use duolog_checker::check::shares::ShareCounts;
 use duolog_checker::check::transactions::TransactionCounts;
@@ -55,6 +56,7 @@ struct Summary<'a> {
     check_back: Option<CheckBackCounts>,
     bucket: Option<BucketCounts>,
     restored: &'a [RestoredCounts],
+    peak_memory: Option<PeakMemory>,
     error_lines: usize,
     notes: &'a [String],
     kept: Option<&'a Path>,
@@ -89,6 +91,7 @@ pub fn json(history: &History, findings: &Findings, remarks: &ReportNotes) -> St
         check_back: findings.check_back,
         bucket: findings.bucket,
         restored: &findings.restored,
+        peak_memory: findings.memory,
         error_lines: remarks.error_lines.len(),
         notes: &remarks.notes,
         kept: remarks.kept.as_deref(),
@@ -173,7 +176,7 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
     text
 }
 
-/// The titles and counts of the workloads that have no table.
+/// The titles and counts of the workloads that have no table, and of the memory.
 fn workloads(findings: &Findings) -> impl Iterator<Item = (&'static str, String)> {
     let shares = findings.shares.map(|ShareCounts { accepted, redelivered, dead_letters }| {
         format!("{accepted} records accepted, {redelivered} delivered again, {dead_letters} dead letters")
@@ -181,7 +184,15 @@ fn workloads(findings: &Findings) -> impl Iterator<Item = (&'static str, String)
     let check_back = findings.check_back.map(|CheckBackCounts { committed, rolled_back, checks }| {
         format!("{committed} transactions committed, {rolled_back} rolled back, {checks} checks")
     });
-    let all = [("Kafka transactions", transactions(findings)), ("Share group", shares), ("Check-back", check_back)];
+    let memory = findings.memory.map(|PeakMemory { resident_bytes, limit_bytes }| {
+        format!("at most {} MiB per node, with a limit of {} MiB", resident_bytes.div_ceil(1 << 20), limit_bytes >> 20)
+    });
+    let all = [
+        ("Kafka transactions", transactions(findings)),
+        ("Share group", shares),
+        ("Check-back", check_back),
+        ("Memory", memory),
+    ];
     all.into_iter().filter_map(|(title, counts)| Some((title, counts?)))
 }
 

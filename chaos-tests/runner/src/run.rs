@@ -12,7 +12,7 @@ use duolog_checker::history::{BucketCounts, Event, History, Run};
 use duolog_checker::recorder::{Recorder, wait_until};
 
 use crate::cluster::{Cluster, Plan};
-use crate::faults::{self, FaultContext, Kind, members, scale};
+use crate::faults::{self, FaultContext, Kind, members, neighbours, scale};
 use crate::load::Load;
 use crate::observe::{self, Leaders};
 use crate::report::ReportNotes;
@@ -142,6 +142,9 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     if settings.with_check_back {
         CheckBack::create_topics(&shared)?;
     }
+    if settings.faults.contains(&Kind::Neighbours) {
+        neighbours::prepare(&shared, &cluster)?;
+    }
 
     progress(&format!("load and faults for {} s", settings.duration.as_secs()));
     let readers = start_readers(&shared, plan.scales)?;
@@ -201,6 +204,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
             .notes
             .push(format!("node {node} did not stop within {} s of SIGTERM and was killed", STOP_LIMIT.as_secs()));
     }
+    cluster.record_memory(&shared.recorder);
     remarks.error_lines = cluster.read_logs(&shared.recorder)?;
     if let Some(backups) = backups {
         progress("restoring backups");

@@ -28,6 +28,7 @@ pub struct Node {
     pub binary: PathBuf,
     dir: PathBuf,
     process: Process,
+    peak_resident_bytes: u64,
 }
 
 enum Process {
@@ -44,7 +45,7 @@ impl Node {
     pub fn create(binary: &Path, cluster_dir: &Path, id: u64, ports: Ports) -> Result<Self> {
         let dir = node_dir(cluster_dir, id);
         create_private(&dir)?;
-        Ok(Self { id, ports, binary: binary.to_owned(), dir, process: Process::Stopped })
+        Ok(Self { id, ports, binary: binary.to_owned(), dir, process: Process::Stopped, peak_resident_bytes: 0 })
     }
 
     /// A file in the node's directory.
@@ -116,6 +117,7 @@ impl Node {
 
     /// The status of a process that has exited while its owner did not wait for that.
     pub fn poll_exit(&mut self) -> Option<ExitStatus> {
+        self.sample_memory();
         if let Process::Started { child, .. } = &mut self.process {
             self.process = Process::Exited(child.try_wait().expect("only this node reaps its child")?);
         }
@@ -154,7 +156,23 @@ impl Node {
         self.signal(Signal::CONT);
     }
 
+    /// The highest resident memory of the processes that have run since the last call; 0 if none has.
+    pub fn take_peak_resident_bytes(&mut self) -> u64 {
+        self.sample_memory();
+        std::mem::take(&mut self.peak_resident_bytes)
+    }
+
+    /// The kernel drops the figure when a process exits. So it is read before each signal and each check for an exit.
+    fn sample_memory(&mut self) {
+        let status =
+            self.pid().and_then(|pid| fs::read_to_string(format!("/proc/{pid}/status")).ok()).unwrap_or_default();
+        let peak_kib =
+            status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse::<u64>().ok());
+        self.peak_resident_bytes = self.peak_resident_bytes.max(peak_kib.unwrap_or(0) << 10);
+    }
+
     fn signal(&mut self, signal: Signal) {
+        self.sample_memory();
         if let Process::Started { child, is_paused } = &mut self.process {
             process::kill_process(Pid::from_child(child), signal).expect("a child exists until it is reaped");
             *is_paused = signal == Signal::STOP;

@@ -88,6 +88,8 @@ impl Plan {
         config.merge(json!({
             "broker_groups": broker_groups,
             "boot_id_path": node.path(BOOT_ID_FILE),
+            // An older build may reject the limit, so the newer one gets it from its environment.
+            "memory": null,
             "broker": {
                 "retention_check_interval_ms": EXPIRY_INTERVAL_MS,
                 "offsets_retention_check_interval_ms": EXPIRY_INTERVAL_MS,

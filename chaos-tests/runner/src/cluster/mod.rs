@@ -175,6 +175,7 @@ impl Cluster {
     /// Restarts a stopped node with a build, which its later restarts keep.
     pub fn restart_with(&mut self, node: u32, build: Build) -> Result<()> {
         self.node(node).local.binary = self.binary_of(build).to_path_buf();
+        self.node(node).collect_peak_bytes();
         self.node(node).build = build;
         self.restart(node)
     }
@@ -290,6 +291,15 @@ impl Cluster {
     pub fn stop(&mut self, limit: Duration) -> Vec<u64> {
         let guest = self.guest.iter_mut().map(|guest| &mut guest.node);
         local::stop_all(self.nodes.iter_mut().chain(guest).map(|node| &mut node.local), limit)
+    }
+
+    /// Records the peak memory of each node of the run.
+    pub fn record_memory(&mut self, recorder: &Recorder) {
+        let guest = self.guest.iter_mut().map(|guest| &mut guest.node);
+        for node in self.nodes.iter_mut().chain(guest).chain(&mut self.former) {
+            let resident_bytes = node.collect_peak_bytes();
+            recorder.record(Event::PeakMemory { node: node.id, resident_bytes, limit_bytes: node::MEMORY_LIMIT_BYTES });
+        }
     }
 
     /// Returns the ERROR lines of the nodes' logs as (node, line). Records panics as violations.

@@ -19,6 +19,8 @@ const CONTROL_FILE: &str = "control";
 /// The preloaded library's copy of the durable data.
 const SHADOW_DIR: &str = "shadow";
 
+/// The `memory.limit_bytes` of the newer build.
+pub(super) const MEMORY_LIMIT_BYTES: u64 = 512 << 20;
 /// The simulated free space of a disk that is not full.
 const AMPLE_FREE_BYTES: u64 = 100 << 30;
 const HEALTH_LIMIT: Duration = Duration::from_millis(400);
@@ -40,12 +42,21 @@ pub struct Node {
     /// Its ports are those of the runner's clients: without TLS and without relays.
     pub local: local::Node,
     pub(super) control: Control,
+    peak_resident_bytes: u64,
 }
 
 impl Node {
     pub(super) fn new(local: local::Node, build: Build) -> Result<Node> {
         let control = Control::create(&local.path(CONTROL_FILE))?;
-        let node = Node { id: local.id.try_into()?, incarnation: 0, is_gone: false, build, local, control };
+        let node = Node {
+            id: local.id.try_into()?,
+            incarnation: 0,
+            is_gone: false,
+            build,
+            local,
+            control,
+            peak_resident_bytes: 0,
+        };
         node.write(BOOT_ID_FILE, "boot-0")?;
         node.set_free_bytes(None)?;
         Ok(node)
@@ -68,6 +79,9 @@ impl Node {
             ("DUOLOG_CHAOS_SHADOW", self.local.path(SHADOW_DIR)),
         ];
         self.local.start_with(|command| {
+            if self.build == Build::Newer {
+                command.env("DUOLOG_MEMORY_LIMIT_BYTES", MEMORY_LIMIT_BYTES.to_string());
+            }
             if rehearsal_level && self.build == Build::Newer {
                 // Both builds read the same file, and a release rejects this key.
                 command.env("DUOLOG_TESTING_REHEARSAL_LEVEL", "true");
@@ -76,6 +90,15 @@ impl Node {
                 command.env("LD_PRELOAD", library).envs(variables);
             }
         })
+    }
+
+    /// Returns the highest resident memory of the newer build so far. It must be called before the build changes.
+    pub(super) fn collect_peak_bytes(&mut self) -> u64 {
+        let peak_bytes = self.local.take_peak_resident_bytes();
+        if self.build == Build::Newer {
+            self.peak_resident_bytes = self.peak_resident_bytes.max(peak_bytes);
+        }
+        self.peak_resident_bytes
     }
 
     /// Sets the simulated free disk space. `None` means plenty.

@@ -17,6 +17,7 @@ mod drain;
 mod flip;
 mod kill;
 pub mod members;
+pub mod neighbours;
 mod network;
 mod pause;
 pub mod scale;
@@ -77,6 +78,8 @@ pub enum Kind {
     Clock,
     /// Every request to the bucket fails.
     Bucket,
+    /// Slow uplinks, readers that stop, greedy fetches and HTTP tails use one node.
+    Neighbours,
 }
 
 impl Kind {
@@ -140,6 +143,7 @@ impl Kind {
             Kind::Power => kill::power(context),
             Kind::Clock => clock::jump(context),
             Kind::Bucket => bucket::outage(context),
+            Kind::Neighbours => neighbours::crowd(context),
         }
     }
 }

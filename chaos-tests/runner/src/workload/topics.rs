@@ -71,7 +71,7 @@ pub fn create_durable(shared: &Shared, name: &str, partition_count: i32, configs
     create_all(&shared.bootstrap, &[tier(topic, shared.with_bucket, LOCAL_MS)])
 }
 
-fn create_all(bootstrap: &str, new_topics: &[NewTopic]) -> Result<()> {
+pub fn create_all(bootstrap: &str, new_topics: &[NewTopic]) -> Result<()> {
     let admin: AdminClient<DefaultClientContext> = client::base(bootstrap).create()?;
     let options = AdminOptions::new().request_timeout(Some(CREATE_LIMIT)).operation_timeout(Some(CREATE_LIMIT));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -139,6 +139,8 @@ pub enum Fault {
     FlippedBit,
     /// The node cannot use the bucket.
     Bucket,
+    /// Slow, stalled and greedy clients use the node.
+    Neighbours,
 }
 
 impl Fault {
@@ -159,6 +161,7 @@ impl Fault {
             Fault::Members => "members",
             Fault::FlippedBit => "flipped_bit",
             Fault::Bucket => "bucket",
+            Fault::Neighbours => "neighbours",
         }
     }
 }
@@ -319,6 +322,12 @@ pub enum Event {
         time_ms: u64,
         node: u32,
         file: String,
+    },
+    /// The highest resident memory of all processes of a node, and its `memory.limit_bytes`.
+    PeakMemory {
+        node: u32,
+        resident_bytes: u64,
+        limit_bytes: u64,
     },
     NodePanicked {
         node: u32,

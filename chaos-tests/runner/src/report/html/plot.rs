@@ -51,7 +51,7 @@ fn color_of_line(name: &str) -> &'static str {
 fn color_of_fault(fault: Fault) -> &'static str {
     match fault {
         Fault::Kill | Fault::PowerLoss => "var(--bad)",
-        Fault::Pause | Fault::Clock => "var(--warn)",
+        Fault::Pause | Fault::Clock | Fault::Neighbours => "var(--warn)",
         Fault::CutOff | Fault::Links => "var(--accent)",
         Fault::FullDisk | Fault::SlowDisk | Fault::FailingDisk | Fault::FlippedBit | Fault::Bucket => "var(--text)",
         Fault::Stop | Fault::Transfer | Fault::Members => "var(--text-muted)",

@@ -73,6 +73,8 @@ pub struct Findings {
     pub bucket: Option<BucketCounts>,
     /// One per restored backup.
     pub restored: Vec<restored::RestoredCounts>,
+    /// That of the node with the highest peak; `None` unless the run has measured it.
+    pub memory: Option<nodes::memory::PeakMemory>,
     pub kills: u64,
     pub pauses: u64,
     /// Rounds by [`Fault::as_str`](crate::history::Fault::as_str).
@@ -126,6 +128,7 @@ pub fn check(history: &History) -> Findings {
     nodes::equal_replicas::check(&view, &mut findings);
     nodes::liveness::check(&view, &mut findings);
     nodes::full_disk::check(&view, &mut findings);
+    nodes::memory::check(&view, &mut findings);
     nodes::processes::check(&view, &mut findings);
     bucket::check(&view, &mut findings);
     restored::check(&view, &mut findings);

@@ -3,4 +3,5 @@
 pub mod equal_replicas;
 pub mod full_disk;
 pub mod liveness;
+pub mod memory;
 pub mod processes;

@@ -54,6 +54,7 @@ fn reach(fault: Fault) -> Reach {
         | Fault::SlowDisk
         | Fault::Clock
         | Fault::Bucket
+        | Fault::Neighbours
         | Fault::Members
         | Fault::FlippedBit => Reach::Not,
     }
@@ -270,6 +271,7 @@ mod tests {
             Fault::SlowDisk,
             Fault::Clock,
             Fault::Bucket,
+            Fault::Neighbours,
             Fault::Members,
             Fault::FlippedBit,
         ] {
