@@ -27,11 +27,12 @@ impl TopicConfig {
         self.integer("duolog.check.park.ms")
     }
 
-    /// The further permission that setting a config needs, because it makes the broker write to another topic.
+    /// The further permission that setting a config of a topic or a group needs, because it makes the broker write to another topic.
     #[must_use]
     pub fn action_to_set<'a>(key: &str, value: &'a str) -> Option<Action<'a>> {
         // The stored value is trimmed too.
         let topic = value.trim();
-        (key == Self::CHECK_TOPIC && !topic.is_empty()).then(|| Action::on_topic(AclOperation::Write, topic))
+        let names_topic = [Self::CHECK_TOPIC, "errors.deadletterqueue.topic.name"].contains(&key);
+        (names_topic && !topic.is_empty()).then(|| Action::on_topic(AclOperation::Write, topic))
     }
 }

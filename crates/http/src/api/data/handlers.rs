@@ -45,7 +45,9 @@ pub(in crate::api) fn add(routes: &mut Routes) {
     routes.api(Group(Delete), route!(delete_group));
     routes.api(InHandler("DESCRIBE_CONFIGS on the group"), route!(group_configs));
     routes.api(
-        InHandler("ALTER_CONFIGS on the group; also on the cluster to start broadcasting"),
+        InHandler(
+            "ALTER_CONFIGS on the group; also on the cluster to start broadcasting; WRITE on a dead-letter topic",
+        ),
         route!(alter_group_configs),
     );
     routes.api(InHandler("READ on the group and its topics; DESCRIBE for a preview"), route!(reset_offsets));

@@ -75,12 +75,12 @@ impl<'a> Alteration<'a> {
         if !self.seen.insert((resource_type, name.clone())) {
             return Err(reject(format!("resource {name} is named more than once in the request")));
         }
+        for action in configs.iter().filter_map(|&(key, value)| TopicConfig::action_to_set(key, value?)) {
+            server.authorize(context, action).map_err(failure)?;
+        }
         let (controller, edit) = (server.broker.controller(), || edit().map_err(reject));
         match resource_type {
             RESOURCE_TOPIC => {
-                for action in configs.iter().filter_map(|&(key, value)| TopicConfig::action_to_set(key, value?)) {
-                    server.authorize(context, action).map_err(failure)?;
-                }
                 self.topics.push((self.results.len(), (name.to_string(), edit()?)));
                 Ok(())
             }

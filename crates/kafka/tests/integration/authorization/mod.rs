@@ -442,3 +442,19 @@ async fn acls_of_all_of_kafkas_resource_types_are_stored() {
     }
     server.stop().await;
 }
+
+#[scenario]
+async fn naming_a_dead_letter_topic_needs_write_on_it() {
+    let (broker, server, mut client) = start(&[(Group, "g", AlterConfigs)]).await;
+    let config = alter_configs_request::AlterableConfig::default()
+        .with_name(text("errors.deadletterqueue.topic.name"))
+        .with_value(Some(text("secret")));
+    let resource = alter_configs_request::AlterConfigsResource::default().with_resource_type(32);
+    let resource = resource.with_resource_name(text("g")).with_configs(vec![config]);
+    for expected in [TOPIC_DENIED, 0] {
+        let alter = AlterConfigsRequest::default().with_resources(vec![resource.clone()]);
+        assert_eq!(client.call(2, alter).await.responses[0].error_code, expected);
+        broker.grant(USER, Topic, "secret", Write);
+    }
+    server.stop().await;
+}
