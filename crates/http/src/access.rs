@@ -92,7 +92,8 @@ pub(super) async fn guard(
         return Ok(next.run(request).await);
     }
     let connection = request.extensions().get::<Connection>().expect("the listener adds it to every request").clone();
-    if connection.principal == Some(Principal::Anonymous) && connection.is_loopback && !connection.has_tls {
+    let is_local = connection.is_loopback || node.config.is_development;
+    if connection.principal == Some(Principal::Anonymous) && is_local && !connection.has_tls {
         cross_site::check_host(request.headers(), |host| is_own_host(node, host))?;
     }
     let (principal, method) = match authenticate(node, &connection, request.headers()).await {

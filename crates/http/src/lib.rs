@@ -42,6 +42,8 @@ pub struct HttpConfig {
     pub data_dir: PathBuf,
     /// How often RocketMQ clients refresh their routes.
     pub route_refresh_interval: Duration,
+    /// Whether every address counts as loopback in the check of `Host`. A container's published port arrives at another address.
+    pub is_development: bool,
     /// Whether `/metrics` needs no login.
     pub has_public_metrics: bool,
     /// The user that a new cluster creates.

@@ -56,6 +56,7 @@ fn parse(variables: &[(String, String)]) -> Result<Loaded, String> {
         node += &format!("{listener}_port = {}\n", moved.map_or(default, |address| address.port()));
     }
     let mut loaded = super::load::parse(&format!("{CONFIG}{listen}{node}"), variables)?;
+    loaded.config.is_development = true;
     let access = if loaded.config.auth.authentication_enabled {
         "this is a development node"
     } else {
@@ -81,6 +82,7 @@ mod tests {
     #[test]
     fn a_mapped_port_is_advertised_but_not_bound() {
         let Loaded { config, warnings, .. } = with("DUOLOG_NODES_0_KAFKA_PORT", "19092").unwrap();
+        assert!(config.is_development);
         assert_eq!(config.listen.kafka.to_string(), "127.0.0.1:9092");
         assert!(warnings[0].contains("is open") && warnings[0].contains("kafka at 127.0.0.1:19092"), "{warnings:?}");
     }

@@ -61,6 +61,9 @@ pub struct NodeConfig {
     /// File whose content changes with every boot of the machine. The power-loss guard uses it to detect reboots.
     #[serde(default = "default_boot_id_path")]
     pub boot_id_path: PathBuf,
+    /// Whether `duolog start --dev` runs the node.
+    #[serde(skip)]
+    pub is_development: bool,
     pub listen: Listen,
     #[serde(default)]
     pub listeners: Vec<Listener>,

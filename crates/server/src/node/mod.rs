@@ -234,6 +234,7 @@ fn http_config(config: &NodeConfig) -> HttpConfig {
     HttpConfig {
         data_dir: config.data_dir.clone(),
         route_refresh_interval: Duration::from_millis(config.broker.route_refresh_interval_ms),
+        is_development: config.is_development,
         has_public_metrics: config.auth.public_metrics,
         init_user: config.auth.init_user.clone(),
         node_config: config.redacted().map_err(|error| error.to_string()),
