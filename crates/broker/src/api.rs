@@ -30,9 +30,9 @@ pub use crate::replica::AckLease;
 pub use crate::transaction::TransactionalProducer;
 pub use crate::transaction::admin::TransactionView;
 pub use duolog_leader::groups::{
-    ConsumerGroupDescription, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, ConsumerPhase, GroupDescription,
-    GroupError, GroupListing, GroupStatus, HeartbeatRequest, JoinReply, JoinRequest, JoinedMember, LEAVE_EPOCH,
-    LeaveRequest, LeavingMember, MemberDescription, Phase, ShareHeartbeatRequest, SyncReply, SyncRequest,
+    ConsumerGroupDescription, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, ConsumerPhase, CoordinatorConfig,
+    GroupDescription, GroupError, GroupListing, GroupStatus, HeartbeatRequest, JoinReply, JoinRequest, JoinedMember,
+    LEAVE_EPOCH, LeaveRequest, LeavingMember, MemberDescription, Phase, ShareHeartbeatRequest, SyncReply, SyncRequest,
 };
 pub use duolog_leader::pattern::Pattern;
 pub use duolog_record::consumer_group::{Assignor, ConsumerMember, Partitions};

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use duolog_resources::Limits;
+use duolog_leader::groups::CoordinatorConfig;
 use duolog_security::secrets::SecretsKey;
 use duolog_types::User;
 
@@ -62,8 +63,8 @@ pub struct Settings {
     pub bucket_cache_bytes: usize,
     /// Interval of the garbage collection in the bucket.
     pub bucket_collect_interval: Duration,
-    /// How long an empty consumer group waits for more members after the first (`group.initial.rebalance.delay.ms`).
-    pub group_initial_rebalance_delay: Duration,
+    /// The limits and timeouts of consumer groups and share groups.
+    pub groups: CoordinatorConfig,
     /// The node's configs by Kafka's names.
     pub broker_configs: Vec<BrokerConfigValue>,
     /// Whether ACLs are enforced.

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use duolog_leader::groups::CoordinatorConfig;
-
 use crate::controller::reconciler;
 use crate::delivery::pop::offset_sync;
 use crate::delivery::queue::proposer;
@@ -22,11 +20,7 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
     }
     term.spawn("reconciler", |term| reconciler::reconcile(controller.clone(), term));
 
-    let config = CoordinatorConfig {
-        initial_rebalance_delay_ms: u32::try_from(settings.group_initial_rebalance_delay.as_millis())
-            .unwrap_or(u32::MAX),
-        ..CoordinatorConfig::default()
-    };
+    let config = settings.groups.clone();
     term.spawn("group-coordinator", |term| {
         group::driver::run(term, replicas.clone(), metadata.clone(), config, share::reset::push, receivers.groups)
     });

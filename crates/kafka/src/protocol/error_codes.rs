@@ -231,7 +231,7 @@ fn group_error(error: GroupError) -> ResponseError {
         GroupError::OffsetMetadataTooLarge => ResponseError::OffsetMetadataTooLarge,
         GroupError::InvalidCommitOffsetSize => ResponseError::InvalidCommitOffsetSize,
         GroupError::MemberIdRequired => ResponseError::MemberIdRequired,
-        GroupError::GroupMaxSizeReached => ResponseError::GroupMaxSizeReached,
+        GroupError::GroupMaxSizeReached | GroupError::TooManyShareGroups => ResponseError::GroupMaxSizeReached,
         GroupError::FencedInstanceId => ResponseError::FencedInstanceId,
         GroupError::NonEmptyGroup => ResponseError::NonEmptyGroup,
         GroupError::GroupIdNotFound | GroupError::NotUpgradable | GroupError::OtherGroupType => {

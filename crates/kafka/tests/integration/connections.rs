@@ -248,7 +248,7 @@ const SMALL_BUDGET: usize = 4_000;
 fn node_with_small_budget() -> TestNode {
     TestNode::start_with(&|settings, _| {
         settings.limits.request_bytes = SMALL_BUDGET;
-        settings.group_initial_rebalance_delay = Duration::from_secs(600);
+        settings.groups.initial_rebalance_delay_ms = 600_000;
     })
 }
 

@@ -9,8 +9,14 @@ pub struct CoordinatorConfig {
     pub session_timeout_ms_min: u32,
     /// Longest session timeout accepted; `group.max.session.timeout.ms`, 1,800,000.
     pub session_timeout_ms_max: u32,
-    /// Maximum members of a group; `group.max.size`, unlimited.
+    /// Maximum members of a classic group; `group.max.size`, unlimited.
     pub group_size_max: usize,
+    /// Maximum members of a group of the consumer protocol; `group.consumer.max.size`, unlimited.
+    pub consumer_group_size_max: usize,
+    /// Maximum members of a share group; `group.share.max.size`, 200.
+    pub share_group_size_max: usize,
+    /// Maximum share groups of one coordinator. They never expire.
+    pub share_groups_max: usize,
     /// How long a new member's JoinGroup may be parked before the member is removed; Kafka's fixed five minutes.
     pub new_member_join_timeout_ms: u32,
     /// Longest metadata of a committed offset; `offset.metadata.max.bytes`, 4096. Kafka 4.4.0 counts UTF-16 code units, and so do we.
@@ -24,6 +30,9 @@ impl Default for CoordinatorConfig {
             session_timeout_ms_min: 6_000,
             session_timeout_ms_max: 1_800_000,
             group_size_max: i32::MAX as usize,
+            consumer_group_size_max: i32::MAX as usize,
+            share_group_size_max: 200,
+            share_groups_max: 10_000,
             new_member_join_timeout_ms: 300_000,
             offset_metadata_bytes_max: 4_096,
         }

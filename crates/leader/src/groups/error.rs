@@ -38,7 +38,7 @@ pub enum GroupError {
     /// The member must rejoin with the member id in the response (79, KIP-394).
     #[error("member id required")]
     MemberIdRequired,
-    /// The group has `group.max.size` members (81).
+    /// The group has the maximum of members for its type (81).
     #[error("group max size reached")]
     GroupMaxSizeReached,
     /// Another member has taken over the instance id (82, KIP-345).
@@ -88,6 +88,9 @@ pub enum GroupError {
     /// A share group has no state in the topic (3).
     #[error("the share group has no offsets in the topic")]
     NoShareOffsets,
+    /// The coordinator has its maximum of share groups (81).
+    #[error("the coordinator has reached its limit of share groups: delete unused ones with `duolog group delete`")]
+    TooManyShareGroups,
 }
 
 /// A rejected JoinGroup.

@@ -330,8 +330,8 @@ impl GroupMachine {
         match event {
             Event::Join { request: JoinRequest { member_id: None, .. }, .. } => Ok(()),
             Event::ConsumerHeartbeat { request, .. } if request.member_epoch == 0 => Ok(()),
-            Event::ShareHeartbeat { request, .. } if request.member_epoch == 0 => Ok(()),
-            Event::ChangeShareOffsets { change: ShareOffsetsChange::Alter(_), .. } => Ok(()),
+            Event::ShareHeartbeat { request, .. } if request.member_epoch == 0 => self.check_share_capacity(),
+            Event::ChangeShareOffsets { change: ShareOffsetsChange::Alter(_), .. } => self.check_share_capacity(),
             Event::CommitOffsets { request, .. } if request.generation < 0 => Ok(()),
             // Each member gets its own error.
             Event::Leave { .. } => Ok(()),
@@ -343,6 +343,12 @@ impl GroupMachine {
             | Event::DeleteOffsets { .. } => Err(GroupError::GroupIdNotFound),
             _ => Err(GroupError::UnknownMemberId),
         }
+    }
+
+    fn check_share_capacity(&self) -> Result<(), GroupError> {
+        let max = self.config.share_groups_max;
+        let shares = self.live.values().filter(|group| matches!(group, Group::Consumer(group) if group.is_share()));
+        if self.live.len() >= max && shares.count() >= max { Err(GroupError::TooManyShareGroups) } else { Ok(()) }
     }
 
     fn committed(&mut self, proposal: ProposalId, now: u64, out: &mut Output) {

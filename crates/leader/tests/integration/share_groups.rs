@@ -2,6 +2,7 @@
 
 use duolog_leader::groups::*;
 use duolog_record::consumer_group::{Partitions, ShareReset};
+use duolog_record::group::GroupId;
 use duolog_types::{Offset, TimestampMs};
 
 use crate::world::consumers::{at, full, of_t};
@@ -178,4 +179,21 @@ fn deletion_survives_a_failover_and_a_failed_tombstone_and_the_state_epoch_outli
     alter(&mut w);
     assert!(finish_push(&mut w).state_epoch > deletion.state_epoch);
     assert_eq!(statuses(&w), [GroupStatus::Share(ConsumerPhase::Empty)]);
+}
+
+#[test]
+fn members_and_share_groups_are_limited() {
+    let mut w =
+        World::with(CoordinatorConfig { share_group_size_max: 1, share_groups_max: 1, ..CoordinatorConfig::default() });
+    w.set_topic("t", 2);
+    beat(&mut w, "a", 0).unwrap();
+    assert_eq!(beat(&mut w, "b", 0), Err(GroupError::GroupMaxSizeReached));
+    beat(&mut w, "a", LEAVE_EPOCH).unwrap();
+    beat(&mut w, "b", 0).unwrap();
+
+    let topics = Some(["t".to_owned()].into());
+    let request =
+        ShareHeartbeatRequest { group: GroupId("other".to_owned()), member_id: id("a"), topics, ..Default::default() };
+    let to = w.send_request(|reply_to| Event::ShareHeartbeat { reply_to, request });
+    assert_eq!(w.heartbeat_result(to), Err(GroupError::TooManyShareGroups));
 }

@@ -178,6 +178,16 @@ pub struct Broker {
     /// How long the first rebalance of an empty consumer group waits for more members, in milliseconds (Kafka's
     /// `group.initial.rebalance.delay.ms`).
     pub group_initial_rebalance_delay_ms: u64,
+    /// Most members of a group of the consumer protocol (Kafka's `group.consumer.max.size`).
+    pub group_consumer_max_size: u32,
+    /// Longest session timeout of a classic group member, in milliseconds (Kafka's `group.max.session.timeout.ms`).
+    pub group_max_session_timeout_ms: u32,
+    /// Most members of a classic group (Kafka's `group.max.size`).
+    pub group_max_size: u32,
+    /// Shortest session timeout of a classic group member, in milliseconds (Kafka's `group.min.session.timeout.ms`).
+    pub group_min_session_timeout_ms: u32,
+    /// Most members of a share group (Kafka's `group.share.max.size`).
+    pub group_share_max_size: u32,
     /// Milliseconds between retention checks (Kafka's `log.retention.check.interval.ms`).
     pub retention_check_interval_ms: u64,
     /// Milliseconds between checks for partitions to compact (Kafka's `log.cleaner.backoff.ms`).
@@ -318,6 +328,11 @@ impl Default for Broker {
             delete_topic_enable: true,
             message_delay_level: duolog_broker::api::DelayLevels::DEFAULT.to_owned(),
             group_initial_rebalance_delay_ms: 3_000,
+            group_consumer_max_size: 2_147_483_647,
+            group_max_session_timeout_ms: 1_800_000,
+            group_max_size: 2_147_483_647,
+            group_min_session_timeout_ms: 6_000,
+            group_share_max_size: 200,
             retention_check_interval_ms: 300_000,
             compaction_check_interval_ms: 15_000,
             compaction_bytes_per_second: 64 << 20,

@@ -123,8 +123,20 @@ impl Broker {
                 return Err(format!("broker.{name} = 0: expected at least 1 ms"));
             }
         }
-        if self.compaction_bytes_per_second == 0 {
-            return Err("broker.compaction_bytes_per_second = 0: expected at least 1".to_owned());
+        for (name, value) in [
+            ("compaction_bytes_per_second", self.compaction_bytes_per_second),
+            ("group_consumer_max_size", u64::from(self.group_consumer_max_size)),
+            ("group_max_size", u64::from(self.group_max_size)),
+            ("group_min_session_timeout_ms", u64::from(self.group_min_session_timeout_ms)),
+            ("group_share_max_size", u64::from(self.group_share_max_size)),
+        ] {
+            if value == 0 {
+                return Err(format!("broker.{name} = 0: expected at least 1"));
+            }
+        }
+        let (min, max) = (self.group_min_session_timeout_ms, self.group_max_session_timeout_ms);
+        if max < min {
+            return Err(format!("broker.group_max_session_timeout_ms = {max}: expected at least the minimum, {min}"));
         }
         Ok(())
     }
@@ -170,6 +182,8 @@ mod tests {
             ("host = \"127.0.0.1\"", "host = \"b1:9092\"", "nodes.host = \"b1:9092\" of node 0: expected"),
             ("kafka_port = 9092", "kafka_port = 0", "nodes.kafka_port = 0 of node 0: expected"),
             ("grpc_port = 7070", "grpc_port = 0", "nodes.grpc_port = 0 of node 0: expected"),
+            ("[listen]", "[broker]\ngroup_share_max_size = 0\n[listen]", "group_share_max_size = 0: expected"),
+            ("[listen]", "[broker]\ngroup_max_session_timeout_ms = 5\n[listen]", "at least the minimum, 6000"),
             ("[listen]", "[broker]\nnum_partitions = 0\n[listen]", "broker.num_partitions = 0: expected 1 to 10000"),
             ("[listen]", "[broker]\nretention_check_interval_ms = 0\n[listen]", "expected at least 1 ms"),
             ("[listen]", "[listen]\nrocketmq = \"127.0.0.1:8081\"", "expected nodes.rocketmq_port of node 0"),

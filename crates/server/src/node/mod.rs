@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use duolog_broker::api::BrokerConfigValue;
+use duolog_broker::api::CoordinatorConfig;
 use duolog_broker::{BootstrapUser, Broker, Settings};
 use duolog_cluster::{
     CleanerOptions, ClusterOptions, Identity, NodeAddress, NodeFile, NodeTls, RaftTimes, ScrubOptions, StartError,
@@ -294,7 +295,15 @@ fn settings(config: &NodeConfig) -> Settings {
         block_cache_bytes: memory.block_cache_bytes,
         bucket_cache_bytes: memory.bucket_cache_bytes,
         bucket_collect_interval: Duration::from_millis(config.bucket.collect_interval_ms),
-        group_initial_rebalance_delay: Duration::from_millis(config.broker.group_initial_rebalance_delay_ms),
+        groups: CoordinatorConfig {
+            initial_rebalance_delay_ms: config.broker.group_initial_rebalance_delay_ms.try_into().unwrap_or(u32::MAX),
+            consumer_group_size_max: config.broker.group_consumer_max_size as usize,
+            session_timeout_ms_max: config.broker.group_max_session_timeout_ms,
+            group_size_max: config.broker.group_max_size as usize,
+            session_timeout_ms_min: config.broker.group_min_session_timeout_ms,
+            share_group_size_max: config.broker.group_share_max_size as usize,
+            ..CoordinatorConfig::default()
+        },
         broker_configs: broker_configs(config),
         authorization_enabled: config.auth.authorization_enabled,
         bootstrap_user: bootstrap_user(config),
@@ -333,6 +342,19 @@ fn broker_configs(config: &NodeConfig) -> Vec<BrokerConfigValue> {
             broker.group_initial_rebalance_delay_ms,
             default.group_initial_rebalance_delay_ms,
         ),
+        set("group.consumer.max.size", broker.group_consumer_max_size.into(), default.group_consumer_max_size.into()),
+        set(
+            "group.max.session.timeout.ms",
+            broker.group_max_session_timeout_ms.into(),
+            default.group_max_session_timeout_ms.into(),
+        ),
+        set("group.max.size", broker.group_max_size.into(), default.group_max_size.into()),
+        set(
+            "group.min.session.timeout.ms",
+            broker.group_min_session_timeout_ms.into(),
+            default.group_min_session_timeout_ms.into(),
+        ),
+        set("group.share.max.size", broker.group_share_max_size.into(), default.group_share_max_size.into()),
         value_of(
             "listener.security.protocol.map",
             per_listener(|listener| listener.security_protocol().to_owned()),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::resources::{Limits, PoolKind};
+use duolog_broker::api::CoordinatorConfig;
 use duolog_broker::{Broker, Settings};
 use duolog_cluster::testing::{Hooks, InjectedBugs};
 use duolog_cluster::{CleanerOptions, ClusterOptions, NodeAddress, RaftGroup, RaftTimes, ScrubOptions};
@@ -618,7 +619,7 @@ fn settings(Setup { profile, bucket, limits, .. }: Setup) -> Settings {
         block_cache_bytes: 1 << 20,
         bucket_cache_bytes: bucket.map_or(1 << 20, |bucket| bucket.cache_bytes),
         bucket_collect_interval: bucket.map_or(Duration::from_secs(900), |bucket| bucket.collect_interval),
-        group_initial_rebalance_delay: Duration::ZERO,
+        groups: CoordinatorConfig { initial_rebalance_delay_ms: 0, ..CoordinatorConfig::default() },
         broker_configs: Vec::new(),
         authorization_enabled: false,
         bootstrap_user: None,

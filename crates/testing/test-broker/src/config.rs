@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::Settings;
+use duolog_broker::api::CoordinatorConfig;
 use duolog_cluster::{CleanerOptions, ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
 use duolog_commit_log::{LogDriver, LogOptions, RealDisk};
 use duolog_local_cluster::PortBlock;
@@ -36,7 +37,7 @@ pub fn settings() -> Settings {
         block_cache_bytes: 8 << 20,
         bucket_cache_bytes: 32 << 20,
         bucket_collect_interval: Duration::from_secs(900),
-        group_initial_rebalance_delay: Duration::ZERO,
+        groups: CoordinatorConfig { initial_rebalance_delay_ms: 0, ..CoordinatorConfig::default() },
         broker_configs: Vec::new(),
         authorization_enabled: false,
         bootstrap_user: None,

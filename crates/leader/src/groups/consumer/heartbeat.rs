@@ -139,9 +139,11 @@ impl ConsumerGroup {
             }
             return Ok(ConsumerMember { id: id.clone(), epoch: 0, previous_epoch: 0, ..predecessor });
         }
+        let config = context.config;
+        let size_max = if self.is_share() { config.share_group_size_max } else { config.consumer_group_size_max };
         match self.member(id) {
             Some(member) => Ok(member.clone()),
-            None if self.members().len() >= context.config.group_size_max => Err(GroupError::GroupMaxSizeReached),
+            None if self.members().len() >= size_max => Err(GroupError::GroupMaxSizeReached),
             None => Ok(ConsumerMember { id: id.clone(), ..ConsumerMember::default() }),
         }
     }
