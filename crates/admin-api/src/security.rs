@@ -159,26 +159,34 @@ pub struct AclQuery {
 }
 
 /// All quotas.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct QuotaList {
     pub quotas: Vec<Quota>,
 }
 
 /// The rates that each node allows some clients. Null is no limit.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Quota {
     pub entity: QuotaEntity,
     pub produce_bytes_per_second: Option<u64>,
     pub consume_bytes_per_second: Option<u64>,
+    /// Percent of one thread's time for Kafka requests.
+    pub request_percentage: Option<f64>,
+    /// Partitions that are created or deleted per second.
+    pub controller_mutation_rate: Option<f64>,
 }
 
 /// Sets the rates of an entity. A rate that is null keeps its value.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QuotaUpdate {
     pub entity: QuotaEntity,
     pub produce_bytes_per_second: Option<u64>,
     pub consume_bytes_per_second: Option<u64>,
+    /// Percent of one thread's time for Kafka requests.
+    pub request_percentage: Option<f64>,
+    /// Partitions that are created or deleted per second.
+    pub controller_mutation_rate: Option<f64>,
 }
 
 /// The clients that a quota applies to. It has at least one part.

@@ -189,6 +189,12 @@ pub enum BrokerError {
     /// The consumer group with this name is paused.
     #[error("consumer group {0} is paused: resume it with `duolog group resume` or `mqadmin updateSubGroup -s true`")]
     GroupPaused(String),
+    /// The client has created or deleted too many partitions.
+    #[error("the quota controller_mutation_rate is exceeded: retry in {retry_after_ms} ms")]
+    MutationQuotaExceeded {
+        /// The time until the client is within its quota.
+        retry_after_ms: u64,
+    },
 }
 
 /// Why stored data cannot be read or written. The text names the object and the cause.

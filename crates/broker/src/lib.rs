@@ -31,6 +31,7 @@ pub use backup::BucketService;
 pub use config::{BootstrapUser, Settings};
 pub use controller::Controller;
 pub use controller::access::UserEdit;
+pub use controller::quotas::MutationQuota;
 pub use deferred::DeferredService;
 pub use deferred::{Delayed, Transaction, TransactionState};
 pub use delivery::PopService;

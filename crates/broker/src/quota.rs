@@ -1,7 +1,9 @@
-//! The limiter that enforces client quotas on one node, for both front ends. See ADR 0036.
+//! The limiter that enforces client quotas on one node, for all front ends. See ADR 0036.
 //!
 //! Clients that share a quota share a token bucket. A bucket refills at the quota's rate and holds at most [`BURST`] of
 //! it. A request may overdraw the bucket. The throttle time is the time until the balance is zero again.
+//!
+//! Amounts are bytes, microseconds of request time, or partitions.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -19,6 +21,9 @@ use crate::monitoring::prometheus::{Histogram, Indexed};
 const BURST: Duration = Duration::from_secs(10);
 /// Longest throttle time. It bounds how long a throttled connection outlives its client or its quota.
 const THROTTLE_MS_MAX: f64 = 300_000.0;
+/// Longest throttle time for request time, as in Kafka. A longer one could end the session of a group member.
+const REQUEST_THROTTLE_MAX: Duration = Duration::from_secs(1);
+const KINDS: usize = QuotaKind::ALL.len();
 /// Limit on buckets, because clients choose their ids. A bucket takes about 50 bytes.
 const BUCKETS_MAX: usize = 100_000;
 /// Beyond the limit, new clients share this many buckets, so that many ids do not evade a quota.
@@ -30,7 +35,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quota {
     kind: QuotaKind,
-    /// Bytes per second.
+    /// In the unit of the kind.
     rate: u64,
     /// A keyed hash of the kind and of the names that select the bucket.
     bucket: u64,
@@ -41,6 +46,12 @@ impl Quota {
     #[must_use]
     pub fn burst_bytes(&self) -> u64 {
         self.rate.saturating_mul(BURST.as_secs())
+    }
+
+    fn amount_per_second(&self) -> f64 {
+        let value = self.kind.value_of(self.rate);
+        // One percent of a second is 10,000 microseconds.
+        if self.kind == QuotaKind::Request { value * 10_000.0 } else { value }
     }
 }
 
@@ -69,12 +80,12 @@ impl<T: Default> ByName<T> {
 }
 
 /// Rates by user, client id and kind.
-type Rates = ByName<ByName<[Option<u64>; 2]>>;
+type Rates = ByName<ByName<[Option<u64>; KINDS]>>;
 
 struct Bucket {
-    /// Bytes; negative while the clients are throttled.
+    /// Negative while the clients are throttled.
     balance: f64,
-    /// Bytes per second.
+    /// Amount per second.
     rate: f64,
     updated: Instant,
 }
@@ -103,7 +114,7 @@ struct Buckets {
 impl Buckets {
     /// The bucket of a quota, refilled until now.
     fn current(&mut self, quota: Quota, now: Instant) -> &mut Bucket {
-        let (rate, mut key) = (quota.rate as f64, quota.bucket);
+        let (rate, mut key) = (quota.amount_per_second(), quota.bucket);
         if self.by_key.len() >= BUCKETS_MAX && !self.by_key.contains_key(&key) {
             if self.swept.is_none_or(|swept| now.duration_since(swept) >= SWEEP_INTERVAL) {
                 // A full bucket equals a new one.
@@ -121,19 +132,24 @@ impl Buckets {
         bucket
     }
 
-    fn charge(&mut self, quota: Quota, bytes: usize, now: Instant) -> Duration {
+    fn charge(&mut self, quota: Quota, amount: usize, now: Instant) -> Duration {
         let bucket = self.current(quota, now);
-        bucket.balance -= bytes as f64;
+        bucket.balance -= amount as f64;
+        if quota.kind == QuotaKind::Request {
+            // Short pauses may never repay the debt, so it is limited.
+            bucket.balance = bucket.balance.max(-bucket.capacity());
+            return bucket.throttle().min(REQUEST_THROTTLE_MAX);
+        }
         bucket.throttle()
     }
 
-    fn reserve(&mut self, quota: Quota, bytes: usize, wait_max: Duration, now: Instant) -> Result<Duration, Duration> {
+    fn reserve(&mut self, quota: Quota, amount: usize, wait_max: Duration, now: Instant) -> Result<Duration, Duration> {
         let bucket = self.current(quota, now);
         let wait = bucket.throttle();
         if wait > wait_max {
             return Err(wait);
         }
-        bucket.balance -= bytes as f64;
+        bucket.balance -= amount as f64;
         Ok(wait)
     }
 }
@@ -141,12 +157,12 @@ impl Buckets {
 /// The quotas of the cluster, and their use on this node.
 #[derive(Default)]
 pub struct QuotaLimiter {
-    /// Whether any quota is set. Without one, a request reads only this flag.
-    is_active: AtomicBool,
+    /// Whether any quota of a kind is set. Without one, a request reads only this flag.
+    is_active: [AtomicBool; KINDS],
     rates: RwLock<Rates>,
     hasher: RandomState,
     buckets: Mutex<Buckets>,
-    throttles: Indexed<Histogram, 2>,
+    throttles: Indexed<Histogram, KINDS>,
 }
 
 impl QuotaLimiter {
@@ -158,12 +174,15 @@ impl QuotaLimiter {
                 QuotaKind::ALL.map(|kind| rates.get(&kind).copied());
         }
         *self.rates.write() = all;
-        self.is_active.store(quotas.iter().next().is_some(), Ordering::Relaxed);
+        for kind in QuotaKind::ALL {
+            let is_set = quotas.iter().any(|(_, rates)| rates.contains_key(&kind));
+            self.is_active[kind as usize].store(is_set, Ordering::Relaxed);
+        }
     }
 
     /// The most specific quota of a client, by Kafka's precedence. `client_id` is called only if some quota is set.
     pub fn quota<S: AsRef<str>>(&self, kind: QuotaKind, user: &str, client_id: impl FnOnce() -> S) -> Option<Quota> {
-        if !self.is_active.load(Ordering::Relaxed) {
+        if !self.is_active[kind as usize].load(Ordering::Relaxed) {
             return None;
         }
         let (client_id, all) = (client_id(), self.rates.read());
@@ -183,17 +202,17 @@ impl QuotaLimiter {
         self.charge(quota, 0)
     }
 
-    /// Counts bytes against a quota, and returns the throttle time that results.
-    pub fn charge(&self, quota: Quota, bytes: usize) -> Duration {
-        self.buckets.lock().charge(quota, bytes, Instant::now())
+    /// Counts an amount against a quota, and returns the throttle time that results.
+    pub fn charge(&self, quota: Quota, amount: usize) -> Duration {
+        self.buckets.lock().charge(quota, amount, Instant::now())
     }
 
-    /// Counts bytes that the caller transfers after the returned wait, which is the throttle time of earlier bytes.
+    /// Counts an amount that the caller uses after the returned wait, which is the throttle time of earlier amounts.
     ///
     /// # Errors
     /// The throttle time, if it exceeds `wait_max`. Nothing is counted then.
-    pub fn reserve(&self, quota: Quota, bytes: usize, wait_max: Duration) -> Result<Duration, Duration> {
-        self.buckets.lock().reserve(quota, bytes, wait_max, Instant::now())
+    pub fn reserve(&self, quota: Quota, amount: usize, wait_max: Duration) -> Result<Duration, Duration> {
+        self.buckets.lock().reserve(quota, amount, wait_max, Instant::now())
     }
 
     /// Records in the metrics that a request was throttled for this long. Zero is ignored.
@@ -302,5 +321,14 @@ mod tests {
         assert!(buckets.by_key.len() <= BUCKETS_MAX + OVERFLOW_BUCKETS as usize);
         assert_eq!(buckets.charge(of(usize::MAX), 10_000, now + BURST * 100), Duration::ZERO);
         assert_eq!(buckets.by_key.len(), 1);
+    }
+
+    #[test]
+    fn request_time_has_a_short_throttle_and_a_limited_debt() {
+        let (mut buckets, now, kind) = (Buckets::default(), Instant::now(), QuotaKind::Request);
+        let quota = Quota { kind, rate: kind.rate_of(0.5).unwrap(), bucket: 7 };
+        let throttles = [50_000, 1_000, 9_000_000].map(|micros| buckets.charge(quota, micros, now).as_millis());
+        assert_eq!(throttles, [0, 200, 1_000]);
+        assert_eq!(buckets.charge(quota, 0, now + BURST), Duration::ZERO);
     }
 }

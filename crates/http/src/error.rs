@@ -129,6 +129,7 @@ impl From<BrokerError> for ApiError {
             | E::InvalidConfig(_)
             | E::InvalidRequest(_) => ErrorCode::InvalidRequest,
             E::MessageTooLarge { .. } => ErrorCode::TooLarge,
+            E::MutationQuotaExceeded { .. } => ErrorCode::TooManyRequests,
             E::TopicExists(_) => ErrorCode::AlreadyExists,
             E::OutOfOrderSequence { .. }
             | E::InvalidProducerEpoch { .. }

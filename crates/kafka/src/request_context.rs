@@ -43,6 +43,8 @@ pub(crate) struct RequestContext {
     pub(crate) body_bytes: usize,
     /// The encoded fields of the request that kafka-protocol does not know.
     pub(crate) added_fields: Vec<u8>,
+    /// The least `throttle_time_ms` of the response, for `request_percentage` and `controller_mutation_rate`.
+    pub(crate) throttle_ms: i32,
     /// Closes the connection's share sessions when the connection and its requests have ended.
     pub(crate) share: Arc<ShareConnection>,
     /// The connection, as the holder of memory.
@@ -70,6 +72,7 @@ impl RequestContext {
             header,
             body_bytes,
             added_fields: Vec::new(),
+            throttle_ms: 0,
             share,
             client,
             session,

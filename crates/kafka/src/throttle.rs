@@ -25,11 +25,16 @@ impl Default for Throttle {
 }
 
 impl Throttle {
-    /// Counts bytes against a quota, and pauses the connection if it is exceeded. Returns `throttle_time_ms`.
-    pub(crate) fn charge(&self, limiter: &QuotaLimiter, quota: Quota, bytes: usize) -> i32 {
-        let pause = limiter.charge(quota, bytes);
+    /// Counts an amount against a quota, and pauses the connection if it is exceeded. Returns `throttle_time_ms`.
+    pub(crate) fn charge(&self, limiter: &QuotaLimiter, quota: Quota, amount: usize) -> i32 {
+        let pause = limiter.charge(quota, amount);
+        limiter.count_throttle(quota, pause);
+        self.pause(pause)
+    }
+
+    /// Pauses the connection. Returns `throttle_time_ms`.
+    pub(crate) fn pause(&self, pause: Duration) -> i32 {
         if !pause.is_zero() {
-            limiter.count_throttle(quota, pause);
             let until_us = u64::try_from((self.created.elapsed() + pause).as_micros()).unwrap_or(u64::MAX);
             self.until_us.fetch_max(until_us, Ordering::Relaxed);
         }

@@ -1,9 +1,11 @@
-//! Client quotas: byte rates for users and client ids, as in Kafka (KIP-13, KIP-55).
+//! Client quotas: rates for users and client ids, as in Kafka (KIP-13, KIP-55, KIP-124, KIP-599).
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+
+use crate::FeatureLevel;
 
 /// Most entities that can have quotas.
 const ENTITIES_MAX: usize = 10_000;
@@ -17,11 +19,15 @@ pub enum QuotaKind {
     Produce,
     /// Bytes per second that a node delivers.
     Consume,
+    /// The share of one thread's time that Kafka requests take on a node, in millionths of a percent.
+    Request,
+    /// Partitions that are created or deleted through a node, in millionths per second.
+    Mutation,
 }
 
 impl QuotaKind {
     /// All kinds, in the order of their discriminants.
-    pub const ALL: [Self; 2] = [Self::Produce, Self::Consume];
+    pub const ALL: [Self; 4] = [Self::Produce, Self::Consume, Self::Request, Self::Mutation];
 
     /// Kafka's key.
     #[must_use]
@@ -29,7 +35,42 @@ impl QuotaKind {
         match self {
             Self::Produce => "producer_byte_rate",
             Self::Consume => "consumer_byte_rate",
+            Self::Request => "request_percentage",
+            Self::Mutation => "controller_mutation_rate",
         }
+    }
+
+    /// The level from which a command may name this kind.
+    #[must_use]
+    pub fn level(self) -> FeatureLevel {
+        match self {
+            Self::Produce | Self::Consume => FeatureLevel::FIRST,
+            Self::Request | Self::Mutation => FeatureLevel::SECOND,
+        }
+    }
+
+    /// Kafka's value for a stored rate.
+    #[must_use]
+    pub fn value_of(self, rate: u64) -> f64 {
+        match self {
+            Self::Produce | Self::Consume => rate as f64,
+            Self::Request | Self::Mutation => rate as f64 / 1e6,
+        }
+    }
+
+    /// The stored rate for Kafka's value.
+    ///
+    /// # Errors
+    /// A message for the client, if the value is out of range.
+    pub fn rate_of(self, value: f64) -> Result<u64, String> {
+        let is_whole = (1.0..=i64::MAX as f64).contains(&value) && value.fract() == 0.0;
+        let expected = match self {
+            Self::Produce | Self::Consume if is_whole => return Ok(value as u64),
+            Self::Produce | Self::Consume => "a whole number of bytes per second, at least 1",
+            Self::Request | Self::Mutation if value >= 1e-6 => return Ok((value * 1e6).round() as u64),
+            Self::Request | Self::Mutation => "at least 0.000001",
+        };
+        Err(format!("invalid value {value} for {}: expected {expected}", self.key()))
     }
 
     /// The inverse of [`QuotaKind::key`].
@@ -91,7 +132,7 @@ impl QuotaEntity {
     pub fn describe_changes(&self, changes: &[QuotaChange]) -> String {
         let parts: Vec<String> = self.parts().map(|(entity_type, name)| format!("{entity_type} {name}")).collect();
         let changes = changes.iter().map(|(kind, rate)| match rate {
-            Some(rate) => format!("{} {rate}", kind.key()),
+            Some(rate) => format!("{} {}", kind.key(), kind.value_of(*rate)),
             None => format!("{} removed", kind.key()),
         });
         format!("altered the quotas of {}: {}", parts.join(" with "), changes.collect::<Vec<_>>().join(", "))
@@ -137,7 +178,7 @@ pub enum QuotaError {
     TooMany,
 }
 
-/// A rate to set in bytes per second, or `None` to remove the quota.
+/// A rate to set in the unit of its kind, or `None` to remove the quota.
 pub type QuotaChange = (QuotaKind, Option<u64>);
 
 /// All quotas of a cluster.
@@ -145,7 +186,7 @@ pub type QuotaChange = (QuotaKind, Option<u64>);
 pub struct ClientQuotas(BTreeMap<QuotaEntity, BTreeMap<QuotaKind, u64>>);
 
 impl ClientQuotas {
-    /// The entities that have quotas, with their rates in bytes per second.
+    /// The entities that have quotas, with their rates.
     pub fn iter(&self) -> impl Iterator<Item = (&QuotaEntity, &BTreeMap<QuotaKind, u64>)> {
         self.0.iter()
     }

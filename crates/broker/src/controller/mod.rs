@@ -38,6 +38,8 @@ pub struct Controller {
     /// Partitions of a topic that is created without a count.
     pub(crate) default_partitions: u32,
     pub(crate) is_deletion_enabled: bool,
+    /// The quota of the client that this copy serves.
+    pub(crate) quota: Option<quotas::MutationQuota>,
     pub(crate) producer_ids: Arc<producer_ids::ProducerIds>,
     pub(crate) reconciled: Arc<hosting::ReconciledVersions>,
 }

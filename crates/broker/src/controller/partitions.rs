@@ -71,6 +71,7 @@ impl TopicChange for Growth {
             if validate_only {
                 return Ok(Plan::Done(()));
             }
+            controller.admit_mutations(partitions.len() - topic.row.partitions.len())?;
             let command = CatalogCommand::AddPartitions {
                 id: topic.id,
                 added: partitions[topic.row.partitions.len()..].to_vec(),

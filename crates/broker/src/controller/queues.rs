@@ -97,6 +97,11 @@ async fn converge(
     let version = loop {
         let topic = metadata.catalog().by_id(id).cloned().ok_or_else(unknown)?;
         let Some((command, is_last)) = next(&topic)? else { break topic.row.version };
+        controller.admit_mutations(match &command {
+            CatalogCommand::AddPartitions { added, .. } => added.len(),
+            CatalogCommand::DeleteUnchangedTopic { .. } => topic.row.partitions.len(),
+            _ => 0,
+        })?;
         match controller.propose(command, deadline).await? {
             Response::TopicChanged { version } if is_last => break version,
             Response::TopicChanged { version } | Response::VersionConflict { found: version, .. } => {

@@ -315,6 +315,7 @@ impl TopicChange for Creation {
             if validate_only {
                 return Ok(Plan::Done(created));
             }
+            controller.admit_mutations(partitions.len())?;
             let command = CatalogCommand::CreateTopic {
                 name: topic.name.clone(),
                 id,
@@ -431,6 +432,7 @@ impl TopicChange for Deletion {
             let catalog = controller.metadata.catalog();
             let found = controller.metadata.retriable_if_loading(&catalog, catalog.find(&self.0))?;
             let view = describe::topic_view(&controller.metadata, found);
+            controller.admit_mutations(view.partitions.len())?;
             Ok(Plan::Propose(Box::new(CatalogCommand::DeleteTopic { id: found.id }), view))
         })
     }

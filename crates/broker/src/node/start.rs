@@ -116,6 +116,7 @@ impl Broker {
             replicas: replicas.clone(),
             metadata: metadata.clone(),
             default_partitions: settings.num_partitions,
+            quota: None,
             is_deletion_enabled: settings.delete_topics,
             producer_ids: Arc::default(),
             reconciled: Arc::default(),

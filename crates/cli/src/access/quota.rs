@@ -13,7 +13,7 @@ use crate::terminal::run;
 /// Manages client quotas.
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
-    /// Sets byte rates for a user, a client id or both. Each node enforces them separately.
+    /// Sets rates for a user, a client id or both. Each node enforces them separately.
     #[command(after_help = "Examples:
   duolog quota set --for-user shop --produce 10485760 --consume 20971520
   duolog quota set --for-each-user --produce 1048576")]
@@ -22,7 +22,7 @@ pub enum QuotaCommand {
     #[command(after_help = "Examples:
   duolog quota list")]
     List(CommonArgs),
-    /// Deletes both quotas of a user, a client id or a pair of them.
+    /// Deletes all quotas of a user, a client id or a pair of them.
     #[command(after_help = "Examples:
   duolog quota delete --for-user shop")]
     Delete(DeleteCommand),
@@ -79,6 +79,16 @@ pub struct SetCommand {
     /// Bytes per second that each node delivers (consumer_byte_rate).
     #[arg(long, value_name = "BYTES")]
     consume: Option<u64>,
+    /// Percent of one thread's time that Kafka requests may take on each node (request_percentage).
+    #[arg(long, value_name = "PERCENT", value_parser = positive)]
+    request_percentage: Option<f64>,
+    /// Partitions per second that may be created or deleted through each node (controller_mutation_rate).
+    #[arg(long, value_name = "PARTITIONS", value_parser = positive)]
+    mutations: Option<f64>,
+}
+
+fn positive(text: &str) -> Result<f64, &'static str> {
+    text.parse::<f64>().ok().filter(|value| value.is_finite() && *value > 0.0).ok_or("expected a number above 0")
 }
 
 #[derive(Debug, Args)]
@@ -109,8 +119,13 @@ async fn set(command: SetCommand) -> anyhow::Result<()> {
         entity: command.entity.entity()?,
         produce_bytes_per_second: command.produce,
         consume_bytes_per_second: command.consume,
+        request_percentage: command.request_percentage,
+        controller_mutation_rate: command.mutations,
     };
-    ensure!(command.produce.or(command.consume).is_some(), "nothing to set: expected --produce or --consume");
+    ensure!(
+        command.produce.or(command.consume).is_some() || command.request_percentage.or(command.mutations).is_some(),
+        "nothing to set: expected --produce, --consume, --request-percentage or --mutations"
+    );
     show(command.common.connection.api().await?.patch("/quotas", &update).await?, command.common.output)
 }
 
@@ -133,10 +148,12 @@ fn show(QuotaList { quotas }: QuotaList, output: OutputArgs) -> anyhow::Result<(
         Some(QuotaName::Default) => "<default>".to_owned(),
         None => "-".to_owned(),
     };
-    let mut table = Table::new(&["USER", "CLIENT ID", ">PRODUCE BYTES/S", ">CONSUME BYTES/S"]);
+    let mut table =
+        Table::new(&["USER", "CLIENT ID", ">PRODUCE BYTES/S", ">CONSUME BYTES/S", ">REQUEST %", ">MUTATIONS/S"]);
     for quota in quotas {
         let (produce, consume) = (or_dash(quota.produce_bytes_per_second), or_dash(quota.consume_bytes_per_second));
-        table.row(vec![name(quota.entity.user), name(quota.entity.client_id), produce, consume]);
+        let (request, mutations) = (or_dash(quota.request_percentage), or_dash(quota.controller_mutation_rate));
+        table.row(vec![name(quota.entity.user), name(quota.entity.client_id), produce, consume, request, mutations]);
     }
     out.table(&table)
 }

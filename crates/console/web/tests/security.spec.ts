@@ -41,8 +41,8 @@ test("users, ACLs and quotas are changed and deleted", async ({ page, cluster })
   await button(page, "Set quota").click();
   await submit(page, "Save", { "User name": "shop", "Produce, MiB/s": "2" });
   await button(row(page, "shop"), "Edit").click();
-  await submit(page, "Save", { "Consume, MiB/s": "0.5" });
-  await expect(row(page, "shop")).toContainText("2 MiB/s512 KiB/s");
+  await submit(page, "Save", { "Consume, MiB/s": "0.5", "Request time, % of a thread": "12.5" });
+  await expect(row(page, "shop")).toContainText("2 MiB/s512 KiB/s12.5%");
   await button(row(page, "shop"), "Delete").click();
   await submit(page, "Delete quota");
   await expect(page.getByText("No quotas")).toBeVisible();

@@ -26,6 +26,8 @@ async fn list(node: NodeHandles) -> Json<QuotaList> {
         entity: QuotaEntity { user: entity.user.as_ref().map(name), client_id: entity.client_id.as_ref().map(name) },
         produce_bytes_per_second: rates.get(&QuotaKind::Produce).copied(),
         consume_bytes_per_second: rates.get(&QuotaKind::Consume).copied(),
+        request_percentage: rates.get(&QuotaKind::Request).map(|rate| QuotaKind::Request.value_of(*rate)),
+        controller_mutation_rate: rates.get(&QuotaKind::Mutation).map(|rate| QuotaKind::Mutation.value_of(*rate)),
     });
     Json(QuotaList { quotas: quotas.collect() })
 }
@@ -33,18 +35,26 @@ async fn list(node: NodeHandles) -> Json<QuotaList> {
 /// Sets the rates of an entity, and returns all quotas.
 #[utoipa::path(patch, path = "/quotas", request_body = QuotaUpdate, responses((status = 200, body = QuotaList)))]
 async fn set(node: NodeHandles, caller: Caller, Json(update): Json<QuotaUpdate>) -> ApiResult<Json<QuotaList>> {
-    let rates =
-        [(QuotaKind::Produce, update.produce_bytes_per_second), (QuotaKind::Consume, update.consume_bytes_per_second)];
+    let stored = |kind: QuotaKind, value: Option<f64>| {
+        value.map(|value| kind.rate_of(value)).transpose().map(|rate| (kind, rate)).map_err(ApiError::invalid)
+    };
+    let rates = [
+        (QuotaKind::Produce, update.produce_bytes_per_second),
+        (QuotaKind::Consume, update.consume_bytes_per_second),
+        stored(QuotaKind::Request, update.request_percentage)?,
+        stored(QuotaKind::Mutation, update.controller_mutation_rate)?,
+    ];
     let changes: Vec<QuotaChange> = rates.into_iter().filter(|(_, rate)| rate.is_some()).collect();
     if changes.is_empty() {
         return Err(ApiError::invalid(
-            "the request has no rate: set produce_bytes_per_second or consume_bytes_per_second",
+            "the request has no rate: set produce_bytes_per_second, consume_bytes_per_second, request_percentage or \
+             controller_mutation_rate",
         ));
     }
     alter(node, &caller, update.entity, changes).await
 }
 
-/// Removes both rates of an entity, and returns all quotas.
+/// Removes all rates of an entity, and returns all quotas.
 #[utoipa::path(post, path = "/quotas/delete", request_body = QuotaEntity, responses((status = 200, body = QuotaList)))]
 async fn delete(node: NodeHandles, caller: Caller, Json(entity): Json<QuotaEntity>) -> ApiResult<Json<QuotaList>> {
     alter(node, &caller, entity, QuotaKind::ALL.map(|kind| (kind, None)).into()).await

@@ -19,6 +19,7 @@ pub(crate) fn response_error(error: &BrokerError) -> ResponseError {
         BrokerError::OffsetOutOfRange { .. } => ResponseError::OffsetOutOfRange,
         BrokerError::CorruptMessage(_) => ResponseError::CorruptMessage,
         BrokerError::InvalidRecord(_) | BrokerError::MissingKeys { .. } => ResponseError::InvalidRecord,
+        BrokerError::MutationQuotaExceeded { .. } => ResponseError::ThrottlingQuotaExceeded,
         BrokerError::TopicDeletionDisabled => ResponseError::TopicDeletionDisabled,
         BrokerError::PolicyViolation(_) | BrokerError::GroupPaused(_) | BrokerError::TopicProtected(_) => {
             ResponseError::PolicyViolation

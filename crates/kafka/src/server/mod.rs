@@ -3,6 +3,7 @@
 mod connection;
 mod login;
 pub(crate) mod registry;
+mod request_time;
 mod response_queue;
 mod response_turn;
 

@@ -19,11 +19,22 @@ use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{self, CloseReason, Response};
 use crate::protocol::schema;
 use crate::request_context::{Peer, RequestContext};
+use crate::server::request_time::RequestTime;
 use crate::server_state::ServerState;
+
+/// Sets `throttle_time_ms` in a response. One that is marked `as_is` lacks the field, or its handler encodes it.
+macro_rules! set_throttle {
+    () => {
+        |response, throttle_ms| response.throttle_time_ms = throttle_ms
+    };
+    (as_is) => {
+        |_, _| {}
+    };
+}
 
 /// Defines `TABLE` and `route` for a list of request types that implement [`Handler`].
 macro_rules! registry {
-    ($($request:ident,)*) => {
+    ($($request:ident $(: $mark:ident)?,)*) => {
         static TABLE: LazyLock<Vec<SupportedApi>> = LazyLock::new(|| vec![$(describe::<messages::$request>()),*]);
 
         fn route(
@@ -32,7 +43,7 @@ macro_rules! registry {
             body: Bytes,
         ) -> Result<Pending, CloseReason> {
             match context.header.api_key {
-                $(messages::$request::KEY => start::<messages::$request>(server, context, body),)*
+                $(messages::$request::KEY => start::<messages::$request>(server, context, body, set_throttle!($($mark)?)),)*
                 key => Err(unsupported(key)),
             }
         }
@@ -40,8 +51,8 @@ macro_rules! registry {
 }
 
 registry! {
-    ProduceRequest,
-    FetchRequest,
+    ProduceRequest: as_is,
+    FetchRequest: as_is,
     ListOffsetsRequest,
     MetadataRequest,
     OffsetCommitRequest,
@@ -53,7 +64,7 @@ registry! {
     SyncGroupRequest,
     DescribeGroupsRequest,
     ListGroupsRequest,
-    SaslHandshakeRequest,
+    SaslHandshakeRequest: as_is,
     ApiVersionsRequest,
     CreateTopicsRequest,
     DeleteTopicsRequest,
@@ -63,7 +74,7 @@ registry! {
     AddPartitionsToTxnRequest,
     AddOffsetsToTxnRequest,
     EndTxnRequest,
-    WriteTxnMarkersRequest,
+    WriteTxnMarkersRequest: as_is,
     TxnOffsetCommitRequest,
     DescribeAclsRequest,
     CreateAclsRequest,
@@ -71,7 +82,7 @@ registry! {
     DescribeConfigsRequest,
     AlterConfigsRequest,
     DescribeLogDirsRequest,
-    SaslAuthenticateRequest,
+    SaslAuthenticateRequest: as_is,
     DeleteGroupsRequest,
     CreatePartitionsRequest,
     ElectLeadersRequest,
@@ -83,7 +94,7 @@ registry! {
     AlterClientQuotasRequest,
     DescribeUserScramCredentialsRequest,
     AlterUserScramCredentialsRequest,
-    DescribeQuorumRequest,
+    DescribeQuorumRequest: as_is,
     DescribeClusterRequest,
     DescribeProducersRequest,
     DescribeTransactionsRequest,
@@ -94,9 +105,9 @@ registry! {
     DescribeTopicPartitionsRequest,
     ShareGroupHeartbeatRequest,
     ShareGroupDescribeRequest,
-    ShareFetchRequest,
-    ShareAcknowledgeRequest,
-    DescribeShareGroupOffsetsRequest,
+    ShareFetchRequest: as_is,
+    ShareAcknowledgeRequest: as_is,
+    DescribeShareGroupOffsetsRequest: as_is,
     AlterShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsRequest,
 }
@@ -156,11 +167,16 @@ pub(crate) fn dispatch(
         return reject_version(server, header, api);
     }
     let body = checked_body(header, api, &frame.bytes)?;
-    let context = RequestContext::new(peer, header, frame, body.len());
-    catch_unwind(AssertUnwindSafe(|| route(server, context, body))).unwrap_or_else(|panic| {
+    let mut context = RequestContext::new(peer, header, frame, body.len());
+    let time = RequestTime::start(server, &mut context);
+    let response = catch_unwind(AssertUnwindSafe(|| route(server, context, body))).unwrap_or_else(|panic| {
         tracing::error!(api = ?api.key, version = header.version, panic = panic_text(&*panic), "request decoder panicked");
         Err(CloseReason(format!("decoding {:?} version {} panicked", api.key, header.version)))
-    })
+    })?;
+    match time {
+        Some(time) => Ok(Box::pin(time.measure(response))),
+        None => Ok(response),
+    }
 }
 
 /// Decodes a request that the connection serves itself.
@@ -184,6 +200,7 @@ fn start<H: Handler>(
     server: &ServerState,
     mut context: RequestContext,
     mut body: Bytes,
+    set_throttle: fn(&mut H::Output, i32),
 ) -> Result<Pending, CloseReason> {
     let header = context.header;
     if let Some(response) = H::handle_undecodable(server, header, &body)? {
@@ -193,7 +210,11 @@ fn start<H: Handler>(
         (body, context.added_fields) = schema::split_added_fields(H::SCHEMA, header.version, H::VERSIONS.max, body);
     }
     let (server, request) = (server.clone(), decode::<H>(header, body)?);
-    Ok(Box::pin(async move { H::handle(server, &mut context, request).await.into_response(header) }))
+    Ok(Box::pin(async move {
+        let mut response = H::handle(server, &mut context, request).await;
+        set_throttle(&mut response, context.throttle_ms);
+        response.into_response(header)
+    }))
 }
 
 fn decode<R: Request>(header: RequestHeader, mut body: Bytes) -> Result<R, CloseReason> {

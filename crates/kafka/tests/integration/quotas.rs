@@ -1,4 +1,4 @@
-//! Client quotas: their admin APIs, and the throttling of Produce and Fetch.
+//! Client quotas: their admin APIs, and the throttling of requests.
 
 use std::rc::Rc;
 
@@ -6,11 +6,13 @@ use duolog_simulator::scenario;
 use duolog_types::{QuotaEntity, QuotaKind};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    AlterClientQuotasRequest, ApiVersionsRequest, DescribeClientQuotasRequest, FetchRequest, ProduceRequest,
+    AlterClientQuotasRequest, ApiVersionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
+    DescribeClientQuotasRequest, FetchRequest, ProduceRequest,
 };
 use tokio::time::{Duration, Instant};
 
@@ -60,7 +62,8 @@ async fn quotas_are_validated_and_found_by_filters() {
         (vec![ann], key, 0.0, invalid),
         (vec![ann], key, 1.5, invalid),
         (vec![ann], key, f64::NAN, invalid),
-        (vec![ann], "request_percentage", 50.0, invalid),
+        (vec![ann], "request_percentage", 0.0, invalid),
+        (vec![ann], "controller_mutation_rate", f64::NAN, invalid),
         (vec![("ip", None)], "connection_creation_rate", 5.0, invalid),
         (vec![ann, ann], key, 1.0, invalid),
         (vec![], key, 1.0, invalid),
@@ -166,4 +169,36 @@ async fn share_fetch_over_the_quota_acknowledges_but_does_not_acquire() {
     let described = server.client().await.call(0, share::describe_offsets(Some("t"))).await;
     assert_eq!(described.groups[0].topics[0].partitions[0].start_offset, 1);
     server.stop().await;
+}
+
+#[scenario]
+async fn request_time_over_its_quota_pauses_the_connection_for_a_second() {
+    let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 1)).await;
+    // The fixed cost of one request exceeds the burst.
+    assert_eq!(alter(&mut client, &[("client-id", Some("test"))], "request_percentage", 0.0001).await, 0);
+    let started_at = Instant::now();
+    let response = client.call(1, DescribeClientQuotasRequest::default()).await;
+    assert_eq!((response.throttle_time_ms, response.entries.unwrap()[0].values[0].value), (1_000, 0.0001));
+    assert_eq!(client.call(9, produce(-1, 0, 1)).await.throttle_time_ms, 1_000);
+    assert!(started_at.elapsed() >= Duration::from_millis(999));
+    server.stop().await;
+}
+
+#[scenario]
+async fn mutations_over_their_quota_are_rejected_only_in_new_versions() {
+    for (version, expected) in [(4, 0), (5, ResponseError::ThrottlingQuotaExceeded.code())] {
+        let (server, mut client) = TestServer::with_client(TestNode::start()).await;
+        assert_eq!(alter(&mut client, &[("client-id", Some("test"))], "controller_mutation_rate", 0.5).await, 0);
+        let topic = CreatableTopic::default().with_name(name("t")).with_num_partitions(8).with_replication_factor(1);
+        for validate_only in [true, false] {
+            let request = CreateTopicsRequest::default().with_topics(vec![topic.clone()]);
+            let response = client.call(7, request.with_validate_only(validate_only)).await;
+            assert_eq!((response.topics[0].error_code, response.throttle_time_ms), (0, 0));
+        }
+        let request = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]).with_timeout_ms(10_000);
+        let response = client.call(version, request).await;
+        assert_eq!(response.responses[0].error_code, expected);
+        assert!(response.throttle_time_ms > 1_000, "{response:?}");
+        server.stop().await;
+    }
 }

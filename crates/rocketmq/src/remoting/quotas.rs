@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use duolog_broker::Quota;
+use duolog_broker::{Controller, MutationQuota, Quota};
 use duolog_types::QuotaKind;
 use tokio::time::{Instant, sleep_until};
 
@@ -25,6 +25,11 @@ fn quota(server: &Server, request: &Request, kind: QuotaKind) -> Option<Quota> {
     let connection = request.connection.as_ref()?;
     let client_id = || server.clients.get(connection.id).map_or_else(String::new, |c| c.identity.client_id.clone());
     server.broker.metadata().quota_limiter().quota(kind, request.origin.session.principal.name(), client_id)
+}
+
+/// The controller for the client's changes of topics.
+pub(super) fn controller(server: &Server, request: &Request) -> Controller {
+    server.broker.controller().with_quota(quota(server, request, QuotaKind::Mutation).map(MutationQuota::Strict))
 }
 
 /// Counts a send, and waits until the client's earlier sends are within its quota. The sends of a connection return in

@@ -21,8 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use duolog_broker::api::BrokerConfigValue;
-use duolog_broker::api::CoordinatorConfig;
+use duolog_broker::api::{BrokerConfigValue, CoordinatorConfig};
 use duolog_broker::{BootstrapUser, Broker, Settings};
 use duolog_cluster::{
     CleanerOptions, ClusterOptions, Identity, NodeAddress, NodeFile, NodeTls, RaftTimes, ScrubOptions, StartError,

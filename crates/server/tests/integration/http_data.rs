@@ -323,3 +323,15 @@ fn user_reaches_only_what_acls_allow() {
     assert_eq!(column(&shop.get("/groups/g")["offsets"], "topic"), json!(["orders"]));
     shop.fails("POST /groups/g/offsets/reset", r#"{"to": "latest", "topics": ["salaries"], "execute": true}"#, 403, "");
 }
+
+#[test]
+fn topic_changes_count_against_the_mutation_quota() {
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
+    let http = Http::of(&cluster, 0);
+    let set = http.ok("PATCH /quotas", r#"{"entity": {"user": "default"}, "controller_mutation_rate": 0.000001}"#);
+    assert_eq!(set["quotas"][0]["controller_mutation_rate"], json!(0.000_001));
+    http.ok("POST /topics", r#"{"name": "t", "partitions": 1}"#);
+    http.fails("DELETE /topics/t", "", 429, "controller_mutation_rate");
+    http.ok("POST /quotas/delete", r#"{"user": "default"}"#);
+    http.ok("DELETE /topics/t", "");
+}

@@ -17,13 +17,18 @@ function part(name: Maybe<QuotaName>) {
   return name === "default" ? "Each without its own quota" : <strong>{name.name}</strong>;
 }
 
-const limit = (rate: Maybe<number>) => (rate == null ? <span class="muted">No limit</span> : byteRate(rate));
+function limit(rate: Maybe<number>, unit?: string) {
+  if (rate == null) return <span class="muted">No limit</span>;
+  return unit ? `${rate}${unit}` : byteRate(rate);
+}
 
 const COLUMNS: Column<Quota>[] = [
   { title: "User", cell: (quota) => part(quota.entity.user) },
   { title: "Client id", kind: "fill", cell: (quota) => part(quota.entity.client_id) },
   { title: "Produce", kind: "number", cell: (quota) => limit(quota.produce_bytes_per_second) },
   { title: "Consume", kind: "number", cell: (quota) => limit(quota.consume_bytes_per_second) },
+  { title: "Request time", kind: "number", cell: (quota) => limit(quota.request_percentage, "%") },
+  { title: "Partition changes", kind: "number", cell: (quota) => limit(quota.controller_mutation_rate, "/s") },
   {
     title: "Actions",
     kind: "actions",
@@ -62,7 +67,7 @@ export function Quotas() {
             rowKey={(quota) => JSON.stringify(quota.entity)}
             empty={
               <Empty icon="security" title="No quotas">
-                A quota limits the bytes per second that a user or a client id may produce and consume.
+                A quota limits the bytes, the request time or the partition changes of a user or a client id.
               </Empty>
             }
           />
@@ -109,19 +114,21 @@ function SetQuota({ quota }: { quota?: Quota }) {
       entity: quota?.entity ?? { user: name("user"), client_id: name("client") },
       produce_bytes_per_second: rate("produce"),
       consume_bytes_per_second: rate("consume"),
+      request_percentage: optionalNumber(fields("request")),
+      controller_mutation_rate: optionalNumber(fields("mutations")),
     };
     await call(api.PATCH("/api/v1/quotas", { body }));
     return "Saved the quota";
   }
   // The API cannot remove one rate, so a rate that is set stays required.
-  const rate = (bytes: Maybe<number>) =>
+  const rate = (value: Maybe<number>, unit = MIB) =>
     ({
       type: "number",
       min: 0,
       step: "any",
       placeholder: "No limit",
-      required: bytes != null,
-      defaultValue: bytes == null ? "" : String(bytes / MIB),
+      required: value != null,
+      defaultValue: value == null ? "" : String(value / unit),
     }) as const;
   return (
     <FormDialog title={quota ? "Edit the quota" : "Set a quota"} action="Save" onSubmit={submit}>
@@ -136,6 +143,10 @@ function SetQuota({ quota }: { quota?: Quota }) {
       <div class="field-row">
         <Input label="Produce, MiB/s" name="produce" {...rate(quota?.produce_bytes_per_second)} />
         <Input label="Consume, MiB/s" name="consume" {...rate(quota?.consume_bytes_per_second)} />
+      </div>
+      <div class="field-row">
+        <Input label="Request time, % of a thread" name="request" {...rate(quota?.request_percentage, 1)} />
+        <Input label="Partition changes per second" name="mutations" {...rate(quota?.controller_mutation_rate, 1)} />
       </div>
     </FormDialog>
   );

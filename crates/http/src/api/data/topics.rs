@@ -1,13 +1,13 @@
 //! Topics: listing, describing, creating, growing and deleting.
 
 use duolog_admin_api::{CreateTopic, CreatedTopic, Page, Partition, Rates, Topic, TopicDetails, TopicList};
-use duolog_broker::Ranges;
 use duolog_broker::api::{NewPartitions, NewTopic, PartitionView, TopicRef, TopicView};
+use duolog_broker::{Controller, MutationQuota, Ranges};
 use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, ROCKETMQ_NAME_CHARACTERS, TRACE_TOPIC};
-use duolog_types::{AclOperation, Action, MessageType, PartitionAccess, TopicConfig};
+use duolog_types::{AclOperation, Action, MessageType, PartitionAccess, QuotaKind, TopicConfig};
 
 use super::configs::{durability_of, with_durability};
-use super::{CHANGE_TIMEOUT, Context, authorize_or, only, page_of, topic};
+use super::{CHANGE_TIMEOUT, Context, authorize_or, only, page_of, quota, topic};
 use crate::error::{ApiError, ApiResult};
 
 pub(super) async fn list(context: &Context) -> TopicList {
@@ -78,6 +78,10 @@ fn summary(view: &TopicView, ranges: &Ranges) -> Topic {
     }
 }
 
+fn controller(context: &Context) -> Controller {
+    context.node.broker.controller().with_quota(quota(context, QuotaKind::Mutation).map(MutationQuota::Strict))
+}
+
 pub(super) async fn create(context: &Context, request: CreateTopic) -> ApiResult<CreatedTopic> {
     let CreateTopic { name, partitions, replication_factor, durability, configs } = request;
     authorize_or(context, Action::on_topic(AclOperation::Create, &name), Action::on_cluster(AclOperation::Create))?;
@@ -91,7 +95,7 @@ pub(super) async fn create(context: &Context, request: CreateTopic) -> ApiResult
     }
     let configs = configs.into_iter().map(|(key, value)| (key, Some(value))).collect();
     let new = NewTopic { name: name.clone(), partitions, replication_factor, assignments: Vec::new(), configs };
-    let created = only(context.node.broker.controller().create_topics(vec![new], CHANGE_TIMEOUT, false).await)?;
+    let created = only(controller(context).create_topics(vec![new], CHANGE_TIMEOUT, false).await)?;
     Ok(CreatedTopic {
         name,
         id: created.id.to_string(),
@@ -109,11 +113,10 @@ pub(super) async fn grow(context: &Context, name: &str, count: i32) -> ApiResult
         )));
     }
     let new = NewPartitions { topic: name.to_owned(), count, assignments: Vec::new() };
-    only(context.node.broker.controller().create_partitions(vec![new], CHANGE_TIMEOUT, false).await)
+    only(controller(context).create_partitions(vec![new], CHANGE_TIMEOUT, false).await)
 }
 
 pub(super) async fn delete(context: &Context, name: &str) -> ApiResult<()> {
     authorize_or(context, Action::on_topic(AclOperation::Delete, name), Action::on_cluster(AclOperation::Delete))?;
-    only(context.node.broker.controller().delete_topics(vec![TopicRef::Name(name.to_owned())], CHANGE_TIMEOUT).await)
-        .map(drop)
+    only(controller(context).delete_topics(vec![TopicRef::Name(name.to_owned())], CHANGE_TIMEOUT).await).map(drop)
 }

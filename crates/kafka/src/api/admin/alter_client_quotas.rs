@@ -114,13 +114,8 @@ fn changes_of(entry: &request::EntryData) -> ItemResult<Vec<QuotaChange>> {
 fn change(operation: &OpData) -> Result<QuotaChange, String> {
     let (key, value) = (operation.key.as_str(), operation.value);
     let Some(kind) = QuotaKind::from_key(key) else {
-        return Err(format!("quota {key:?} is not supported: expected producer_byte_rate or consumer_byte_rate"));
+        let keys = QuotaKind::ALL.map(QuotaKind::key).join(", ");
+        return Err(format!("quota {key:?} is not supported: expected one of {keys}"));
     };
-    if operation.remove {
-        Ok((kind, None))
-    } else if (1.0..=i64::MAX as f64).contains(&value) && value.fract() == 0.0 {
-        Ok((kind, Some(value as u64)))
-    } else {
-        Err(format!("invalid value {value} for {key}: expected a whole number of bytes per second, at least 1"))
-    }
+    Ok((kind, if operation.remove { None } else { Some(kind.rate_of(value)?) }))
 }

@@ -11,6 +11,7 @@ use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicR
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use kafka_protocol::protocol::StrBytes;
 
+use super::mutations;
 use crate::authorization::take_denied;
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::{duration, node_ids};
@@ -53,16 +54,19 @@ impl Handler for CreatePartitionsRequest {
             server.authorize(context, Action::on_topic(AclOperation::Alter, &new.topic))
         });
         let denied: BTreeMap<_, _> = denied.into_iter().map(|(new, error)| (new.topic, error)).collect();
+        let quota = mutations::quota(&server, context, 3);
         let created = match additions.is_empty() {
             true => Vec::new(),
             false => {
                 server
                     .broker
                     .controller()
+                    .with_quota(quota)
                     .create_partitions(additions, duration(request.timeout_ms), request.validate_only)
                     .await
             }
         };
+        mutations::throttle(&server, context, quota, &created);
         let mut created = created.into_iter();
         let results = names.into_iter().map(|name| {
             let rejection =

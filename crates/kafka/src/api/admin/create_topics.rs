@@ -12,6 +12,7 @@ use kafka_protocol::messages::create_topics_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::describe_configs::topic_config_source;
+use super::mutations;
 use crate::authorization::take_denied;
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::{duration, node_ids, string, uuid};
@@ -67,16 +68,19 @@ impl Handler for CreateTopicsRequest {
             actions.try_for_each(|action| server.authorize(context, action))
         });
         let denied: BTreeMap<_, _> = denied.into_iter().map(|(topic, error)| (topic.name, error)).collect();
+        let quota = mutations::quota(&server, context, 6);
         let created = match new_topics.is_empty() {
             true => Vec::new(),
             false => {
                 server
                     .broker
                     .controller()
+                    .with_quota(quota)
                     .create_topics(new_topics, duration(request.timeout_ms), request.validate_only)
                     .await
             }
         };
+        mutations::throttle(&server, context, quota, &created);
         let mut created = created.into_iter();
 
         let results = names.into_iter().map(|name| {

@@ -9,6 +9,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use kafka_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
 
+use super::mutations;
 use crate::authorization::take_denied;
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::{duration, topic_id, topic_name, uuid};
@@ -53,11 +54,13 @@ impl Handler for DeleteTopicsRequest {
             topic.as_ref().map_or(Ok(()), |topic| authorize(&server, context, topic))
         });
         let topics: Vec<TopicRef> = named.iter().filter_map(|(_, topic)| topic.clone()).collect();
+        let quota = mutations::quota(&server, context, 5);
         let deleted = if topics.is_empty() {
             Vec::new()
         } else {
-            server.broker.controller().delete_topics(topics, duration(request.timeout_ms)).await
+            server.broker.controller().with_quota(quota).delete_topics(topics, duration(request.timeout_ms)).await
         };
+        mutations::throttle(&server, context, quota, &deleted);
         let mut deleted = deleted.into_iter();
 
         let results = named.into_iter().map(|(state, topic)| {

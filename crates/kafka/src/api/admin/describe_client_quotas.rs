@@ -59,7 +59,7 @@ impl Handler for DescribeClientQuotasRequest {
                 part.with_entity_name(name.name().map(string))
             });
             let values = rates.iter().map(|(kind, rate)| {
-                ValueData::default().with_key(StrBytes::from_static_str(kind.key())).with_value(*rate as f64)
+                ValueData::default().with_key(StrBytes::from_static_str(kind.key())).with_value(kind.value_of(*rate))
             });
             EntryData::default().with_entity(parts.collect()).with_values(values.collect())
         });

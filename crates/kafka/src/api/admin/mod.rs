@@ -19,3 +19,4 @@ mod elect_leaders;
 mod incremental_alter_configs;
 mod list_config_resources;
 mod list_partition_reassignments;
+mod mutations;

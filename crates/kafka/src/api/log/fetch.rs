@@ -136,7 +136,8 @@ impl Handler for FetchRequest {
         let included =
             partitions.into_iter().zip(results).zip(selection.partitions).filter(|(_, is_included)| *is_included);
         let topics = by_topic(included.map(|(result, _)| result), needs_way_back);
-        let result = FetchResult { throttle_ms: 0, error_code: 0, session_id: selection.session_id, topics };
+        let result =
+            FetchResult { throttle_ms: context.throttle_ms, error_code: 0, session_id: selection.session_id, topics };
         let response = result.encode(&server, context.listener(), header, isolation);
         if let (Some(quota), Ok(Response::Frame(pieces))) = (quota, &response) {
             limiter.charge(quota, pieces.bytes());

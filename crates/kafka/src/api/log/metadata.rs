@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_broker::BrokerError;
 use duolog_broker::api::{ItemResult, NewTopic, TopicRef, TopicView};
+use duolog_broker::{BrokerError, MutationQuota};
 use duolog_types::{
-    AclOperation, AclResourceType, Action, DEFAULT_LISTENER, HTTP_ADDRESSES_TAG, NodeId, Protocol, limits,
+    AclOperation, AclResourceType, Action, DEFAULT_LISTENER, HTTP_ADDRESSES_TAG, NodeId, Protocol, QuotaKind, limits,
 };
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_response::{
@@ -156,10 +156,12 @@ async fn create_missing(server: &ServerState, context: &RequestContext, found: &
         return;
     }
     let topics = missing.values().cloned().map(with_defaults).collect();
-    let created =
-        server.broker.controller().create_topics(topics, duration(server.config.auto_create_timeout_ms), false).await;
+    let quota = context.quota(server.broker.metadata().quota_limiter(), QuotaKind::Mutation);
+    let controller = server.broker.controller().with_quota(quota.map(MutationQuota::Strict));
+    let created = controller.create_topics(topics, duration(server.config.auto_create_timeout_ms), false).await;
     for ((index, name), created) in missing.into_iter().zip(created) {
         found[index].1 = match created {
+            Err(BrokerError::MutationQuotaExceeded { .. }) => Err(BrokerError::LeaderNotAvailable),
             // Another request created it first, or creation is still in progress. Return the current state.
             Ok(_) | Err(BrokerError::TopicExists(_) | BrokerError::RequestTimedOut(_)) => {
                 server.broker.metadata().topic(&TopicRef::Name(name)).map_err(|_| BrokerError::LeaderNotAvailable)

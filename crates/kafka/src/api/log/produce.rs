@@ -75,7 +75,8 @@ impl Handler for ProduceRequest {
         let (header, frame_bytes) = (context.header, context.body_bytes);
         let limiter = server.broker.metadata().quota_limiter();
         let quota = context.quota(limiter, QuotaKind::Produce);
-        let throttle_ms = quota.map_or(0, |quota| context.throttle().charge(limiter, quota, frame_bytes));
+        let throttle_ms =
+            quota.map_or(0, |quota| context.throttle().charge(limiter, quota, frame_bytes)).max(context.throttle_ms);
         let may_use_id = match request.transactional_id.as_ref().filter(|id| !id.is_empty()) {
             Some(id) => server.authorize(context, Action::on_transactional_id(AclOperation::Write, id)),
             None => Ok(()),

@@ -50,7 +50,7 @@ impl Handler for DescribeShareGroupOffsetsRequest {
         let capacity = ResponseSizeLimit::default();
         let groups = map_in_chunks(request.groups, |group| describe(&server, context, &capacity, group)).await;
         let mut out = Output::response(context.header, true);
-        out.buffer.put_i32(0);
+        out.buffer.put_i32(context.throttle_ms);
         out.array(groups.len());
         for group in groups {
             out.buffer.put_slice(&group);

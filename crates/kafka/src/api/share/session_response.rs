@@ -34,7 +34,7 @@ pub(super) fn encode(
 ) -> Result<Response, CloseReason> {
     let is_fetch = context.header.api_key == ApiKey::ShareFetch as i16;
     let mut writer = Writer { server, out: Output::response(context.header, true), is_fetch, leaders: BTreeSet::new() };
-    writer.out.buffer.put_i32(throttle_ms);
+    writer.out.buffer.put_i32(throttle_ms.max(context.throttle_ms));
     writer.error(result.as_ref().err(), share_error);
     let (lock_duration, partitions) = result.map(|done| (done.lock_duration, done.partitions)).unwrap_or_default();
     if is_fetch || context.header.version >= 2 {

@@ -103,6 +103,7 @@ fn code_of(error: &BrokerError) -> Code {
         BrokerError::OffsetOutOfRange { .. } => Code::IllegalOffset,
         BrokerError::CorruptMessage(_) => Code::MessageCorrupted,
         BrokerError::MessageTooLarge { .. } => Code::MessageBodyTooLarge,
+        BrokerError::MutationQuotaExceeded { .. } => Code::TooManyRequests,
         BrokerError::InvalidTopicName(_) => Code::IllegalTopic,
         BrokerError::InvalidReceipt(_) => Code::InvalidReceiptHandle,
         BrokerError::Unauthorized(_) | BrokerError::GroupPaused(_) | BrokerError::PolicyViolation(_) => Code::Forbidden,

@@ -72,6 +72,7 @@ fn code_of(error: &BrokerError) -> i32 {
         | BrokerError::PolicyViolation(_)
         | BrokerError::TopicDeletionDisabled
         | BrokerError::TopicProtected(_) => codes::NO_PERMISSION,
+        BrokerError::MutationQuotaExceeded { .. } => codes::SYSTEM_BUSY,
         BrokerError::UnknownPartition { .. }
         | BrokerError::OffsetOutOfRange { .. }
         | BrokerError::InvalidTopicName(_)

@@ -20,6 +20,7 @@ use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::broker_name;
+use crate::remoting::quotas;
 use crate::remoting::request::Request;
 use crate::remoting::routing::at_leader;
 use crate::remoting::server_state::Server;
@@ -161,7 +162,8 @@ async fn put(server: &Server, request: &Request, spec: TopicSpec) -> Result<()> 
     server.broker.controller().catch_up(CHANGE_TIMEOUT).await?;
     if !is_visible || server.broker.metadata().topic_head(&TopicRef::Name(topic.to_owned())).is_err() {
         require_on_topic_or_cluster(server, request, AclOperation::Create, topic)?;
-        match server.broker.controller().create_topic_in(group, new_topic(&spec, group)?, CHANGE_TIMEOUT).await {
+        match quotas::controller(server, request).create_topic_in(group, new_topic(&spec, group)?, CHANGE_TIMEOUT).await
+        {
             Ok(_) => return Ok(()),
             Err(BrokerError::TopicExists(_)) => {}
             Err(error) => return Err(error.into()),
@@ -199,7 +201,7 @@ async fn change(server: &Server, request: &Request, group: BrokerGroupId, spec: 
         server.broker.controller().alter_topic_config(name.clone(), edit, false).await?;
     }
     if !operations.is_empty() {
-        server.broker.controller().set_queues(&name, group, queues, CHANGE_TIMEOUT).await?;
+        quotas::controller(server, request).set_queues(&name, group, queues, CHANGE_TIMEOUT).await?;
     }
     Ok(())
 }
@@ -226,7 +228,7 @@ pub(in crate::remoting) async fn delete(server: &Server, request: &Request) -> R
     require_on_topic_or_cluster(server, request, AclOperation::Delete, topic)?;
     // The first node changes the catalog, so that its routes have changed when it responds.
     if !request.is_forwarded() {
-        let response = deleted(server.broker.controller().delete_queues(topic, group, CHANGE_TIMEOUT).await)?;
+        let response = deleted(quotas::controller(server, request).delete_queues(topic, group, CHANGE_TIMEOUT).await)?;
         if server.broker.metadata().topic_head(&TopicRef::Name(topic.to_owned())).is_err() {
             return Ok(response);
         }

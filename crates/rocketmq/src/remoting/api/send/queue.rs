@@ -20,6 +20,7 @@ use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::broker_name;
 use crate::remoting::protocol::message::{find_property, property};
 use crate::remoting::protocol::send_header::SendHeader;
+use crate::remoting::quotas;
 use crate::remoting::request::Request;
 use crate::remoting::server_state::Server;
 
@@ -57,9 +58,9 @@ pub(super) async fn find_missing(server: &Server, request: &Request, header: &Se
         require_create(server, request, header.topic)?;
         if is_probe {
             let topic = NewTopic { partitions: Some(1), ..topic };
-            existed(server.broker.controller().create_topic_in(group, topic, CREATE_TIMEOUT).await)?;
+            existed(quotas::controller(server, request).create_topic_in(group, topic, CREATE_TIMEOUT).await)?;
         } else {
-            existed(server.broker.controller().create_topic_in_all(topic, CREATE_TIMEOUT).await)?;
+            existed(quotas::controller(server, request).create_topic_in_all(topic, CREATE_TIMEOUT).await)?;
         }
     }
     if let Some(queue) = find(server, request, header)? {
