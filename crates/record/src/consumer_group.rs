@@ -3,6 +3,7 @@
 //! A group is stored as one header and one row per member. An update carries only the members that changed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use duolog_types::{Offset, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -39,7 +40,8 @@ pub struct ConsumerGroupHeader {
     /// The catalog version behind `topics_hash`. A coordinator with an older catalog changes no target.
     pub catalog_version: u64,
     /// Set for a share group.
-    pub share: Option<Box<ShareHeader>>,
+    /// The coordinator's copies of a header share it.
+    pub share: Option<Arc<ShareHeader>>,
 }
 
 /// What the coordinator knows about the state of a share group in the partitions.

@@ -161,7 +161,10 @@ impl Group {
 
     /// Ends an event. A consumer group proposes its changes, and turns classic if only classic members remain.
     pub fn finish_event(&mut self, context: &mut EventContext<'_>) {
-        let Self::Consumer(group) = self else { return };
+        let group = match self {
+            Self::Classic(group) => return group.shrink(),
+            Self::Consumer(group) => group,
+        };
         group.flush(context);
         if let Some(classic) = migration::downgrade(group, context) {
             *self = Self::Classic(classic);

@@ -84,6 +84,22 @@ impl ClassicGroup {
         }
     }
 
+    /// Frees the root nodes that emptied maps keep.
+    pub fn shrink(&mut self) {
+        if self.members.is_empty() {
+            self.members.clear();
+        }
+        if self.static_members.is_empty() {
+            self.static_members.clear();
+        }
+        if self.pending_members.is_empty() {
+            self.pending_members.clear();
+        }
+        if self.pending_sync.is_empty() {
+            self.pending_sync.clear();
+        }
+    }
+
     /// Loads a group from its last committed snapshot. Every session gets its full timeout.
     pub fn load(metadata: &GroupMetadata, context: &EventContext<'_>) -> Self {
         let mut group = Self::new(metadata.group.clone());

@@ -33,6 +33,10 @@ impl DurableConsumerGroup {
             members.remove(id);
         }
         members.extend(update.members.iter().map(|member| (member.id.clone(), member.clone())));
+        // An emptied map keeps its root node until it is cleared.
+        if members.is_empty() {
+            members.clear();
+        }
         Self { header: update.header.clone(), members }
     }
 }
@@ -203,6 +207,12 @@ impl ConsumerGroup {
     pub(super) fn remove(&mut self, id: &MemberId) {
         self.release(id);
         self.deadlines.remove(id);
+        if self.members.is_empty() {
+            // An emptied map keeps its root node until it is cleared.
+            self.members.clear();
+            self.deadlines.clear();
+            self.owned.clear();
+        }
     }
 
     fn release(&mut self, id: &MemberId) {
@@ -264,7 +274,7 @@ impl ConsumerGroup {
                 self.in_flight = InFlight::Update;
             }
             InFlight::Nothing | InFlight::Tombstone => {
-                context.out.replies.append(&mut self.held);
+                context.out.replies.extend(take(&mut self.held));
                 self.push_reset(context);
             }
         }

@@ -12,6 +12,8 @@
 //! - A committed reset is completed, if necessary by a later coordinator.
 //! - The header lists a partition before any member learns of it, so a deletion finds it.
 
+use std::sync::Arc;
+
 use duolog_record::consumer_group::{Partitions, ShareHeader, ShareReset};
 use duolog_record::group::{GroupId, GroupRecord};
 use duolog_types::{Offset, TopicId, TopicPartition};
@@ -49,7 +51,7 @@ impl ConsumerGroup {
     /// A share group that is not stored yet.
     pub fn new_share(id: GroupId, context: &EventContext<'_>) -> Self {
         let mut group = Self::new(id, 1, Vec::new(), context);
-        group.header.share = Some(Box::default());
+        group.header.share = Some(Arc::default());
         group
     }
 
@@ -70,7 +72,7 @@ impl ConsumerGroup {
     }
 
     fn share_header(&mut self) -> &mut ShareHeader {
-        self.header.share.as_deref_mut().expect("only share groups get share requests")
+        Arc::make_mut(self.header.share.as_mut().expect("only share groups get share requests"))
     }
 
     /// Lists the partitions of the next target in the header. Those that are new in a known topic are first reset to

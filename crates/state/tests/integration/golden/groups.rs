@@ -116,7 +116,7 @@ pub fn consumer_protocol(script: &mut Script) {
         share,
     };
     let reset = ShareReset { state_epoch: 2, offsets: vec![(PLAIN, Some(Offset(1)))], deletes_group: true };
-    let share = Box::new(ShareHeader { partitions: [(PLAIN.topic, [1].into())].into(), reset: Some(reset) });
+    let share = std::sync::Arc::new(ShareHeader { partitions: [(PLAIN.topic, [1].into())].into(), reset: Some(reset) });
     let removed = vec![MemberId("0".into())];
     script.all(
         |update| Command::Groups(GroupCommand::UpdateConsumerGroup(update)),
