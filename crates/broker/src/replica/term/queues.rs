@@ -19,6 +19,9 @@ use crate::replica::term::LeaderTerm;
 /// messages is in flight. The cache is pruned when it has doubled, starting at the lower bound.
 const ATTEMPTS_REMEMBERED: std::ops::RangeInclusive<usize> = 64..=1_024;
 
+/// Most RocketMQ groups with a loaded queue in one partition. Their progress never expires, and any reader can invent groups.
+const POP_GROUPS_MAX: usize = 10_000;
+
 /// The epoch of a term's queues. It ends when an update fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct QueueEpoch(u64);
@@ -153,6 +156,18 @@ impl Queues {
     /// The queue of a RocketMQ group in a partition, when it is loaded.
     pub(crate) fn find(&self, group: &GroupId, partition: TopicPartition) -> Option<QueueHandle> {
         self.inner.lock().queues.get(&(QueueKind::Pop, group.clone(), partition)).cloned()
+    }
+
+    /// Checks that a partition has room for a RocketMQ group without progress. Concurrent requests may exceed the limit slightly.
+    pub(crate) fn check_capacity(&self, partition: TopicPartition) -> ItemResult<()> {
+        let inner = self.inner.lock();
+        let groups = inner.queues.keys().filter(|(kind, _, known)| *kind == QueueKind::Pop && *known == partition);
+        if inner.queues.len() < POP_GROUPS_MAX || groups.count() < POP_GROUPS_MAX {
+            return Ok(());
+        }
+        Err(BrokerError::PolicyViolation(format!(
+            "the queue has reached its limit of {POP_GROUPS_MAX} consumer groups: delete unused ones with `duolog group delete`"
+        )))
     }
 
     /// The queue of a group in a partition. If it is not loaded, `load` returns
@@ -368,5 +383,17 @@ mod tests {
         assert_eq!((inner.has_failed, inner.queue_epoch), (false, QueueEpoch(1)));
         drop(inner);
         assert!(one.try_recv().is_err() && two.try_recv().is_err());
+    }
+
+    #[test]
+    fn groups_are_limited_per_partition() {
+        let (queues, _updates) = Queues::new();
+        let handle = Arc::new(tokio::sync::Mutex::new(queue(QueueEpoch(0))));
+        for group in 0..POP_GROUPS_MAX {
+            assert_eq!(queues.check_capacity(PARTITION), Ok(()));
+            queues.inner.lock().queues.insert((QueueKind::Pop, GroupId(group.to_string()), PARTITION), handle.clone());
+        }
+        assert!(matches!(queues.check_capacity(PARTITION), Err(BrokerError::PolicyViolation(_))));
+        assert_eq!(queues.check_capacity(TopicPartition { partition: 1, ..PARTITION }), Ok(()));
     }
 }
