@@ -15,6 +15,7 @@ use duolog_security::audit;
 use duolog_security::login::{FAILURE_DELAY, LoginError, check_enabled};
 use duolog_types::{AclOperation, Action, Principal, Session, User};
 
+use super::audit::AuditEvent;
 use super::error::{ApiError, ApiResult};
 use super::listener::{Connection, LongRequestGuard};
 use super::routes::Permission;
@@ -33,10 +34,18 @@ pub(super) struct Caller {
     connection: Connection,
     /// Method and path, for the audit log.
     request: Arc<str>,
+    event: Option<AuditEvent>,
 }
 
 impl Caller {
-    /// Writes a change to the audit log.
+    /// Keeps a request out of the audit log if it only shows what it would change.
+    pub(super) fn set_preview(&self, is_preview: bool) {
+        if let Some(event) = self.event.as_ref().filter(|_| is_preview) {
+            event.discard();
+        }
+    }
+
+    /// Writes the effect of a change to the audit log.
     pub(super) fn changed(&self, change: impl std::fmt::Display) {
         audit::changed(&self.session, change);
     }
@@ -100,12 +109,13 @@ pub(super) async fn guard(
         Ok(found) => found,
         Err(error) => return Ok(challenge(node, &connection, request.headers(), &error).await),
     };
-    let caller = Caller {
+    let mut caller = Caller {
         broker: node.broker.clone(),
         session: Session::new(principal, connection.peer.ip(), connection.listener.clone()),
         method,
         connection: connection.clone(),
         request: format!("{} {}", request.method(), request.uri().path()).into(),
+        event: None,
     };
     match permission {
         Permission::Open | Permission::Authenticated | Permission::DeadLetters | Permission::InHandler(_) => {}
@@ -118,6 +128,12 @@ pub(super) async fn guard(
             caller.authorize(Action::on_group(operation, &parameter(&mut request, "group").await?))?;
         }
     }
+    // Sessions and produced records are not administrative.
+    if !request.method().is_safe()
+        && !matches!(permission, Permission::Authenticated | Permission::Topic(AclOperation::Write))
+    {
+        caller.event = Some(AuditEvent::begin(&caller.session, &mut request));
+    }
     request.extensions_mut().insert(caller.clone());
     connection.eviction_guard.protect(true);
     let mut response = match permission {
@@ -127,6 +143,9 @@ pub(super) async fn guard(
         _ => next.run(request).await,
     };
     connection.eviction_guard.protect(false);
+    if let Some(event) = caller.event.take() {
+        event.finish(response.status());
+    }
     match response.extensions_mut().remove::<ApiError>() {
         // The explanation is a part of `GET /cluster`, so it needs the same permission.
         Some(error)

@@ -11,6 +11,7 @@ use futures_util::StreamExt;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::audit::AuditEvent;
 use super::error::{ApiError, ApiResult};
 
 /// Largest body. It fits a record of the default `max.message.bytes` in any encoding.
@@ -26,12 +27,17 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _: &S) -> ApiResult<Self> {
+        let event = request.extensions().get::<AuditEvent>().cloned();
         let body = read(request.into_body(), BODY_BYTES_MAX).await?;
         if count_values(&body) > BODY_VALUES_MAX {
             let message = format!("the request body has more than {BODY_VALUES_MAX} JSON values: send less at a time");
             return Err(ApiError::new(ErrorCode::TooLarge, message));
         }
-        let parsed = serde_json::from_slice(if body.is_empty() { b"{}" } else { &body });
+        let parsed = serde_json::from_slice::<T>(if body.is_empty() { b"{}" } else { &body });
+        // An invalid body may have a secret anywhere.
+        if let Some(event) = event.filter(|_| parsed.is_ok()) {
+            event.add_body(&body);
+        }
         parsed.map(Self).map_err(|error| ApiError::invalid(format!("invalid request body: {error}")))
     }
 }

@@ -5,6 +5,7 @@
 
 mod access;
 mod api;
+mod audit;
 mod console;
 mod cross_site;
 mod error;

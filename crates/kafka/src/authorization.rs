@@ -16,7 +16,7 @@ use crate::request_context::RequestContext;
 use crate::server_state::{Failure, ServerState};
 
 /// By API key, for the audit log.
-static API_NAMES: LazyLock<Vec<String>> = LazyLock::new(|| (0..API_COUNT).map(api_name).collect());
+pub(crate) static API_NAMES: LazyLock<Vec<String>> = LazyLock::new(|| (0..API_COUNT).map(api_name).collect());
 
 impl ServerState {
     /// Checks an action that the client requested. Denials and administrative actions go to the audit log.

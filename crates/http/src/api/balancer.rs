@@ -109,6 +109,7 @@ async fn submit(
     dry_run: bool,
     event: String,
 ) -> ApiResult<Json<Balance>> {
+    caller.set_preview(dry_run);
     let report = node.calls.call_leader(BrokerGroupId::SYSTEM, ChangeTopology { change, dry_run }).await?;
     if !dry_run {
         caller.changed(event);

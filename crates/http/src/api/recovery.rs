@@ -24,6 +24,7 @@ async fn recover_cluster(
     caller: Caller,
     Json(body): Json<RecoverCluster>,
 ) -> ApiResult<Json<Recovery>> {
+    caller.set_preview(!body.accept_loss);
     let call = Rebuild { lost: body.lost_nodes.into_iter().map(NodeId).collect(), accept_loss: body.accept_loss };
     let plan = node.calls.call(node.node_id, call).await?;
     if body.accept_loss && plan.is_needed {

@@ -25,6 +25,7 @@ async fn describe_levels(node: NodeHandles) -> ApiResult<Json<FeatureLevels>> {
 /// Raises the feature level, and waits for all broker groups. Every node must run and support it. It is idempotent.
 #[utoipa::path(post, path = "/cluster/upgrade", request_body = Upgrade, responses((status = 200, body = FeatureLevels)))]
 async fn raise_level(node: NodeHandles, caller: Caller, Json(body): Json<Upgrade>) -> ApiResult<Json<FeatureLevels>> {
+    caller.set_preview(body.dry_run);
     let call = RaiseLevel { level: body.level.map(FeatureLevel), dry_run: body.dry_run };
     let levels = node.calls.call(node.node_id, call).await?;
     if !body.dry_run {

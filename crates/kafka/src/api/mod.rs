@@ -12,8 +12,8 @@ mod transaction;
 const WAIT_MS_MAX: i32 = 60_000;
 
 /// Kafka's ConfigResource.Type of a topic.
-const RESOURCE_TOPIC: i8 = 2;
+pub(crate) const RESOURCE_TOPIC: i8 = 2;
 /// Of a node.
-const RESOURCE_BROKER: i8 = 4;
+pub(crate) const RESOURCE_BROKER: i8 = 4;
 /// Of a consumer group.
-const RESOURCE_GROUP: i8 = 32;
+pub(crate) const RESOURCE_GROUP: i8 = 32;

@@ -1,5 +1,6 @@
 //! The Kafka server: it serves the connections of a listener.
 
+mod audit;
 mod connection;
 mod login;
 pub(crate) mod registry;

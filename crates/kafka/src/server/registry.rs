@@ -19,6 +19,7 @@ use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{self, CloseReason, Response};
 use crate::protocol::schema;
 use crate::request_context::{Peer, RequestContext};
+use crate::server::audit::Hook;
 use crate::server::request_time::RequestTime;
 use crate::server_state::ServerState;
 
@@ -32,9 +33,19 @@ macro_rules! set_throttle {
     };
 }
 
+/// The audit hook of an API.
+macro_rules! hook {
+    () => {
+        None
+    };
+    (audited) => {
+        Some(Hook::new())
+    };
+}
+
 /// Defines `TABLE` and `route` for a list of request types that implement [`Handler`].
 macro_rules! registry {
-    ($($request:ident $(: $mark:ident)?,)*) => {
+    ($($request:ident $(: $mark:ident)? $(+ $audit:ident)?,)*) => {
         static TABLE: LazyLock<Vec<SupportedApi>> = LazyLock::new(|| vec![$(describe::<messages::$request>()),*]);
 
         fn route(
@@ -43,7 +54,9 @@ macro_rules! registry {
             body: Bytes,
         ) -> Result<Pending, CloseReason> {
             match context.header.api_key {
-                $(messages::$request::KEY => start::<messages::$request>(server, context, body, set_throttle!($($mark)?)),)*
+                $(messages::$request::KEY => {
+                    start::<messages::$request>(server, context, body, set_throttle!($($mark)?), hook!($($audit)?))
+                })*
                 key => Err(unsupported(key)),
             }
         }
@@ -55,45 +68,45 @@ registry! {
     FetchRequest: as_is,
     ListOffsetsRequest,
     MetadataRequest,
-    OffsetCommitRequest,
+    OffsetCommitRequest + audited,
     OffsetFetchRequest,
     FindCoordinatorRequest,
     JoinGroupRequest,
     HeartbeatRequest,
-    LeaveGroupRequest,
+    LeaveGroupRequest + audited,
     SyncGroupRequest,
     DescribeGroupsRequest,
     ListGroupsRequest,
     SaslHandshakeRequest: as_is,
     ApiVersionsRequest,
-    CreateTopicsRequest,
-    DeleteTopicsRequest,
-    DeleteRecordsRequest,
+    CreateTopicsRequest + audited,
+    DeleteTopicsRequest + audited,
+    DeleteRecordsRequest + audited,
     InitProducerIdRequest,
     OffsetForLeaderEpochRequest,
     AddPartitionsToTxnRequest,
     AddOffsetsToTxnRequest,
     EndTxnRequest,
-    WriteTxnMarkersRequest: as_is,
+    WriteTxnMarkersRequest: as_is + audited,
     TxnOffsetCommitRequest,
     DescribeAclsRequest,
-    CreateAclsRequest,
-    DeleteAclsRequest,
+    CreateAclsRequest + audited,
+    DeleteAclsRequest + audited,
     DescribeConfigsRequest,
-    AlterConfigsRequest,
+    AlterConfigsRequest + audited,
     DescribeLogDirsRequest,
     SaslAuthenticateRequest: as_is,
-    DeleteGroupsRequest,
-    CreatePartitionsRequest,
-    ElectLeadersRequest,
-    IncrementalAlterConfigsRequest,
-    AlterPartitionReassignmentsRequest,
+    DeleteGroupsRequest + audited,
+    CreatePartitionsRequest + audited,
+    ElectLeadersRequest + audited,
+    IncrementalAlterConfigsRequest + audited,
+    AlterPartitionReassignmentsRequest + audited,
     ListPartitionReassignmentsRequest,
-    OffsetDeleteRequest,
+    OffsetDeleteRequest + audited,
     DescribeClientQuotasRequest,
-    AlterClientQuotasRequest,
+    AlterClientQuotasRequest + audited,
     DescribeUserScramCredentialsRequest,
-    AlterUserScramCredentialsRequest,
+    AlterUserScramCredentialsRequest + audited,
     DescribeQuorumRequest: as_is,
     DescribeClusterRequest,
     DescribeProducersRequest,
@@ -108,8 +121,8 @@ registry! {
     ShareFetchRequest: as_is,
     ShareAcknowledgeRequest: as_is,
     DescribeShareGroupOffsetsRequest: as_is,
-    AlterShareGroupOffsetsRequest,
-    DeleteShareGroupOffsetsRequest,
+    AlterShareGroupOffsetsRequest + audited,
+    DeleteShareGroupOffsetsRequest + audited,
 }
 
 fn describe<H: Handler>() -> SupportedApi {
@@ -201,6 +214,7 @@ fn start<H: Handler>(
     mut context: RequestContext,
     mut body: Bytes,
     set_throttle: fn(&mut H::Output, i32),
+    audit: Option<Hook<H>>,
 ) -> Result<Pending, CloseReason> {
     let header = context.header;
     if let Some(response) = H::handle_undecodable(server, header, &body)? {
@@ -211,7 +225,11 @@ fn start<H: Handler>(
     }
     let (server, request) = (server.clone(), decode::<H>(header, body)?);
     Ok(Box::pin(async move {
+        let change = audit.as_ref().and_then(|hook| (hook.begin)(&request, &context)).map(Box::new);
         let mut response = H::handle(server, &mut context, request).await;
+        if let (Some(hook), Some(change)) = (audit, change) {
+            (hook.finish)(*change, &response);
+        }
         set_throttle(&mut response, context.throttle_ms);
         response.into_response(header)
     }))

@@ -335,3 +335,21 @@ fn topic_changes_count_against_the_mutation_quota() {
     http.ok("POST /quotas/delete", r#"{"user": "default"}"#);
     http.ok("DELETE /topics/t", "");
 }
+
+#[test]
+fn changes_are_audited_with_values_and_outcome_but_no_secret() {
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
+    let http = Http::of(&cluster, 0);
+    http.ok("POST /topics", r#"{"name": "t", "configs": {"retention.ms": "7654321"}}"#);
+    http.fails("PATCH /topics/t/configs", r#"{"set": {"sasl.jaas.config": "classified"}}"#, 400, "sasl.jaas.config");
+    http.ok("POST /groups/previewed/offsets/reset", r#"{"to": "latest", "topics": ["t"]}"#);
+    http.ok("POST /groups/billing/offsets/reset", r#"{"to": "latest", "topics": ["t"], "execute": true}"#);
+    for words in
+        [["POST", "7654321", "succeeded"], ["PATCH", "sasl.jaas.config", "failed"], ["billing", "latest", "succeeded"]]
+    {
+        let is_event = |line: &str| line.contains("change requested") && words.iter().all(|word| line.contains(*word));
+        wait_for(words[1], || cluster.node(0).output().lines().any(is_event));
+    }
+    let output = cluster.node(0).output();
+    assert!(!output.contains("classified") && !output.contains("previewed"), "{output}");
+}

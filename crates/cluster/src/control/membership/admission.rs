@@ -4,8 +4,9 @@
 
 use duolog_raft::transport::{client, codec};
 use duolog_raft::types::type_config::Member;
+use duolog_security::audit::{Change, Outcome};
 use duolog_types::topology::Topology;
-use duolog_types::{FeatureLevel, NodeId};
+use duolog_types::{FeatureLevel, NodeId, Principal, Session};
 use futures_util::future::join_all;
 use tonic::Status;
 
@@ -41,11 +42,30 @@ impl From<AdmissionError> for Status {
 /// Serves a node's own request. Without `auto_join`, anyone may have sent it, so only a member's id and address are accepted.
 pub(crate) async fn join(shared: &Shared, node: NodeId, member: Member) -> Result<(), AdmissionError> {
     let has_address = |known: Member| known.host == member.host && known.grpc_port == member.grpc_port;
-    if !shared.options.auto_join && !shared.known_member(node).is_some_and(has_address) {
+    let session = Session { principal: Principal::Node, host: member.host.as_str().into(), listener: "grpc".into() };
+    let values = format!("node={node} address={member}");
+    let describe = |mut change: Change| {
+        change.values.push(&values);
+        change
+    };
+    let is_new = !shared.topology().is_member(node, &member.incarnation);
+    // A node repeats its request until it is admitted.
+    let attempt = Change::recurring(&session, "Join", node.0).filter(|_| is_new).map(describe);
+    let result = if !shared.options.auto_join && !shared.known_member(node).is_some_and(has_address) {
         let reason = format!("not a member yet; add this node with: duolog cluster add-node --id {node}");
-        return Err(AdmissionError::Rejected(reason));
+        Err(AdmissionError::Rejected(reason))
+    } else {
+        admit(shared, node, member).await
+    };
+    let has_joined = is_new && result.is_ok();
+    if let Some(change) = attempt.or_else(|| has_joined.then(|| describe(Change::new(&session, "Join")))) {
+        change.finish(match &result {
+            Ok(()) => Outcome::Succeeded,
+            Err(AdmissionError::Unavailable(_)) => Outcome::Unknown,
+            Err(AdmissionError::IdInUse(..) | AdmissionError::Rejected(_)) => Outcome::Failed,
+        });
     }
-    admit(shared, node, member).await
+    result
 }
 
 /// Registers a node, in place of an earlier data directory with its id. It is idempotent.

@@ -32,6 +32,7 @@ struct PartitionOffsets {
 }
 
 pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) -> ApiResult<OffsetReset> {
+    context.caller.set_preview(!request.execute);
     // A preview needs the permissions of OffsetFetch and ListOffsets, and a change those of OffsetCommit.
     let operation = if request.execute { AclOperation::Read } else { AclOperation::Describe };
     context.caller.authorize(Action::on_group(operation, id))?;

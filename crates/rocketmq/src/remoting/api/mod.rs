@@ -36,12 +36,22 @@ use super::{members, routing};
 /// The requests that may be held until there are messages: pull, lite pull and pop.
 pub(super) const LONG_POLLS: [i32; 3] = [11, 361, 200_050];
 
+/// Adds the audit event to the response of a request that is marked `audited`.
+macro_rules! wrap {
+    ($response:expr, $request:ident) => {
+        $response
+    };
+    ($response:expr, $request:ident, audited) => {
+        admin::audit::audited($request, $response)
+    };
+}
+
 macro_rules! requests {
-    ($($code:literal $name:ident => $handler:path;)*) => {
+    ($($code:literal $name:ident => $handler:path $(, $wrapper:ident)?;)*) => {
         /// Serves a request. Requests take effect in the order in which their futures are first polled.
         pub(super) fn handle<'a>(server: &'a Server, request: &'a Request) -> BoxFuture<'a, Result<Command>> {
             match request.command.code {
-                $($code => $handler(server, request).boxed(),)*
+                $($code => wrap!($handler(server, request).boxed(), request $(, $wrapper)?),)*
                 code => ready(Err(unsupported(code))).boxed(),
             }
         }
@@ -104,7 +114,7 @@ requests! {
 
     // Pop and queries.
     400 QUERY_ASSIGNMENT => pop::query_assignment;
-    401 SET_MESSAGE_REQUEST_MODE => pop::set_request_mode;
+    401 SET_MESSAGE_REQUEST_MODE => pop::set_request_mode, audited;
     200_050 POP_MESSAGE => pop::pop;
     200_051 ACK_MESSAGE => pop::acknowledge;
     200_053 CHANGE_MESSAGE_INVISIBLETIME => pop::change_invisible_time;
@@ -113,14 +123,14 @@ requests! {
     321 QUERY_CONSUME_QUEUE => query::consume_queue;
 
     // Users and ACLs.
-    3001 AUTH_CREATE_USER => admin::users::create;
-    3002 AUTH_UPDATE_USER => admin::users::update;
-    3003 AUTH_DELETE_USER => admin::users::delete;
+    3001 AUTH_CREATE_USER => admin::users::create, audited;
+    3002 AUTH_UPDATE_USER => admin::users::update, audited;
+    3003 AUTH_DELETE_USER => admin::users::delete, audited;
     3004 AUTH_GET_USER => admin::users::get;
     3005 AUTH_LIST_USER => admin::users::list;
-    3006 AUTH_CREATE_ACL => admin::acls::put;
-    3007 AUTH_UPDATE_ACL => admin::acls::put;
-    3008 AUTH_DELETE_ACL => admin::acls::delete;
+    3006 AUTH_CREATE_ACL => admin::acls::put, audited;
+    3007 AUTH_UPDATE_ACL => admin::acls::put, audited;
+    3008 AUTH_DELETE_ACL => admin::acls::delete, audited;
     3009 AUTH_GET_ACL => admin::acls::get;
     3010 AUTH_LIST_ACL => admin::acls::list;
 
@@ -133,30 +143,30 @@ requests! {
     200_079 TRIGGER_LITE_DISPATCH => admin::lite::trigger_dispatch;
 
     // Administration.
-    17 UPDATE_AND_CREATE_TOPIC => admin::topics::update;
-    18 UPDATE_AND_CREATE_TOPIC_LIST => admin::topics::update_list;
-    215 DELETE_TOPIC_IN_BROKER => admin::topics::delete;
+    17 UPDATE_AND_CREATE_TOPIC => admin::topics::update, audited;
+    18 UPDATE_AND_CREATE_TOPIC_LIST => admin::topics::update_list, audited;
+    215 DELETE_TOPIC_IN_BROKER => admin::topics::delete, audited;
     216 DELETE_TOPIC_IN_NAMESRV => admin::topics::delete_from_name_server;
     100 PUT_KV_CONFIG => admin::topics::put_in_name_server;
     102 DELETE_KV_CONFIG => admin::topics::delete_from_name_server;
     351 GET_TOPIC_CONFIG => admin::topics::config;
     21 GET_ALL_TOPIC_CONFIG => admin::topics::all_configs;
-    200 UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => admin::groups::update;
-    225 UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => admin::groups::update_list;
+    200 UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => admin::groups::update, audited;
+    225 UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => admin::groups::update_list, audited;
     352 GET_SUBSCRIPTIONGROUP_CONFIG => admin::groups::config;
-    207 DELETE_SUBSCRIPTIONGROUP => admin::groups::delete;
+    207 DELETE_SUBSCRIPTIONGROUP => admin::groups::delete, audited;
     201 GET_ALL_SUBSCRIPTIONGROUP_CONFIG => admin::groups::all_configs;
     300 QUERY_TOPIC_CONSUME_BY_WHO => admin::groups::of_topic;
     202 GET_TOPIC_STATS_INFO => admin::progress::topic_stats;
     208 GET_CONSUME_STATS => admin::progress::consume_stats;
     317 GET_BROKER_CONSUME_STATS => admin::progress::broker_consume_stats;
-    222 INVOKE_BROKER_TO_RESET_OFFSET => admin::reset::reset;
-    314 CLONE_GROUP_OFFSET => admin::reset::clone_offsets;
+    222 INVOKE_BROKER_TO_RESET_OFFSET => admin::reset::reset, audited;
+    314 CLONE_GROUP_OFFSET => admin::reset::clone_offsets, audited;
     203 GET_CONSUMER_CONNECTION_LIST => admin::connections::consumers;
     204 GET_PRODUCER_CONNECTION_LIST => admin::connections::producers;
     328 GET_ALL_PRODUCER_INFO => admin::connections::all_producers;
     307 GET_CONSUMER_RUNNING_INFO => admin::connections::running_info;
-    309 CONSUME_MESSAGE_DIRECTLY => admin::connections::consume_directly;
+    309 CONSUME_MESSAGE_DIRECTLY => admin::connections::consume_directly, audited;
     26 GET_BROKER_CONFIG => admin::brokers::config;
     319 GET_NAMESRV_CONFIG => admin::brokers::node_config;
     1010 GET_CONTROLLER_CONFIG => admin::brokers::node_config;

@@ -6,6 +6,7 @@
 //! Each request needs the permissions of the matching Kafka request.
 
 pub(super) mod acls;
+pub(super) mod audit;
 pub(super) mod brokers;
 pub(super) mod connections;
 pub(super) mod groups;

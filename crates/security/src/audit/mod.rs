@@ -2,6 +2,9 @@
 //!
 //! Events have the target [`TARGET`]. Failures are rate-limited, because strangers can cause them.
 
+mod change;
+mod text;
+
 use std::fmt::Display;
 use std::net::IpAddr;
 use std::num::NonZeroU32;
@@ -10,6 +13,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use duolog_types::{Action, Session};
 use governor::{DefaultDirectRateLimiter, Quota};
+
+pub use change::{Change, Outcome};
+pub use text::Text;
 
 /// The `tracing` target of audit events.
 pub const TARGET: &str = "audit";
@@ -78,8 +84,10 @@ pub fn decision(session: &Session, action: Action<'_>, request: &str, is_allowed
     );
 }
 
-/// Records a change of users, ACLs, quotas or the cluster that has succeeded. `change` must not contain a secret.
+/// Records the effect of a change of users, ACLs, quotas or the cluster that has succeeded. `change` must not contain a secret.
 pub fn changed(session: &Session, change: impl Display) {
+    let mut text = Text::default();
+    text.push(change);
     let (listener, user) = (&*session.listener, truncated(session.principal.name()));
-    tracing::info!(target: TARGET, listener, host = %session.host, user, change = change.to_string(), "change made");
+    tracing::info!(target: TARGET, listener, host = %session.host, user, change = text.as_str(), "change made");
 }
