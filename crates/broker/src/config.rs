@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use duolog_resources::Limits;
 use duolog_leader::groups::CoordinatorConfig;
+use duolog_resources::Limits;
 use duolog_security::secrets::SecretsKey;
 use duolog_types::User;
 

@@ -27,7 +27,7 @@ impl ReadMemory {
     /// Waits for the memory of a first batch. Returns `false` if the caller must not read now. It MUST hold no records.
     pub(crate) async fn wait(&mut self) -> bool {
         self.hold(0);
-        let reserving = self.reservation.client().reserve(PoolKind::Responses, FIRST_BYTES.min(self.bytes_max()));
+        let reserving = self.reservation.client().reserve(PoolKind::Responses, FIRST_BYTES.min(self.bytes_max() / 2));
         let reserved = timeout(WAIT_MAX, reserving).await;
         reserved.map(|reservation| self.reservation = reservation).is_ok()
     }
