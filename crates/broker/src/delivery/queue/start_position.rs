@@ -59,7 +59,7 @@ async fn open(
     let coordinator = service.metadata.coordinating_group(&group.0)?;
     let read = |deadline| ask(&service.replicas, coordinator, ReadOffsets(vec![(group.clone(), partition)]), deadline);
     let stored = if reader::pop_cursor(&*replica.tables(), partition, group)?.is_none() {
-        term.queues.check_capacity(partition)?;
+        term.queues.check_capacity(QueueKind::Pop, group, partition)?;
         // The group starts at its committed offset. A lagging replica would pick another offset and publish it.
         let mut stored = read(deadline).await?.swap_remove(0);
         let (_, config) = consumers::configured(&service.metadata.catalog(), group);

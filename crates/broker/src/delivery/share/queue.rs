@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use duolog_leader::pop::QueueKind;
 use duolog_record::group::GroupId;
 use duolog_types::{ShareConfig, TimestampMs};
 
@@ -25,6 +26,7 @@ impl ShareQueue {
             return Err(BrokerError::LeaderNotAvailable);
         }
         let term = reader.leader_term().await?;
+        term.queues.check_capacity(QueueKind::Share, group, reader.partition)?;
         Ok(Self { handle: progress::open(&term, group, reader.partition)?, term })
     }
 

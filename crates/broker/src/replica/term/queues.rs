@@ -19,8 +19,8 @@ use crate::replica::term::LeaderTerm;
 /// messages is in flight. The cache is pruned when it has doubled, starting at the lower bound.
 const ATTEMPTS_REMEMBERED: std::ops::RangeInclusive<usize> = 64..=1_024;
 
-/// Most RocketMQ groups with a loaded queue in one partition. Their progress never expires, and any reader can invent groups.
-const POP_GROUPS_MAX: usize = 10_000;
+/// Most RocketMQ groups, and most share groups, with a loaded queue in one partition. Their progress never expires, and any reader can invent groups.
+const GROUPS_MAX: usize = 10_000;
 
 /// The epoch of a term's queues. It ends when an update fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -158,15 +158,18 @@ impl Queues {
         self.inner.lock().queues.get(&(QueueKind::Pop, group.clone(), partition)).cloned()
     }
 
-    /// Checks that a partition has room for a RocketMQ group without progress. Concurrent requests may exceed the limit slightly.
-    pub(crate) fn check_capacity(&self, partition: TopicPartition) -> ItemResult<()> {
+    /// Checks that a partition has room for a group. Concurrent requests may exceed the limit slightly.
+    pub(crate) fn check_capacity(&self, kind: QueueKind, group: &GroupId, partition: TopicPartition) -> ItemResult<()> {
         let inner = self.inner.lock();
-        let groups = inner.queues.keys().filter(|(kind, _, known)| *kind == QueueKind::Pop && *known == partition);
-        if inner.queues.len() < POP_GROUPS_MAX || groups.count() < POP_GROUPS_MAX {
+        let groups = inner.queues.keys().filter(|(of, _, known)| (*of, *known) == (kind, partition));
+        if inner.queues.len() < GROUPS_MAX
+            || inner.queues.contains_key(&(kind, group.clone(), partition))
+            || groups.count() < GROUPS_MAX
+        {
             return Ok(());
         }
         Err(BrokerError::PolicyViolation(format!(
-            "the queue has reached its limit of {POP_GROUPS_MAX} consumer groups: delete unused ones with `duolog group delete`"
+            "the queue has reached its limit of {GROUPS_MAX} consumer groups: delete unused ones with `duolog group delete`"
         )))
     }
 
@@ -389,11 +392,14 @@ mod tests {
     fn groups_are_limited_per_partition() {
         let (queues, _updates) = Queues::new();
         let handle = Arc::new(tokio::sync::Mutex::new(queue(QueueEpoch(0))));
-        for group in 0..POP_GROUPS_MAX {
-            assert_eq!(queues.check_capacity(PARTITION), Ok(()));
+        let check =
+            |group: &str, partition| queues.check_capacity(QueueKind::Pop, &GroupId(group.to_owned()), partition);
+        for group in 0..GROUPS_MAX {
+            assert_eq!(check("new", PARTITION), Ok(()));
             queues.inner.lock().queues.insert((QueueKind::Pop, GroupId(group.to_string()), PARTITION), handle.clone());
         }
-        assert!(matches!(queues.check_capacity(PARTITION), Err(BrokerError::PolicyViolation(_))));
-        assert_eq!(queues.check_capacity(TopicPartition { partition: 1, ..PARTITION }), Ok(()));
+        assert_eq!(check("0", PARTITION), Ok(()));
+        assert!(matches!(check("new", PARTITION), Err(BrokerError::PolicyViolation(_))));
+        assert_eq!(check("new", TopicPartition { partition: 1, ..PARTITION }), Ok(()));
     }
 }
