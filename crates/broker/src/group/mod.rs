@@ -31,8 +31,9 @@ use duolog_leader::groups::{
     SyncRequest,
 };
 use duolog_record::group::{GroupId, MemberId};
+use duolog_resources::Reservation;
 use duolog_types::BrokerGroupId;
-use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
+use tokio::sync::{Notify, oneshot};
 
 use crate::error::{BrokerError, ItemResult};
 use crate::metadata::cache::MetadataCache;
@@ -137,11 +138,7 @@ pub(crate) fn locate(service: &GroupCoordinator, topic: &TopicRef, partition: i3
 impl GroupCoordinator {
     /// Joins a classic group. The broker chooses the request's `uuid`. Returns when the next generation begins, which
     /// may take minutes, so the memory permit `permit` is released once the coordinator accepts the request.
-    pub async fn join_group(
-        &self,
-        request: JoinRequest,
-        permit: Option<OwnedSemaphorePermit>,
-    ) -> Result<JoinReply, JoinError> {
+    pub async fn join_group(&self, request: JoinRequest, permit: Option<Reservation>) -> Result<JoinReply, JoinError> {
         let member_id = request.member_id.clone();
         let rejected = |error| JoinError { error, member_id };
         let coordinator = match coordinator(self, &request.group) {
@@ -166,11 +163,7 @@ impl GroupCoordinator {
     ///
     /// # Errors
     /// `Group`, `NotCoordinator`, `CoordinatorLoading`, `CoordinatorNotAvailable`, like all group requests.
-    pub async fn sync_group(
-        &self,
-        request: SyncRequest,
-        permit: Option<OwnedSemaphorePermit>,
-    ) -> ItemResult<SyncReply> {
+    pub async fn sync_group(&self, request: SyncRequest, permit: Option<Reservation>) -> ItemResult<SyncReply> {
         let coordinator = coordinator(self, &request.group)?;
         let event = |reply_to| {
             drop(permit);

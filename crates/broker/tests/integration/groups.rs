@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::common::{Node, TIMEOUT, until};
+use duolog_broker::resources::PoolKind;
 use bytes::Bytes;
 use duolog_broker::BrokerError;
 use duolog_broker::api::{
@@ -208,13 +209,11 @@ fn waiting_join_releases_memory_permit() {
     let node = Node::start();
     let joined = node.join("g");
     node.sync("g", &joined, b"mine");
-    let budget = std::sync::Arc::new(tokio::sync::Semaphore::new(1));
-    let share = node.runtime.block_on(budget.clone().acquire_owned()).unwrap();
+    let share = node.broker.resources().unlisted().count(PoolKind::Requests, 1);
     let broker = node.broker.clone();
     // The existing member has not rejoined yet.
     let waits = node.runtime.spawn(async move { broker.groups().join_group(join_of("g"), Some(share)).await });
-    let admitted = node.runtime.block_on(async { tokio::time::timeout(TIMEOUT, budget.acquire()).await });
-    assert!(admitted.is_ok(), "the permit is still held");
+    until("the permit is released", || node.broker.resources().usage(PoolKind::Requests).reserved_bytes == 0);
     assert!(!waits.is_finished());
 }
 

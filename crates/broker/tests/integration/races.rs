@@ -162,11 +162,11 @@ fn woken_fetch_keeps_the_records_of_other_partitions_and_counts_their_bytes() {
         // The sequencer acknowledges a batch before it wakes the polls. After a further one, no wakeup of the stored batches is due.
         let request =
             ProducePartition { topic: TopicRef::Name("other".to_owned()), partition: 0, records: records.clone() };
-        partitions.produce(vec![request], Acks::All { timeout: TIMEOUT }).await.remove(0).unwrap();
+        partitions.produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()).await.remove(0).unwrap();
         let mut waiting = pin!(partitions.fetch(fetch));
         assert!(waiting.as_mut().now_or_never().is_none());
         let request = ProducePartition { topic: topic(), partition: 1, records };
-        partitions.produce(vec![request], Acks::All { timeout: TIMEOUT }).await.remove(0).unwrap();
+        partitions.produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()).await.remove(0).unwrap();
         waiting.await
     });
     let found: Vec<_> =

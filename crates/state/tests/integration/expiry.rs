@@ -195,7 +195,7 @@ fn consumer_group_is_stored_by_member_until_it_is_replaced_or_deleted() {
 
 #[test]
 fn share_group_does_not_own_the_offsets_under_its_id() {
-    let share = Some(Box::default());
+    let share = Some(Default::default());
     let header = ConsumerGroupHeader {
         group: group(),
         epoch: 2,

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_broker::resources::{Limits, PoolKind};
 use duolog_broker::api::CoordinatorConfig;
+use duolog_broker::resources::{Limits, PoolKind};
 use duolog_broker::{Broker, Settings};
 use duolog_cluster::testing::{Hooks, InjectedBugs};
 use duolog_cluster::{CleanerOptions, ClusterOptions, NodeAddress, RaftGroup, RaftTimes, ScrubOptions};

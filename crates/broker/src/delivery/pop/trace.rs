@@ -126,7 +126,7 @@ async fn write(service: &PopService, group: BrokerGroupId, events: &[(String, Ev
     }
     service
         .partitions
-        .produce(batches, Acks::All { timeout: TIMEOUT })
+        .produce(batches, Acks::All { timeout: TIMEOUT }, Default::default())
         .await
         .into_iter()
         .collect::<ItemResult<Vec<_>>>()

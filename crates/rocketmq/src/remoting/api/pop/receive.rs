@@ -10,6 +10,7 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::TopicRef;
 use duolog_broker::api::lite::LIGHT_QUEUE_PREFIX;
 use duolog_broker::api::messages::{Consumer, DeliveredMessage, Receive};
+use duolog_broker::resources::Client;
 use duolog_types::{ConsumptionMode, ConsumptionOrder, GroupConfig};
 use tokio::time::Instant;
 
@@ -48,8 +49,14 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
     server.broker.metadata().check_readable(queue.partition)?;
     let partition = id.map(|_| queue.partition.partition.cast_signed());
     let config = server.broker.metadata().group_config(&group);
-    let receive =
-        receive_of(request, consumer(request, group.clone()), TopicRef::Id(queue.partition.topic), partition, &config)?;
+    let receive = receive_of(
+        command,
+        consumer(request, group.clone()),
+        TopicRef::Id(queue.partition.topic),
+        partition,
+        &config,
+        request.client.clone(),
+    )?;
     let hold = request.hold_left.unwrap_or(receive.wait_max);
     let until = Instant::now() + hold;
     if !quotas::admit_poll(server, request).await {
@@ -71,11 +78,12 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
 
 /// The field `initMode` is ignored: the group's `consumption.start` applies.
 fn receive_of(
-    Request { command, client, .. }: &Request,
+    command: &Command,
     consumer: Consumer,
     topic: TopicRef,
     partition: Option<i32>,
     config: &GroupConfig,
+    client: Client,
 ) -> Result<Receive> {
     let group = &consumer.group;
     if config.mode() == ConsumptionMode::Broadcasting {
@@ -105,7 +113,7 @@ fn receive_of(
         attempt_id: attempt_id.map(str::to_owned),
         attempts_max: config.attempts_max().unwrap_or(ATTEMPTS_MAX),
         wait_max: Duration::from_millis(poll_ms).min(HOLD_MAX),
-        client: client.clone(),
+        client,
     })
 }
 
@@ -170,7 +178,7 @@ mod tests {
         let command = usual.iter().chain(fields).fold(command, |command, (name, value)| command.with(name, value));
         let consumer = Consumer { group: GroupId("g".to_owned()), client_id: String::new() };
         let config = GroupConfig::new(configs.iter().copied()).unwrap();
-        receive_of(&command, consumer, TopicRef::Name("t".to_owned()), None, &config)
+        receive_of(&command, consumer, TopicRef::Name("t".to_owned()), None, &config, Client::default())
     }
 
     #[test]
