@@ -127,10 +127,12 @@ impl<R: AsyncRead + Unpin, const READ_AHEAD_BYTES: usize> FrameReader<R, READ_AH
         }
         // The unfilled part of the buffer takes no memory.
         permit.resize(frame.len().saturating_sub(UNADMITTED_BYTES_MAX));
-        let slow_permit = client.reserve(PoolKind::SlowRequests, length).await;
-        drop(permit);
-        let read = timeout(time_max.saturating_sub(SLOW_AFTER), self.read_to(frame, length)).await;
-        read.map_err(|_| ReadError::TimedOut(time_max))?.map(|()| slow_permit)
+        let read = async {
+            let slow_permit = client.reserve(PoolKind::SlowRequests, length).await;
+            drop(permit);
+            self.read_to(frame, length).await.map(|()| slow_permit)
+        };
+        timeout(time_max.saturating_sub(SLOW_AFTER), read).await.map_err(|_| ReadError::TimedOut(time_max))?
     }
 
     /// Cancelling it loses no bytes.

@@ -20,7 +20,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::limits::{PerPool, PoolKind};
 
@@ -162,7 +162,14 @@ impl Pool {
             self.grant(&mut queue);
             Ticket { pool: self, holder, id, bytes, grant }
         };
-        (&mut ticket.grant).await.expect("only its ticket removes a waiter without a grant")
+        let grant = match timeout(STARVED_AFTER, &mut ticket.grant).await {
+            Ok(grant) => grant,
+            Err(_) => {
+                self.grant(&mut self.queue.lock());
+                (&mut ticket.grant).await
+            }
+        };
+        grant.expect("only its ticket removes a waiter without a grant")
     }
 
     pub(crate) fn release(&self, holder: &Holder, bytes: usize, source: Source) {

@@ -68,9 +68,15 @@ impl Reservation {
         }
     }
 
-    /// Sets the size to what is really allocated, whether or not that fits. An overdraft keeps its size.
+    /// Sets the size to what is really allocated, whether or not that fits. An overdraft changes only if it then fits its pool.
     pub fn resize(&mut self, bytes: usize) {
-        if self.source == Source::Overdraft || bytes == self.bytes {
+        if self.source == Source::Overdraft {
+            if let Some(within_pool) = self.client.try_reserve(self.pool, bytes) {
+                *self = within_pool;
+            }
+            return;
+        }
+        if bytes == self.bytes {
             return;
         }
         let (pool, before) = (self.client.pool(self.pool), mem::replace(&mut self.bytes, bytes));

@@ -64,7 +64,6 @@ async fn release_serves_the_user_that_holds_less() {
     assert!((&mut first).now_or_never().is_none() && second.now_or_never().is_some());
 
     tokio::time::advance(Duration::from_secs(1)).await;
-    held.pop();
     assert!(first.now_or_never().is_some(), "a starved request takes the overdraft");
 }
 
@@ -72,13 +71,13 @@ async fn release_serves_the_user_that_holds_less() {
 async fn oversized_requests_run_one_at_a_time_beside_the_others() {
     let node = node();
     let client = connect(&node, "ann");
-    let first = client.reserve(Requests, 100 * MIB).await;
+    let mut first = client.reserve(Requests, 100 * MIB).await;
     let mut second = Box::pin(client.reserve(Requests, 100 * MIB));
     assert!((&mut second).now_or_never().is_none());
     assert!(client.try_reserve(Requests, MIB).is_some());
-    drop(first);
+    first.resize(MIB);
     let _second = second.await;
-    assert_eq!(node.usage(Requests).reserved_bytes, 100 * MIB);
+    assert_eq!(node.usage(Requests).reserved_bytes, 101 * MIB);
 }
 
 #[tokio::test(start_paused = true)]

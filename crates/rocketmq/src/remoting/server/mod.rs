@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use duolog_broker::Broker;
 use duolog_broker::clients::LocalClients;
+use duolog_broker::resources::{Limits, Resources};
 use duolog_frontend::listener::{Listener, Port};
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -25,6 +26,8 @@ use crate::metrics::RemotingMetrics;
 
 /// How long a shutdown waits for requests in flight.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
+/// A signature covers the body, so a client's first frame is read before it can be checked. Such frames have pools of this size.
+const UNAUTHENTICATED_BYTES: usize = 8 << 20;
 
 /// The front end of RocketMQ's remoting protocol.
 pub struct RemotingServer {
@@ -81,8 +84,9 @@ impl RemotingServer {
             let mut tasks = JoinSet::new();
             api::register_calls(server);
             tasks.spawn(members::expire(server.clone()));
-            // A signature covers the body, so a client's first frame is read before it can be checked.
-            let unauthenticated = server.broker.resources().unlisted();
+            let (request_bytes, slow_request_bytes) = (UNAUTHENTICATED_BYTES, UNAUTHENTICATED_BYTES);
+            let unauthenticated =
+                Resources::new(Limits { request_bytes, slow_request_bytes, ..Limits::default() }).unlisted();
             let serve_connection = |accepted| connection_task::run(server.clone(), unauthenticated.clone(), accepted);
             let listener = Listener::new(
                 connection_task::PROTOCOL,
