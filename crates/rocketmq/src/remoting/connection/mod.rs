@@ -122,7 +122,7 @@ impl Connection {
                 let remark = format!("the response has {bytes} bytes: clients read at most {BODY_BYTES_MAX}");
                 Command::from(RemotingError::new(codes::SYSTEM_ERROR, remark))
             }
-            bytes if bytes > SMALL_BODY_BYTES_MAX && outbox.is_full() => {
+            bytes if bytes > SMALL_BODY_BYTES_MAX && outbox.overflows() => {
                 Command::from(RemotingError::new(codes::SYSTEM_BUSY, "the client has too many unread responses"))
             }
             _ => response,
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn client_that_does_not_read_gets_only_small_responses() {
-        let client = Resources::new(Limits { response_bytes: 140 << 20, ..Limits::default() }).unlisted();
+        let client = Resources::new(Limits { response_bytes: 128 << 20, ..Limits::default() }).unlisted();
         let connection = Connection::new(false, &client);
         let large = Command::success().with_body(vec![0_u8; 8 << 20]);
         let response_codes: Vec<i32> = (0..9).map(|opaque| connection.respond(opaque, large.clone())).collect();

@@ -41,6 +41,11 @@ impl Outbox {
         self.buffer.bytes() > BYTES_GUARANTEED && self.buffer.client().available_bytes(PoolKind::Responses) == 0
     }
 
+    /// Whether even a response that is already built must be dropped. Its messages may then lose an attempt.
+    pub(in crate::remoting) fn overflows(&self) -> bool {
+        self.buffer.bytes() > self.buffer.client().limit_bytes(PoolKind::Responses) / 2
+    }
+
     /// Appends a frame. Returns `false` if the outbox is closed.
     pub(in crate::remoting) fn push(&mut self, command: Command) -> bool {
         if self.is_closed {
