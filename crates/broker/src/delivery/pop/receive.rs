@@ -524,6 +524,7 @@ impl QueueScan<'_> {
                 return Ok(());
             }
             let from = queue.pop.cursor();
+            scan.limit_page(popped.bytes_max - popped.held_bytes);
             let (reached, page) = scan.read(from, acquisition.room())?;
             queue.pop.skip_to(reached);
             for record in page {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_leader::pop::AcquireMode;
 use duolog_types::{Offset, ShareConfig, TimestampMs, TopicId};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt};
 use tokio::time::Instant;
 
 use super::acknowledgements::{ranges, rejection};
@@ -188,7 +188,11 @@ impl Call<'_> {
         let mut poll = LongPoll::new(wait_max, Some(&name));
         loop {
             if let Some(memory) = &mut self.memory {
-                self.has_memory = memory.wait().await;
+                // Acknowledgements never wait, because their locks could expire.
+                self.has_memory = match items.iter().all(|item| item.acknowledgements.is_empty()) {
+                    true => memory.wait().await,
+                    false => memory.wait().now_or_never() == Some(true),
+                };
                 self.has_skipped |= !self.has_memory;
             }
             let mut readers = Vec::new();

@@ -6,7 +6,7 @@ use duolog_resources::{Client, PoolKind, Reservation};
 use tokio::time::timeout;
 
 /// What a read waits for. Its first batch is read whatever its size, and this covers the default `max.message.bytes`.
-const FIRST_BYTES: usize = 1 << 20;
+pub(super) const FIRST_BYTES: usize = 1 << 20;
 /// This many responses of the largest size fit the pool.
 const RESPONSES_MIN: usize = 8;
 /// Clients allow three seconds beyond the time of their long poll.

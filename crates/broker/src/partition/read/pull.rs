@@ -12,7 +12,7 @@ use crate::message::filter::{CompiledFilter, Filter};
 use crate::metadata::image::TopicRef;
 use crate::monitoring::activity::Volume;
 use crate::partition::PartitionService;
-use crate::partition::read::memory::ReadMemory;
+use crate::partition::read::memory::{FIRST_BYTES, ReadMemory};
 use crate::partition::read::read_ahead::{ReadAhead, WINDOW_BYTES_MAX, Window};
 use crate::partition::read::reader::{EndOffsets, LongPoll, PartitionReader};
 use crate::partition::read::records::{self, DECOMPRESSED_BYTES_MAX, RecordScan};
@@ -168,6 +168,7 @@ impl Collector<'_> {
         let end = self.pulled.last_stable_offset;
         let mut scan = RecordScan::new(self.reader, self.filter, end);
         while !self.is_full() && self.pulled.next_offset < end && scan.has_budget(self.held_bytes) {
+            scan.limit_page(self.bytes_max.saturating_sub(self.pulled_bytes).max(FIRST_BYTES));
             let (reached, page) = match scan.read(self.pulled.next_offset, self.capacity()) {
                 Ok((reached, page)) if page.is_empty() && reached == self.pulled.next_offset => break,
                 Ok(read) => read,
@@ -195,7 +196,9 @@ impl Collector<'_> {
         }
         let unfiltered = CompiledFilter::All;
         // The pull that needs these records reports a failure.
-        let read = RecordScan::new(reader, &unfiltered, end).read(next, pulls * count);
+        let mut scan = RecordScan::new(reader, &unfiltered, end);
+        scan.limit_page(WINDOW_BYTES_MAX);
+        let read = scan.read(next, pulls * count);
         if let Ok((_, records)) = read {
             read_ahead.put(position, Window::new(records));
         }

@@ -40,11 +40,17 @@ pub(crate) struct RecordScan<'a> {
     filter: &'a CompiledFilter,
     stable_end: Offset,
     scanned_bytes: usize,
+    page_bytes_max: usize,
 }
 
 impl<'a> RecordScan<'a> {
     pub(crate) fn new(reader: &'a PartitionReader, filter: &'a CompiledFilter, stable_end: Offset) -> Self {
-        Self { reader, filter, stable_end, scanned_bytes: 0 }
+        Self { reader, filter, stable_end, scanned_bytes: 0, page_bytes_max: DECOMPRESSED_BYTES_MAX }
+    }
+
+    /// Ends each following read with the record that exceeds about this many decoded bytes.
+    pub(crate) fn limit_page(&mut self, bytes: usize) {
+        self.page_bytes_max = bytes.clamp(READ_BYTES, DECOMPRESSED_BYTES_MAX);
     }
 
     /// Whether a caller that holds `held_bytes` of records may read on. Otherwise it must respond or yield.
@@ -86,7 +92,8 @@ impl<'a> RecordScan<'a> {
             CompiledFilter::All => capacity.max(RECORDS_MIN) + 1,
             CompiledFilter::Tags(..) | CompiledFilter::Sql(_) => capacity.max(BATCHES_MIN_FILTERED),
         };
-        let page = read_page(reader, start..stable_end, stable_end, batches_max, records_max, access)?;
+        let page =
+            read_page(reader, start..stable_end, stable_end, batches_max, records_max, self.page_bytes_max, access)?;
         self.scanned_bytes += page.records.len() * filter.cost_bytes();
         // If no batch has records, continue after them.
         Ok((if page.records.is_empty() { page.end } else { start }, page.records))
@@ -100,7 +107,10 @@ impl PartitionReader {
             return Err(BrokerError::LeaderNotAvailable.into());
         }
         let mut record =
-            read_page(self, offset..offset.plus(1), stable_end, 1, 1, Access::Lookup)?.records.into_iter().next();
+            read_page(self, offset..offset.plus(1), stable_end, 1, 1, DECOMPRESSED_BYTES_MAX, Access::Lookup)?
+                .records
+                .into_iter()
+                .next();
         record.iter_mut().for_each(detach);
         Ok(record)
     }
@@ -129,8 +139,9 @@ impl PartitionReader {
             let batch = RecordBatch::parse(batch).map_err(BrokerError::corrupt)?;
             let mut too_large = Vec::new();
             let skip = |index: u32, _| too_large.push(batch.view().base_offset().plus(i64::from(index)));
-            let batch_bytes = decode_records(&batch, start..offsets.end, &mut records, usize::MAX, skip)
-                .map_err(BrokerError::corrupt)?;
+            let batch_bytes =
+                decode_records(&batch, start..offsets.end, &mut records, usize::MAX, DECOMPRESSED_BYTES_MAX, skip)
+                    .map_err(BrokerError::corrupt)?;
             let last_of_part = records.last().filter(|_| batch_bytes > DECOMPRESSED_BYTES_MAX);
             next = last_of_part.map_or(batch.end_offset(), |last| last.offset.plus(1));
             records.extend(too_large.into_iter().filter(|offset| *offset >= start).map(without_content));
@@ -162,6 +173,7 @@ fn read_page(
     stable_end: Offset,
     batches_max: usize,
     records_max: usize,
+    decoded_bytes_max: usize,
     access: Access,
 ) -> ReadResult<Page> {
     let (replica, partition) = (&reader.replica, reader.partition);
@@ -176,7 +188,7 @@ fn read_page(
     page.records.reserve(batches.len());
     for (bytes, BatchFacts { arrival, checks }) in batches.into_iter().zip(facts) {
         let count_before = page.records.len();
-        if count_before == records_max || decoded_bytes > DECOMPRESSED_BYTES_MAX {
+        if count_before == records_max || decoded_bytes > decoded_bytes_max {
             break;
         }
         let batch = RecordBatch::parse(bytes).map_err(BrokerError::corrupt)?;
@@ -194,8 +206,15 @@ fn read_page(
             let offset = batch.view().base_offset().plus(i64::from(index));
             tracing::warn!(%partition, %offset, size_bytes, "skipped a record that is too large for RocketMQ consumers");
         };
-        let bytes = decode_records(&batch, offsets.clone(), &mut page.records, records_max, skip)
-            .map_err(BrokerError::corrupt)?;
+        let bytes = decode_records(
+            &batch,
+            offsets.clone(),
+            &mut page.records,
+            records_max,
+            decoded_bytes_max - decoded_bytes,
+            skip,
+        )
+        .map_err(BrokerError::corrupt)?;
         decoded_bytes += bytes + skipped_bytes;
         for record in &mut page.records[count_before..] {
             record.arrival = arrival;
@@ -241,13 +260,14 @@ pub(crate) fn size_bytes(record: &Record) -> usize {
     size_of::<Record>() + length(&record.key) + length(&record.value) + headers.sum::<usize>()
 }
 
-/// Appends a batch's records in a range to `decoded`, up to `records_max` in all and the memory limit. Returns their size.
+/// Appends a batch's records in a range to `decoded`, up to `records_max` in all, and until they exceed `bytes_max`. Returns their size.
 /// `skip` gets the position and size of each oversized record.
 fn decode_records(
     batch: &RecordBatch,
     Range { start: from, end }: Range<Offset>,
     decoded: &mut Vec<Record>,
     records_max: usize,
+    bytes_max: usize,
     mut skip: impl FnMut(u32, usize),
 ) -> Result<usize, BatchError> {
     if batch.view().is_control() {
@@ -278,7 +298,7 @@ fn decode_records(
             detach(&mut record);
         }
         decoded.push(record);
-        if decoded.len() == records_max || bytes > DECOMPRESSED_BYTES_MAX {
+        if decoded.len() == records_max || bytes > bytes_max {
             break;
         }
     }
