@@ -64,14 +64,17 @@ impl TransactionService {
         acks: Acks,
         memory: ProduceMemory,
     ) -> Vec<ItemResult<Produced>> {
+        // The codecs are released before any wait for the coordinator.
+        let validate = |partition| ValidBatch::new(&self.partitions, partition);
+        let batches: Vec<_> = codecs::run(memory.codecs, || partitions.into_iter().map(validate).collect());
         let turn = self.produce_order.turn(&id).await;
-        let validate = |partition| {
-            let valid = ValidBatch::new(&self.partitions, partition)?;
+        let with_producer = |valid: ItemResult<ValidBatch>| {
+            let valid = valid?;
             Ok((producer_of(&valid).filter(|producer| !is_open(&valid, *producer)), valid))
         };
         // Each batch comes with its producer if it must join.
         let batches: Vec<ItemResult<(Option<ProducerIdentity>, ValidBatch)>> =
-            codecs::run(memory.codecs, || partitions.into_iter().map(validate).collect());
+            batches.into_iter().map(with_producer).collect();
         let mut joined = None;
         if let Some(identity) = batches.iter().flatten().find_map(|(joining, _)| *joining) {
             let own = batches.iter().flatten().filter(|(joining, _)| *joining == Some(identity));

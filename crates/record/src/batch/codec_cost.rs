@@ -30,7 +30,7 @@ impl CodecCost {
             Compression::Gzip => (1_032, SMALL_STATE_BYTES),
             Compression::Snappy => (22, snappy_block_bytes(records)),
             Compression::Lz4 => (255, 2 * lz4_block_bytes(records)),
-            Compression::Zstd => (32_768, zstd_window_bytes(records) + SMALL_STATE_BYTES),
+            Compression::Zstd => (zstd_ratio_max(records), zstd_window_bytes(records) + SMALL_STATE_BYTES),
         };
         let work_bytes = records.len().saturating_mul(ratio);
         let decoding = Self { work_bytes, memory_bytes: decoder_bytes.min(work_bytes), recompresses: false };
@@ -69,6 +69,29 @@ fn lz4_block_bytes(records: &[u8]) -> usize {
     records.get(5).map_or(0, |descriptor| 256 << (2 * (descriptor >> 4 & 7)))
 }
 
+/// A block yields at most 128 KiB, and has at least four bytes. Counting the blocks gives a far lower bound (RFC 8878, 3.1.1).
+fn zstd_ratio_max(records: &[u8]) -> usize {
+    /// Keeps a large batch as costly as one of the other codecs.
+    const RATIO_MIN: usize = 256;
+    let count_blocks = || {
+        let flags = usize::from(*records.strip_prefix(b"\x28\xb5\x2f\xfd")?.first()?);
+        let is_single_segment = flags >> 5 & 1;
+        let (mut at, mut count) =
+            (6 - is_single_segment + [0, 1, 2, 4][flags & 3] + [is_single_segment, 2, 4, 8][flags >> 6], 0);
+        loop {
+            let [low, middle, high] = *records.get(at..)?.first_chunk()?;
+            let is_repetition = low >> 1 & 3 == 1;
+            at += 3 + if is_repetition { 1 } else { u32::from_le_bytes([low, middle, high, 0]) as usize >> 3 };
+            count += 1;
+            if low & 1 == 1 {
+                // A checksum or another frame may follow.
+                return Some(count + records.len().saturating_sub(at) / 4);
+            }
+        }
+    };
+    (count_blocks().unwrap_or(records.len() / 4) << 17).div_ceil(records.len().max(1)).max(RATIO_MIN)
+}
+
 /// The window of the first frame (RFC 8878, 3.1.1.1.2). A single segment has the size of its content.
 fn zstd_window_bytes(records: &[u8]) -> usize {
     let window = match records.get(4..6) {
@@ -100,7 +123,7 @@ mod tests {
                 (codec != Compression::None, false),
                 "{codec}"
             );
-            assert!(cost.memory_bytes <= 3 << 20, "{codec}: {cost:?}");
+            assert!(cost.memory_bytes <= 3 << 20 && cost.work_bytes <= 2 << 20, "{codec}: {cost:?}");
         }
     }
 }
