@@ -11,17 +11,17 @@ use axum::http::{HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use duolog_admin_api::ErrorCode;
-use duolog_broker::resources::{Admission, PoolKind, Reservation, Resources};
+use duolog_broker::resources::{Admission, Client, PoolKind, Reservation, Resources};
 use duolog_types::{Protocol, Session};
 use tokio::time::timeout;
 
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::extract::BODY_BYTES_MAX;
 
 /// A body exists as text, as parsed records and as a batch.
 const BODY_COPIES: usize = 3;
-/// A request starts only if its client has this much room for the response.
-const RESPONSE_BYTES: usize = 1 << 20;
+/// The assumed size of a body without `Content-Length`. With the largest size, such requests would run one at a time.
+const CHUNKED_BYTES: u64 = 1 << 20;
 const MEMORY_WAIT: Duration = Duration::from_secs(5);
 
 /// A body that counts until it is written.
@@ -41,7 +41,7 @@ pub(super) async fn run(
     resources: &Resources,
     session: &Session,
     connections_max: usize,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Response {
     let client = match resources.connect(session, Protocol::Http, Admission::ShareOf((3 * connections_max).div_ceil(4)))
@@ -49,22 +49,26 @@ pub(super) async fn run(
         Ok(client) => client,
         Err(error) => return too_many(error),
     };
-    let body_bytes = request.body().size_hint().upper().unwrap_or(u64::MAX).min(BODY_BYTES_MAX as u64) as usize;
+    let body_bytes = request.body().size_hint().upper().unwrap_or(CHUNKED_BYTES).min(BODY_BYTES_MAX as u64) as usize;
     client.count_request(body_bytes);
-    let reserving = async {
-        if body_bytes == 0 {
-            drop(client.reserve(PoolKind::Responses, RESPONSE_BYTES).await);
-        }
-        client.reserve(PoolKind::Requests, BODY_COPIES * body_bytes).await
+    let _memory = match reserve(&client, PoolKind::Requests, BODY_COPIES * body_bytes).await {
+        Ok(memory) => memory,
+        Err(error) => return too_many(error),
     };
-    let Ok(_memory) = timeout(MEMORY_WAIT, reserving).await else {
-        return too_many("this client's share of the node's memory is exhausted: send fewer requests at a time");
-    };
+    request.extensions_mut().insert(client.clone());
     let (head, body) = next.run(request).await.into_parts();
     let body = to_bytes(body, usize::MAX).await.expect("a handler's body is in memory");
     client.count_sent(body.len());
     let counted = Counted { _memory: client.count(PoolKind::Responses, body.len()), body };
     Response::from_parts(head, Body::from(Bytes::from_owner(counted)))
+}
+
+/// Waits briefly for memory.
+pub(super) async fn reserve(client: &Client, pool: PoolKind, bytes: usize) -> ApiResult<Reservation> {
+    let message = "this client's share of the node's memory is exhausted: send fewer requests at a time";
+    timeout(MEMORY_WAIT, client.reserve(pool, bytes))
+        .await
+        .map_err(|_| ApiError::new(ErrorCode::TooManyRequests, message))
 }
 
 /// The connection closes, or a client that retries would keep it.

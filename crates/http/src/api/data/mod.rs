@@ -25,6 +25,7 @@ use axum::http::request;
 use duolog_admin_api::Page;
 use duolog_broker::Quota;
 use duolog_broker::api::{ItemResult, TopicRef, TopicView};
+use duolog_broker::resources::Client;
 use duolog_types::{AclOperation, Action, QuotaKind, TimestampMs};
 pub(super) use handlers::add;
 
@@ -46,13 +47,20 @@ const THROTTLE_MAX: Duration = Duration::from_secs(10);
 struct Context {
     node: NodeHandles,
     caller: Caller,
+    /// Without limits, unless the route reads or writes records.
+    client: Client,
 }
 
 impl FromRequestParts<HttpState> for Context {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut request::Parts, http_state: &HttpState) -> ApiResult<Self> {
-        Ok(Self { node: http_state.handles()?.clone(), caller: Caller::from_request_parts(parts, http_state).await? })
+        let client = parts.extensions.get().cloned().unwrap_or_default();
+        Ok(Self {
+            client,
+            node: http_state.handles()?.clone(),
+            caller: Caller::from_request_parts(parts, http_state).await?,
+        })
     }
 }
 

@@ -7,12 +7,14 @@ use duolog_admin_api::{ReadQuery, Records};
 use duolog_broker::LOAD_WAIT;
 use duolog_broker::admin::scan::{Goal, Position, ScanRequest, Scanned};
 use duolog_broker::api::TopicView;
+use duolog_broker::resources::PoolKind;
 use duolog_types::{AclOperation, NodeId, QuotaKind};
 use futures_util::future::{join_all, select_all};
 
 use super::fields::shown;
 use super::{Context, PAUSE, at_most, charge, check_partition, cursor, throttle, topic};
 use crate::error::{ApiError, ApiResult};
+use crate::shares;
 
 /// The most records in a response.
 pub(super) const LIMIT_MAX: u32 = 1_000;
@@ -20,6 +22,8 @@ const LIMIT_DEFAULT: u32 = 100;
 const WAIT_MS_MAX: u32 = 30_000;
 /// How long a leader may work on a read.
 const TIME_MAX: Duration = Duration::from_secs(1);
+/// A leader's largest result, and its copy in JSON.
+const MEMORY_BYTES: usize = 4 << 20;
 /// A longer cursor does not fit the head of a request.
 const CURSOR_BYTES_MAX: usize = 32 << 10;
 
@@ -133,9 +137,11 @@ pub(super) async fn read(context: &Context, name: &str, query: &ReadQuery) -> Ap
     // Otherwise the wait for the bucket would leave no time to decode the records.
     let time_max = if view.config.is_tiered() { TIME_MAX + LOAD_WAIT } else { TIME_MAX };
     let mut reader = Reader { context, view: &view, positions, read_committed, time_max };
+    let mut memory = shares::reserve(&context.client, PoolKind::Responses, MEMORY_BYTES).await?;
     let mut warnings = if newest > 0 { reader.rewind(newest).await } else { Vec::new() };
     let mut found = reader.scan(&Goal::Read { limit, value_bytes_max, wait_ms: 0 }).await;
     if found.records.is_empty() && wait_ms > 0 {
+        memory.resize(0);
         reader.advance(&found.next);
         warnings.append(&mut found.warnings);
         let goal = Goal::Read { limit, value_bytes_max, wait_ms };
