@@ -104,6 +104,7 @@ impl Handler for FetchRequest {
         if throttle_ms > 0 {
             // An open session advances its epoch and records nothing as sent. A full fetch opens no session, as in Kafka.
             let session_id = if let SessionKind::Incremental { id, .. } = kind { id } else { NO_SESSION };
+            let throttle_ms = throttle_ms.max(context.throttle_ms);
             let result = FetchResult { throttle_ms, error_code: 0, session_id, topics: Vec::new() };
             return Encoded(result.encode(&server, context.listener(), header, isolation));
         }
