@@ -75,7 +75,8 @@ fn keys_of(table: &Value, prefix: &str) -> Vec<Key> {
     fields.sort_by_key(|(name, _)| required(name.as_str()).unwrap_or(usize::MAX));
     let (mut keys, mut nested) = (Vec::new(), Vec::new());
     for (name, field) in fields {
-        let kind = match field["type"].as_str() {
+        // An optional key has a list of types, and null is the second.
+        let kind = match field["type"].as_str().or(field["type"][0].as_str()) {
             Some("array") if field["items"]["type"] == "string" => Kind::Texts,
             Some("object") if field["additionalProperties"].is_object() => Kind::Options,
             Some("object" | "array") => {

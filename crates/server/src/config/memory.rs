@@ -149,6 +149,12 @@ mod tests {
     }
 
     #[test]
+    fn limit_may_come_from_the_environment() {
+        let variables = [("DUOLOG_MEMORY_LIMIT_BYTES".to_owned(), "300000000".to_owned())];
+        assert_eq!(parse(GOOD, &variables).unwrap().config.memory_plan().limit_bytes, 300_000_000);
+    }
+
+    #[test]
     fn sizes_must_fit_the_limit() {
         let check = |keys: &str| parse(&format!("{GOOD}[memory]\n{keys}"), &[]).map(drop);
         assert_eq!(check("limit_bytes = 268435456"), Ok(()));
