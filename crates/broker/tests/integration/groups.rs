@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use crate::common::{Node, TIMEOUT, until};
-use duolog_broker::resources::PoolKind;
 use bytes::Bytes;
 use duolog_broker::BrokerError;
 use duolog_broker::api::{
     Acks, ConfigEdit, GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, LeavingMember,
     MemberId, MemberProtocol, OffsetCommits, PartitionOffset, ProducePartition, SyncRequest, TopicRef,
 };
+use duolog_broker::resources::PoolKind;
 use duolog_cluster::Proposal;
 use duolog_record::BatchBuilder;
 use duolog_record::group::{CommittedOffset, OffsetCommit};

@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Client, Node, WAIT_MS, attempts, code, committed, configure_group, create_topic, delete_topic, message, millis,
-    resource, start, start_two_leaders, step_down,
+    Client, Node, WAIT_MS, attempts, code, committed, config, configure_group, create_topic, delete_topic, message,
+    millis, resource, start, start_on, start_two_leaders, step_down,
 };
 use duolog_broker::api::GroupId;
+use duolog_broker::resources::PoolKind;
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::*;
 use duolog_simulator::{Executor, assert_elapsed, scenario};
@@ -395,8 +396,11 @@ async fn unconsumed_messages_are_released() {
 
 /// Large unread responses would exhaust memory.
 #[scenario]
-async fn client_with_unread_responses_gets_no_more_messages() {
-    let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
+async fn connection_with_unread_responses_gets_no_more_messages() {
+    let [node] =
+        start_on(config(), &[Default::default()], &|settings, _| settings.limits.response_bytes = 128 << 20).await;
+    node.broker.create_topic("t", 1, &[]);
+    let mut client = node.client("c@1").await;
     for i in 0..6 {
         let large = Message { body: vec![i; 2 << 20].into(), ..message("t", &format!("01{i}"), 0) };
         assert_eq!(code(&send(&mut client, vec![large]).await.status), Code::Ok);
@@ -407,12 +411,13 @@ async fn client_with_unread_responses_gets_no_more_messages() {
         batch_size: 16,
         ..PullMessageRequest::default()
     };
-    // More than half of the budget for unread responses.
-    let mut unread = Vec::new();
-    for _ in 0..11 {
+    let (mut unread, mut reserved_mib) = (Vec::new(), Vec::new());
+    for _ in 0..8 {
         unread.push(client.pull_message(request.clone()).await.unwrap());
+        reserved_mib.push(node.broker.resources().usage(PoolKind::Responses).reserved_bytes >> 20);
     }
-    let (mut same, mut neighbour) = (node.client("c@1").await, node.client("c@2").await);
+    assert!((48..64).contains(&reserved_mib[7]) && reserved_mib[6] == reserved_mib[7], "{reserved_mib:?}");
+    let mut neighbour = node.client("c@2").await;
     let pull = async |reader: &mut Client| {
         let mut items = reader.pull_message(request.clone()).await.unwrap().into_inner();
         let mut contents = Vec::new();
@@ -421,12 +426,13 @@ async fn client_with_unread_responses_gets_no_more_messages() {
         }
         contents
     };
-    let contents = pull(&mut same).await;
-    assert_eq!(contents.len(), 2, "a status and the next offset");
-    assert_eq!(contents[1], pull_message_response::Content::NextOffset(0));
     assert_eq!(pull(&mut neighbour).await.len(), 8, "a client of the same host without unread data is served");
+    let mut last = unread.pop().unwrap().into_inner();
     drop(unread);
-    let served = async { while pull(&mut same).await.len() < 8 {} };
+    last.message().await.unwrap();
+    let after_status = last.message().await.unwrap().unwrap().content;
+    assert_eq!(after_status, Some(pull_message_response::Content::NextOffset(0)));
+    let served = async { while pull(&mut client).await.len() < 8 {} };
     tokio::time::timeout(TIMEOUT, served).await.expect("capacity is free again");
 }
 
