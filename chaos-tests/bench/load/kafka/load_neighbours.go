@@ -20,6 +20,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -30,6 +31,8 @@ import (
 var (
 	hasWellBehaved = flag.Bool("well-behaved", false, "measure the waits of a well-behaved producer beside the load")
 	nodeAddresses  = map[int32]string{}
+	// A leader without a valid lease rejects reads, and a consumer retries them.
+	notLeaderErrors atomic.Int64
 )
 
 func init() {
@@ -68,6 +71,7 @@ func runHeavy(count int, client func()) {
 	result := fmt.Sprintf("RESULT load_s=%f", elapsed)
 	if count := consumed.Load(); count > 0 {
 		result += fmt.Sprintf(" records=%d records_per_s=%f", count, float64(count)/elapsed)
+		result += fmt.Sprintf(" not_leader_errors=%d", notLeaderErrors.Load())
 	}
 	fmt.Println(result + latencyFigures())
 	awaitEndOfInput()
@@ -239,8 +243,12 @@ func (connection rawConnection) readFetched(offsets map[int32]int64) (count int6
 			AbortedCount                    int32
 		}
 		connection.decode(&partition)
-		check(kerr.ErrorForCode(partition.ErrorCode))
 		connection.decode(&recordBytes)
+		if partition.ErrorCode == kerr.NotLeaderForPartition.Code {
+			notLeaderErrors.Add(1)
+			continue
+		}
+		check(kerr.ErrorForCode(partition.ErrorCode))
 		added := connection.readBatches(max(int(recordBytes), 0))
 		count += added
 		if offsets[partition.Index] += added; offsets[partition.Index] >= partition.HighWatermark {
