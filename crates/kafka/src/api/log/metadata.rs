@@ -161,7 +161,7 @@ async fn create_missing(server: &ServerState, context: &RequestContext, found: &
     let created = controller.create_topics(topics, duration(server.config.auto_create_timeout_ms), false).await;
     for ((index, name), created) in missing.into_iter().zip(created) {
         found[index].1 = match created {
-            Err(BrokerError::MutationQuotaExceeded { .. }) => Err(BrokerError::LeaderNotAvailable),
+            Err(BrokerError::MutationQuotaExceeded { .. }) => Err(BrokerError::UnknownTopic(name)),
             // Another request created it first, or creation is still in progress. Return the current state.
             Ok(_) | Err(BrokerError::TopicExists(_) | BrokerError::RequestTimedOut(_)) => {
                 server.broker.metadata().topic(&TopicRef::Name(name)).map_err(|_| BrokerError::LeaderNotAvailable)
