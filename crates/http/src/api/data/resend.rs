@@ -58,6 +58,7 @@ pub(super) async fn resend(
     let records = vec![(partition, copy(record, now(context)))];
     // The original may have met the size limit only because it was compressed.
     let stored = produce::store(context, &target, records, Compression::Zstd).await?;
+    context.caller.changed(format_args!("resent a message to partition {partition} of topic {to:?}"));
     Ok(Resent { topic: to, partition, offset: stored.first().and_then(|position| position.offset) })
 }
 
