@@ -1,7 +1,7 @@
 //! HTTP listener that limits the number and lifetime of connections. Idle or slow clients can neither exhaust file
 //! descriptors nor lock out other clients.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -28,6 +28,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(60);
 const LIFETIME: Duration = Duration::from_secs(120);
 /// Time for the handshake, and for the head of each request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// A client that reads nothing for this long is disconnected, because its response holds memory.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest head of a request.
 const HEAD_BYTES_MAX: usize = CREDENTIALS_BYTES_MAX + (8 << 10);
 
@@ -85,9 +87,11 @@ async fn serve_connection(Accepted { stream, peer, config, permit }: Accepted, c
         request.extensions_mut().insert(connection.clone());
         router.call(request)
     });
-    let stream = TokioIo::new(LimitedStream { stream, end: Box::pin(sleep(LIFETIME)), long_requests });
+    let stream = TokioIo::new(LimitedStream { stream, end: Box::pin(sleep(LIFETIME)), stall: None, long_requests });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
+    // Otherwise hyper copies a body, and its reservation returns before it is written.
+    http.writev(true);
     let mut serving = std::pin::pin!(http.serve_connection(stream, service));
     let served = match timeout(KEEP_ALIVE, serving.as_mut()).await {
         Ok(served) => served,
@@ -122,10 +126,12 @@ impl Drop for LongRequestGuard {
     }
 }
 
-/// A connection that closes when its lifetime expires.
+/// A connection that closes when its lifetime expires or its client stops reading.
 struct LimitedStream {
     stream: Stream,
     end: Pin<Box<Sleep>>,
+    /// Set while the socket blocks a write.
+    stall: Option<Pin<Box<Sleep>>>,
     long_requests: LongRequests,
 }
 
@@ -153,9 +159,23 @@ impl AsyncRead for LimitedStream {
 }
 
 impl AsyncWrite for LimitedStream {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        pieces: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         self.poll_end(context)?;
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, pieces);
+        if written.is_ready() || self.long_requests.0.load(Ordering::Relaxed) > 0 {
+            self.stall = None;
+            return written;
+        }
+        let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(WRITE_TIMEOUT)));
+        stall.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -13,15 +13,18 @@ use axum::response::{IntoResponse, Response};
 use duolog_admin_api::ErrorCode;
 use duolog_broker::resources::{Admission, Client, PoolKind, Reservation, Resources};
 use duolog_types::{Protocol, Session};
+use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::error::{ApiError, ApiResult};
-use crate::extract::BODY_BYTES_MAX;
+use crate::extract::{BODY_BYTES_MAX, Json};
 
 /// A body exists as text, as parsed records and as a batch.
 const BODY_COPIES: usize = 3;
 /// The assumed size of a body without `Content-Length`. With the largest size, such requests would run one at a time.
 const CHUNKED_BYTES: u64 = 1 << 20;
+/// The fetched batches of a scan, its records, and their copy in JSON.
+const SCAN_BYTES: usize = 8 << 20;
 const MEMORY_WAIT: Duration = Duration::from_secs(5);
 
 /// A body that counts until it is written.
@@ -63,8 +66,19 @@ pub(super) async fn run(
     Response::from_parts(head, Body::from(Bytes::from_owner(counted)))
 }
 
+/// Reserves the memory of a read or a search.
+pub(super) async fn reserve_scan(client: &Client) -> ApiResult<Reservation> {
+    reserve(client, PoolKind::Responses, SCAN_BYTES.min(client.limit_bytes(PoolKind::Responses) / 4)).await
+}
+
+/// Encodes a response with records, beside the threads that serve connections.
+pub(super) async fn encode(response: impl Serialize + Send + 'static, memory: Reservation) -> ApiResult<Response> {
+    let (response, _memory) = tokio::task::spawn_blocking(move || (Json(response).into_response(), memory)).await?;
+    Ok(response)
+}
+
 /// Waits briefly for memory.
-pub(super) async fn reserve(client: &Client, pool: PoolKind, bytes: usize) -> ApiResult<Reservation> {
+async fn reserve(client: &Client, pool: PoolKind, bytes: usize) -> ApiResult<Reservation> {
     let message = "this client's share of the node's memory is exhausted: send fewer requests at a time";
     timeout(MEMORY_WAIT, client.reserve(pool, bytes))
         .await

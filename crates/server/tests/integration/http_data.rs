@@ -325,6 +325,21 @@ fn user_reaches_only_what_acls_allow() {
 }
 
 #[test]
+fn unread_response_counts_until_its_client_is_disconnected() {
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
+    let http = Http::of(&cluster, 0);
+    http.ok("POST /topics", r#"{"name": "t", "partitions": 1, "configs": {"max.message.bytes": "8000000"}}"#);
+    // JSON doubles quotation marks, so the response exceeds the socket's buffers and the read's own reservation.
+    http.ok("POST /topics/t/records/raw", &"\"".repeat(6_000_000));
+    let mut stalled = TcpStream::connect(("127.0.0.1", http.port)).unwrap();
+    stalled.write_all(b"GET /api/v1/topics/t/records HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n").unwrap();
+    stalled.read_exact(&mut [0]).unwrap();
+    let reserved = || cluster.node(0).metric(r#"duolog_memory_pool_reserved_bytes{pool="responses"}"#);
+    assert!(reserved() > 12_000_000);
+    wait_for("the disconnect", || reserved() == 0);
+}
+
+#[test]
 fn topic_changes_count_against_the_mutation_quota() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let http = Http::of(&cluster, 0);

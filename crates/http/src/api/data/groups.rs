@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use axum::response::{IntoResponse, Response};
 use duolog_admin_api::{
     DeadLetters, Group, GroupDetails, GroupList, GroupOffset, GroupProtocol, Page, ReadQuery, Records,
 };
@@ -16,6 +17,7 @@ use tokio::time::sleep;
 use super::group_state::{GroupState, non_empty_group, unknown_group};
 use super::{Context, PAUSE, clients, page_of, read};
 use crate::error::ApiResult;
+use crate::extract::Json;
 
 /// The groups that the caller may describe, by id and with their coordinators, and why some may be missing.
 pub(super) async fn visible(context: &Context) -> (Vec<(NodeId, GroupState)>, Vec<String>) {
@@ -232,14 +234,16 @@ fn letter_topic(context: &Context, group: &GroupId) -> String {
     configured.filter(|_| may_describe(context, &group.0)).unwrap_or_else(|| dead_letter_topic(group))
 }
 
-pub(super) async fn dead_letters(context: &Context, id: &str, query: &ReadQuery) -> ApiResult<Records> {
+pub(super) async fn dead_letters(context: &Context, id: &str, query: &ReadQuery) -> ApiResult<Response> {
     let topic = letter_topic(context, &GroupId(id.to_owned()));
     if matches!(context.node.broker.metadata().topic(&TopicRef::Name(topic.clone())), Err(BrokerError::UnknownTopic(_)))
     {
         context.caller.authorize(Action::on_topic(AclOperation::Read, &topic))?;
         // A client that tails must not spin.
         sleep(PAUSE.min(Duration::from_millis(query.wait_ms.unwrap_or(0).into()))).await;
-        return Ok(Records { topic, records: Vec::new(), cursor: String::new(), warnings: Vec::new() });
+        return Ok(
+            Json(Records { topic, records: Vec::new(), cursor: String::new(), warnings: Vec::new() }).into_response()
+        );
     }
     read::read(context, &topic, query).await
 }

@@ -1,6 +1,6 @@
 //! The routes, with their permissions and OpenAPI descriptions.
 
-use axum::response::NoContent;
+use axum::response::{NoContent, Response};
 use bytes::Bytes;
 use duolog_admin_api::{
     AlterConfigs, Configs, CreateTopic, CreatedTopic, Deliver, Delivered, GroupDetails, GroupList, GrowTopic,
@@ -17,6 +17,7 @@ use crate::error::ApiResult;
 use crate::extract::{Json, Name, Path, Query, RawBody};
 use crate::routes::Permission::{Cluster, DeadLetters, Group, InHandler, Topic};
 use crate::routes::{Routes, route};
+use crate::shares;
 
 pub(in crate::api) fn add(routes: &mut Routes) {
     routes.api(InHandler("any user; topics without DESCRIBE are omitted"), route!(list_topics));
@@ -185,8 +186,8 @@ async fn read_records(
     context: Context,
     Path(Name(topic)): Path<Name>,
     Query(query): Query<ReadQuery>,
-) -> ApiResult<Json<Records>> {
-    read::read(&context, &topic, &query).await.map(Json)
+) -> ApiResult<Response> {
+    read::read(&context, &topic, &query).await
 }
 
 /// Finds messages by id, key or value.
@@ -200,8 +201,9 @@ async fn search_messages(
     context: Context,
     Path(Name(topic)): Path<Name>,
     Query(query): Query<SearchQuery>,
-) -> ApiResult<Json<SearchResult>> {
-    messages::search(&context, &topic, query).await.map(Json)
+) -> ApiResult<Response> {
+    let memory = shares::reserve_scan(&context.client).await?;
+    shares::encode(messages::search(&context, &topic, query).await?, memory).await
 }
 
 /// Shows a message, its deliveries, and which consumer groups have consumed it.
@@ -213,8 +215,9 @@ async fn search_messages(
 async fn trace_message(
     context: Context,
     Path((Name(topic), partition, offset)): Path<(Name, u32, i64)>,
-) -> ApiResult<Json<Trace>> {
-    messages::trace(&context, &topic, partition, offset).await.map(Json)
+) -> ApiResult<Response> {
+    let memory = shares::reserve_scan(&context.client).await?;
+    shares::encode(messages::trace(&context, &topic, partition, offset).await?, memory).await
 }
 
 /// Stores a copy of a message. A dead letter returns to its original topic.
@@ -229,6 +232,7 @@ async fn resend_message(
     Path((Name(topic), partition, offset)): Path<(Name, u32, i64)>,
     Json(body): Json<Resend>,
 ) -> ApiResult<Json<Resent>> {
+    let _memory = shares::reserve_scan(&context.client).await?;
     resend::resend(&context, &topic, partition, offset, body).await.map(Json)
 }
 
@@ -322,6 +326,6 @@ async fn read_dead_letters(
     context: Context,
     Path(Name(group)): Path<Name>,
     Query(query): Query<ReadQuery>,
-) -> ApiResult<Json<Records>> {
-    groups::dead_letters(&context, &group, &query).await.map(Json)
+) -> ApiResult<Response> {
+    groups::dead_letters(&context, &group, &query).await
 }

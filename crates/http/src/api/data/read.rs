@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use axum::response::Response;
 use duolog_admin_api::{ReadQuery, Records};
 use duolog_broker::LOAD_WAIT;
 use duolog_broker::admin::scan::{Goal, Position, ScanRequest, Scanned};
 use duolog_broker::api::TopicView;
-use duolog_broker::resources::PoolKind;
 use duolog_types::{AclOperation, NodeId, QuotaKind};
 use futures_util::future::{join_all, select_all};
 
@@ -22,8 +22,6 @@ const LIMIT_DEFAULT: u32 = 100;
 const WAIT_MS_MAX: u32 = 30_000;
 /// How long a leader may work on a read.
 const TIME_MAX: Duration = Duration::from_secs(1);
-/// A leader's largest result, and its copy in JSON.
-const MEMORY_BYTES: usize = 4 << 20;
 /// A longer cursor does not fit the head of a request.
 const CURSOR_BYTES_MAX: usize = 32 << 10;
 
@@ -62,12 +60,10 @@ impl Reader<'_> {
     }
 
     async fn call_leader(&self, leader: NodeId, request: ScanRequest) -> Scanned {
-        let scanned = self.context.node.calls.call(leader, request).await.unwrap_or_else(|failure| {
+        self.context.node.calls.call(leader, request).await.unwrap_or_else(|failure| {
             let warning = format!("the partitions that node {leader} leads were not read: {}", ApiError::from(failure));
             Scanned { has_failed: true, warnings: vec![warning], ..Scanned::default() }
-        });
-        charge(self.context, scanned.bytes);
-        scanned
+        })
     }
 
     /// Calls all leaders, and joins their results.
@@ -83,6 +79,7 @@ impl Reader<'_> {
         }
         let calls = requests.into_iter().map(|(leader, request)| self.call_leader(leader, request));
         for part in join_all(calls).await {
+            charge(self.context, part.bytes);
             all.records.extend(part.records);
             all.newest.extend(part.newest);
             all.next.extend(part.next);
@@ -93,17 +90,17 @@ impl Reader<'_> {
         all
     }
 
-    /// Returns the first result of the leaders' long polls. If a partition is unreadable, it only pauses, because a new leader
-    /// would not wake the others' polls.
-    async fn wait(&self, goal: &Goal, wait: Duration, has_failed: bool) -> Scanned {
-        let (requests, _) = self.requests(goal);
+    /// Waits for a record without returning it, so that the wait needs no memory. If a partition is unreadable, it only pauses,
+    /// because a new leader would not wake the others' polls. Returns whether a leader's poll has read anything.
+    async fn wait(&self, wait_ms: u32, has_failed: bool) -> bool {
+        let (requests, _) = self.requests(&Goal::Read { limit: 0, value_bytes_max: 0, wait_ms });
         if has_failed || requests.is_empty() {
-            tokio::time::sleep(wait.min(PAUSE)).await;
-            return Scanned::default();
+            tokio::time::sleep(Duration::from_millis(wait_ms.into()).min(PAUSE)).await;
+            return false;
         }
         let polls: Vec<_> =
             requests.into_iter().map(|(leader, request)| Box::pin(self.call_leader(leader, request))).collect();
-        select_all(polls).await.0
+        select_all(polls).await.0.bytes > 0
     }
 
     fn advance(&mut self, next: &BTreeMap<u32, i64>) {
@@ -126,7 +123,7 @@ impl Reader<'_> {
     }
 }
 
-pub(super) async fn read(context: &Context, name: &str, query: &ReadQuery) -> ApiResult<Records> {
+pub(super) async fn read(context: &Context, name: &str, query: &ReadQuery) -> ApiResult<Response> {
     let view = topic(context, AclOperation::Read, name)?;
     let limit = at_most("limit", query.limit.unwrap_or(LIMIT_DEFAULT), LIMIT_MAX)? as usize;
     let wait_ms = at_most("wait_ms", query.wait_ms.unwrap_or(0), WAIT_MS_MAX)?;
@@ -137,15 +134,21 @@ pub(super) async fn read(context: &Context, name: &str, query: &ReadQuery) -> Ap
     // Otherwise the wait for the bucket would leave no time to decode the records.
     let time_max = if view.config.is_tiered() { TIME_MAX + LOAD_WAIT } else { TIME_MAX };
     let mut reader = Reader { context, view: &view, positions, read_committed, time_max };
-    let mut memory = shares::reserve(&context.client, PoolKind::Responses, MEMORY_BYTES).await?;
+    let mut memory = shares::reserve_scan(&context.client).await?;
     let mut warnings = if newest > 0 { reader.rewind(newest).await } else { Vec::new() };
-    let mut found = reader.scan(&Goal::Read { limit, value_bytes_max, wait_ms: 0 }).await;
+    let goal = Goal::Read { limit, value_bytes_max, wait_ms: 0 };
+    let mut found = reader.scan(&goal).await;
     if found.records.is_empty() && wait_ms > 0 {
         memory.resize(0);
         reader.advance(&found.next);
         warnings.append(&mut found.warnings);
-        let goal = Goal::Read { limit, value_bytes_max, wait_ms };
-        found = reader.wait(&goal, Duration::from_millis(wait_ms.into()), found.has_failed).await;
+        // Without memory, a tail gets no records and polls again.
+        if reader.wait(wait_ms, found.has_failed).await
+            && let Ok(reserved) = shares::reserve_scan(&context.client).await
+        {
+            memory = reserved;
+            found = reader.scan(&goal).await;
+        }
         // The permission may have been revoked during the wait.
         topic(context, AclOperation::Read, name)?;
     }
@@ -159,7 +162,7 @@ pub(super) async fn read(context: &Context, name: &str, query: &ReadQuery) -> Ap
     warnings.sort_unstable();
     warnings.dedup();
     let records = found.records.into_iter().map(|(_, record)| shown(record)).collect();
-    Ok(Records { topic: name.to_owned(), records, cursor, warnings })
+    shares::encode(Records { topic: name.to_owned(), records, cursor, warnings }, memory).await
 }
 
 /// The positions that a query starts at, and the number of records to move back from them.
