@@ -2,6 +2,7 @@
 
 mod batches;
 mod check_back;
+mod codec_cost;
 mod common;
 mod compaction;
 mod consumer_protocol;

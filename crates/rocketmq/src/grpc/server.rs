@@ -140,7 +140,12 @@ async fn serve_http2(server: ServerState, incoming: mpsc::Receiver<io::Result<Co
     let bytes_max = server.config.message_bytes_max;
     let streams_max = server.config.streams_max;
     let auth = server.clone();
-    let budgets = Budgets::new(&server, move |peer, headers| admit(&auth, peer, headers));
+    let budgets = Budgets::new(
+        &server.config,
+        server.broker.resources().unlisted(),
+        server.metrics.clone(),
+        move |peer, headers| admit(&auth, peer, headers),
+    );
     let service = MessagingServiceServer::new(Service::new(server))
         .max_decoding_message_size(bytes_max)
         // A response may hold several maximum-size messages.

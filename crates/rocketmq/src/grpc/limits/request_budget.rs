@@ -33,9 +33,9 @@ use tonic::Status;
 use tonic::body::Body as TonicBody;
 use tonic::codegen::{BoxFuture, Service, http};
 
+use crate::config::RocketmqConfig;
 use crate::grpc::handshake::Peer;
 use crate::grpc::limits::request_limits::{MessageSchema, Scanner};
-use crate::grpc::server_state::ServerState;
 use crate::metrics::RocketmqMetrics;
 
 /// gRPC message prefix: compression flag and length.
@@ -68,14 +68,16 @@ pub(crate) struct Budgets {
 
 impl Budgets {
     pub(crate) fn new(
-        server: &ServerState,
+        config: &RocketmqConfig,
+        unauthenticated: Client,
+        metrics: Arc<RocketmqMetrics>,
         is_signed: impl Fn(&Peer, &http::HeaderMap) -> bool + Send + Sync + 'static,
     ) -> Self {
         Self {
-            unauthenticated: server.broker.resources().unlisted(),
-            message_bytes_max: server.config.message_bytes_max,
-            stall_max: Duration::from_millis(server.config.request_stall_ms_max),
-            metrics: server.metrics.clone(),
+            unauthenticated,
+            message_bytes_max: config.message_bytes_max,
+            stall_max: Duration::from_millis(config.request_stall_ms_max),
+            metrics,
             is_signed: Arc::new(is_signed),
         }
     }

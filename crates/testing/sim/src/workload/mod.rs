@@ -17,6 +17,7 @@ mod lite;
 mod messages;
 pub mod neighbours;
 mod records;
+mod replicas;
 mod shares;
 mod topics;
 mod transactions;

@@ -46,7 +46,7 @@ pub async fn read_from_each(clients: &Clients) {
 }
 
 /// Reads a partition from its log start, at this node.
-pub(in crate::workload) async fn read_partition(
+pub(super) async fn read_partition(
     clients: &Clients,
     node: usize,
     topic: &str,

@@ -10,7 +10,7 @@ use duolog_types::{Offset, TopicPartition};
 use tokio::time::sleep;
 
 use crate::cluster::{PAUSE, new_topic};
-use crate::workload::verification::replicas;
+use crate::workload::replicas;
 use crate::workload::{Clients, batch};
 
 const TOPIC: &str = "pipeline";

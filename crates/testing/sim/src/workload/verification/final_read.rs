@@ -11,7 +11,8 @@ use crate::cluster::{PAUSE, SimCluster};
 use crate::node::MembershipStatus;
 use crate::workload::extra::eventually;
 use crate::workload::records::single_attempts;
-use crate::workload::verification::{log_files, replicas};
+use crate::workload::replicas;
+use crate::workload::verification::log_files;
 use crate::workload::{Clients, Phase, RECOVERY, batch, groups, messages};
 
 /// The interval between polls of the replica states.

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::kafka::Failure;
 use crate::cluster::{PAUSE, SimCluster, new_topic};
 use crate::node::SimNode;
-use crate::workload::verification::replicas;
+use crate::workload::replicas;
 use crate::workload::{Clients, Phase, RECOVERY, batch, partition_keys};
 
 /// The topic of the transactions. The other topics have a plain producer per partition.

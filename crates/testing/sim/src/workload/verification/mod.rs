@@ -3,5 +3,4 @@
 pub mod final_read;
 pub mod log_files;
 pub mod lost_quorum;
-pub mod replicas;
 pub mod restored;

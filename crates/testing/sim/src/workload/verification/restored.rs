@@ -12,7 +12,7 @@ use duolog_types::TimestampMs;
 use tokio::time::timeout;
 
 use crate::cluster::SimCluster;
-use crate::workload::verification::replicas;
+use crate::workload::replicas;
 use crate::workload::{Clients, RECOVERY, backups, groups, partition_keys, transactions, wall_now};
 
 /// What the clients of the source knew at some time.
