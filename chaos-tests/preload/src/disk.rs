@@ -26,8 +26,8 @@ struct Disk {
 /// Per-file state, by inode.
 #[derive(Default)]
 struct Files {
-    /// Whether the file is in the data directory.
-    watched: BTreeMap<u64, bool>,
+    /// The files in the data directory. Other files are not remembered, because a data file may reuse their inodes.
+    watched: BTreeSet<u64>,
     unflushed: BTreeMap<u64, Unflushed>,
 }
 
@@ -182,13 +182,14 @@ fn watched(disk: &Disk, fd: c_int) -> Option<u64> {
     let file = ManuallyDrop::new(unsafe { File::from_raw_fd(fd) });
     let metadata = file.metadata().ok().filter(|metadata| metadata.is_file())?;
     let inode = metadata.ino();
-    if let Some(is_watched) = lock(&disk.files).watched.get(&inode) {
-        return is_watched.then_some(inode);
+    if lock(&disk.files).watched.contains(&inode) {
+        return Some(inode);
     }
     let path = fs::read_link(format!("/proc/self/fd/{fd}")).ok()?;
-    let is_watched = path.starts_with(&disk.data);
-    lock(&disk.files).watched.insert(inode, is_watched);
-    is_watched.then_some(inode)
+    path.starts_with(&disk.data).then(|| {
+        lock(&disk.files).watched.insert(inode);
+        inode
+    })
 }
 
 fn copy_page(from: &File, to: &File, page: u64) -> io::Result<()> {

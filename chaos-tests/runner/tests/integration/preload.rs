@@ -60,6 +60,15 @@ fn node() {
     let data = PathBuf::from(std::env::var("DUOLOG_CHAOS_DATA").expect("set"));
     match part.as_str() {
         "write" => write(&data),
+        "reuse" => {
+            // A rename reuses the inode on every file system.
+            fs::write(data.with_file_name("object"), [1]).expect("a write");
+            fs::rename(data.with_file_name("object"), data.join("f")).expect("a rename");
+            fs::write(data.join("f"), [2; 8 * PAGE]).expect("a write");
+            for path in [data.join("f"), data] {
+                File::open(path).and_then(|file| file.sync_all()).expect("a flush");
+            }
+        }
         "fail" => assert!(File::create(data.join("f")).expect("a file").sync_data().is_err()),
         "full" => {
             let mut file = File::create(data.join("full")).expect("a file");
@@ -119,6 +128,14 @@ fn all(path: &Path) -> Option<u8> {
     assert_eq!(bytes.len(), 8 * PAGE, "{}", path.display());
     assert!(bytes.iter().all(|byte| *byte == bytes[0]), "{}", path.display());
     Some(bytes[0])
+}
+
+#[test]
+fn power_loss_keeps_a_flushed_file_that_reuses_an_outside_inode() {
+    let sandbox = Sandbox::new();
+    assert!(sandbox.run("reuse").success());
+    sandbox.cut(0);
+    assert_eq!(all(&sandbox.data().join("f")), Some(2));
 }
 
 #[test]
