@@ -29,13 +29,13 @@ pub struct Balance {
 }
 
 impl Balance {
-    /// Whether no replica moves or will move, no node is leaving, and every broker group has formed.
+    /// Whether no replica moves or will move, no node is leaving, and every broker group has a leader.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         self.moves.is_empty()
             && self.planned.is_empty()
             && self.nodes.iter().all(|node| !node.leaving)
-            && self.placements.iter().all(|placement| !placement.forming)
+            && self.placements.iter().all(|placement| !placement.forming && !placement.leaderless)
     }
 
     /// A member.
@@ -70,6 +70,8 @@ pub struct Placement {
     pub nodes: Vec<u64>,
     /// Whether the group is new and has not had a leader.
     pub forming: bool,
+    /// Whether the group has no leader. Its moves are planned only when it has one.
+    pub leaderless: bool,
 }
 
 /// A change of a broker group's voters.
@@ -147,4 +149,17 @@ pub struct AlterCluster {
     /// Whether only to report the result.
     #[serde(default)]
     pub dry_run: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn balancer_is_not_at_rest_while_a_group_has_no_leader() {
+        for leaderless in [false, true] {
+            let placement = Placement { broker_group: 1, nodes: vec![0, 1], forming: false, leaderless };
+            assert_eq!(Balance { placements: vec![placement], ..Balance::default() }.is_at_rest(), !leaderless);
+        }
+    }
 }

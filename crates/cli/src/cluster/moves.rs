@@ -134,8 +134,10 @@ fn progress(balance: &Balance) -> String {
     if all(balance).next().is_some() {
         let (moves, planned) = (count(balance.moves.len() as u64, "move"), balance.planned.len());
         format!("{moves} in progress, {planned} planned: {}", work_left(balance))
-    } else if let Some(placement) = balance.placements.iter().find(|placement| placement.forming) {
-        format!("broker group {} waits for its first leader", placement.broker_group)
+    } else if let Some(placement) =
+        balance.placements.iter().find(|placement| placement.forming || placement.leaderless)
+    {
+        format!("broker group {} waits for a leader", placement.broker_group)
     } else if let Some(node) = balance.nodes.iter().find(|node| node.leaving) {
         format!("node {} is leaving, and has {}", node.id, count(node.broker_groups.len() as u64, "replica"))
     } else {

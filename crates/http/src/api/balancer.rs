@@ -139,6 +139,7 @@ fn balance(report: &BalanceReport) -> Balance {
         broker_group: group.0,
         nodes: placement.replicas.iter().map(|replica| replica.node().0).collect(),
         forming: !placement.founders.is_empty(),
+        leaderless: report.leaderless.contains(group),
     });
     let alerts = report.alerts.iter();
     let alerts =

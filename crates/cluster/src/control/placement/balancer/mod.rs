@@ -103,6 +103,7 @@ pub(crate) fn report(topology: &Topology, load: ClusterLoad, bytes_per_second: O
     BalanceReport {
         topology: topology.clone(),
         nodes: load.nodes,
+        leaderless: load.leaderless,
         moves,
         planned: plan.moves,
         remaining_ms,

@@ -130,6 +130,8 @@ pub struct BalanceReport {
     pub topology: Topology,
     /// Its nodes.
     pub nodes: BTreeMap<NodeId, NodeLoad>,
+    /// The groups without a leader. No move is planned for them until they have one.
+    pub leaderless: BTreeSet<BrokerGroupId>,
     /// The moves in progress.
     pub moves: Vec<MoveStatus>,
     /// The moves that follow, in order. A group can occur more than once.
