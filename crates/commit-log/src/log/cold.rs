@@ -19,7 +19,7 @@ use crate::recovery::missing::{DETACHED_SUFFIX, Hole, list, name_holes, orphaned
 use crate::report::{SegmentInfo, SegmentRole};
 
 /// Limits of the files that stay open with their indexes in memory.
-const LOADED_FILES_MAX: usize = 64;
+const LOADED_FILES_MAX: usize = 256;
 const LOADED_BYTES_MAX: u64 = 64 << 20;
 
 impl CommitLog {
@@ -133,13 +133,18 @@ impl CommitLog {
         let shared = self.shared();
         self.add_packs(packs)?;
         let _naming = shared.naming.lock();
-        let mut replaced = shared.cold.read().overlapping(range);
+        let mut replaced: Vec<_> = shared.cold.read().in_range(range.clone()).cloned().collect();
         replaced.retain(|file| range.start <= file.range.start && file.range.end <= range.end);
         replaced.retain(|file| packs.iter().all(|pack| pack.path != file.path));
-        for file in replaced {
-            remove_with_sidecar(&*shared.disk, &file.path)?;
-            shared.cold.write().files.retain(|known| known.path != file.path);
-        }
+        let mut count = 0;
+        let removed = replaced.iter().try_for_each(|file| {
+            if packs.iter().all(|pack| pack.range != file.range) {
+                self.remove_summary(&file.range)?;
+            }
+            remove_with_sidecar(&*shared.disk, &file.path).map(|()| count += 1)
+        });
+        shared.cold.write().remove(&replaced[..count]);
+        removed?;
         self.sync_dir()
     }
 
@@ -156,7 +161,7 @@ impl CommitLog {
         name_holes(&*shared.disk, &shared.dir, uncovered(stored, end))
     }
 
-    /// Deletes detached segments and the sidecars of missing files. Call it when no needed entry is missing any more.
+    /// Deletes detached segments, and the sidecars and summaries of missing files. Call it when no needed entry is missing any more.
     ///
     /// # Errors
     /// [`LogError::Io`].
@@ -166,7 +171,10 @@ impl CommitLog {
         let names = list(&*shared.disk, &shared.dir)?;
         let detached = names.iter().filter(|name| name.ends_with(DETACHED_SUFFIX)).cloned();
         let sidecars = orphaned(&names).map(|name| format!("{name}.index"));
-        detached.chain(sidecars).try_for_each(|name| remove_if_exists(&*shared.disk, &shared.dir.join(name)))
+        detached
+            .chain(sidecars)
+            .chain(self.orphaned_summaries(&names))
+            .try_for_each(|name| remove_if_exists(&*shared.disk, &shared.dir.join(name)))
     }
 
     fn sync_dir(&self) -> Result<(), LogError> {

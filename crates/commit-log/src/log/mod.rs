@@ -3,6 +3,7 @@
 mod cold;
 mod read;
 pub(crate) mod repair;
+mod summaries;
 
 use std::io;
 use std::panic::{self, AssertUnwindSafe};

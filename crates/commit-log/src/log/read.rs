@@ -1,6 +1,7 @@
 //! The read path. Raft reads entries above the purge mark; consumers read batches from every file.
 
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
 use duolog_types::{BatchLocation, LogIndex, Term};
@@ -14,11 +15,17 @@ use crate::files::pack::PackRange;
 use crate::files::segment::{BatchRead, Segment, body_range};
 use crate::log::CommitLog;
 use crate::report::{SegmentInfo, SegmentRole};
+use crate::table::EntryLocation;
 use crate::write::shared::{Front, Phase};
 
 enum Location {
     Memory(LogEntry),
     File(Arc<Segment>, Row),
+}
+
+enum LogIdLocation {
+    Memory(LogId),
+    File(EntryLocation),
 }
 
 impl Location {
@@ -58,22 +65,33 @@ impl CommitLog {
     pub fn term_of(&self, index: LogIndex) -> Result<Option<Term>, LogError> {
         let front = self.shared().front.lock();
         check_alive(&front)?;
-        Ok(self.log_id_of(&front, index)?.map(|(term, _)| term))
+        let found = self.find_log_id(&front, index);
+        // Appends need the lock, so it is not held while a sidecar is read.
+        drop(front);
+        Ok(self.load_log_id(found, index)?.map(|(term, _)| term))
     }
 
     pub(crate) fn log_id_of(&self, front: &Front, index: LogIndex) -> Result<Option<LogId>, LogError> {
+        self.load_log_id(self.find_log_id(front, index), index)
+    }
+
+    fn find_log_id(&self, front: &Front, index: LogIndex) -> Option<LogIdLocation> {
         if let Some(mark) = front.purged.filter(|(_, purged)| *purged == index) {
-            return Ok(Some(mark));
+            return Some(LogIdLocation::Memory(mark));
         }
         if index >= front.next_index() {
-            return Ok(None);
+            return None;
         }
-        if let Some(log_id) = front.tail.log_id(index) {
-            return Ok(Some(log_id));
-        }
-        let shared = self.shared();
-        let found = shared.table.read().find(index);
-        found.map(|found| Ok((found.row(&*shared.disk)?.term, index))).transpose()
+        let cached = front.tail.log_id(index).map(LogIdLocation::Memory);
+        cached.or_else(|| self.shared().table.read().find(index).map(LogIdLocation::File))
+    }
+
+    fn load_log_id(&self, location: Option<LogIdLocation>, index: LogIndex) -> Result<Option<LogId>, LogError> {
+        Ok(match location {
+            None => None,
+            Some(LogIdLocation::Memory(log_id)) => Some(log_id),
+            Some(LogIdLocation::File(entry)) => Some((entry.row(&*self.shared().disk)?.term, index)),
+        })
     }
 
     /// Reads the entries of `range` for Raft, in order, until their bodies reach `bytes_max`. Returns at least one
@@ -232,6 +250,13 @@ impl CommitLog {
         }
     }
 
+    /// Reads these bytes of a log file into the page cache. This is only a hint: the read that follows reports a failure. Blocks.
+    pub fn load_pages(&self, path: &Path, bytes: Range<u64>) {
+        if let Ok(file) = self.shared().disk.open(path) {
+            let _ = file.read_bytes_at(bytes.start, (bytes.end - bytes.start) as usize);
+        }
+    }
+
     fn read_located(&self, index: LogIndex, location: Location) -> Result<Option<LogEntry>, LogError> {
         match location {
             Location::Memory(entry) => Ok(Some(entry)),
@@ -271,12 +296,45 @@ impl CommitLog {
     /// in both roles.
     #[must_use]
     pub fn segments(&self) -> Vec<SegmentInfo> {
+        // The chain is read first, because an entry moves only from there to a cold file.
+        let chain = self.chain();
+        self.shared().cold.read().infos().chain(chain).collect()
+    }
+
+    /// The [`Self::segments`] with an entry in `range`. It lists no other cold file.
+    #[must_use]
+    pub fn files_in(&self, range: Range<LogIndex>) -> Vec<SegmentInfo> {
+        let mut chain = self.chain();
+        chain.retain(|file| file.range.start.max(range.start) < file.range.end.min(range.end));
+        self.shared().cold.read().in_range(range).map(|file| file.info()).chain(chain).collect()
+    }
+
+    /// The file with the lowest first index among those that have an entry from `index` on.
+    #[must_use]
+    pub fn next_file(&self, index: LogIndex) -> Option<SegmentInfo> {
+        let segment = self.chain().into_iter().find(|file| file.range.start.max(index) < file.range.end);
+        let cold = self.shared().cold.read().in_range(index..LogIndex(u64::MAX)).next().map(|file| file.info());
+        cold.into_iter().chain(segment).min_by_key(|file| file.range.start)
+    }
+
+    /// The size of the [`Self::segments`], without a list of the cold files.
+    #[must_use]
+    pub fn file_bytes(&self) -> u64 {
+        let shared = self.shared();
+        let sealed_bytes: u64 = shared.table.read().spans().iter().map(|span| span.sealed_bytes).sum();
+        let active_bytes = shared.flush.lock().written.position.bytes;
+        shared.cold.read().size_bytes + sealed_bytes + active_bytes
+    }
+
+    /// The sealed segments and the active one, in write order.
+    #[must_use]
+    pub fn chain(&self) -> Vec<SegmentInfo> {
         let shared = self.shared();
         let mut chain: Vec<SegmentInfo> = shared.table.read().infos().collect();
         if let Some(active) = chain.last_mut() {
             active.size_bytes = shared.flush.lock().written.position.bytes;
         }
-        shared.cold.read().infos().chain(chain).collect()
+        chain
     }
 }
 

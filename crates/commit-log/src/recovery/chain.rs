@@ -74,7 +74,7 @@ pub(crate) fn split_superseded(found: Vec<SegmentFile>) -> (Vec<SegmentFile>, Ve
             let (header, _) = segment.header.as_ref()?;
             // A segment that follows nothing supersedes everything before it.
             let after = header.previous_end.map_or(0, |end| end.sequence + 1);
-            Some((after, segment.sequence))
+            (after < segment.sequence).then_some((after, segment.sequence))
         })
         .collect();
     found

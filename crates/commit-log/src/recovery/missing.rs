@@ -12,6 +12,7 @@
 //!   gap and so turns it into a hole.
 //! - The newest segment holds the vote, which no other replica knows. Without it the log does not open.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -96,7 +97,8 @@ pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, LogError>
 /// The names of files of which only the sidecar exists.
 pub(crate) fn orphaned(names: &[String]) -> impl Iterator<Item = &str> {
     let described = names.iter().filter_map(|name| name.strip_suffix(".index"));
-    described.filter(|file| !names.iter().any(|name| name == file))
+    let existing: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+    described.filter(move |file| !existing.contains(file))
 }
 
 pub(crate) fn ranges_of_segments(table: &SegmentTable) -> impl Iterator<Item = Range<LogIndex>> {
@@ -125,12 +127,12 @@ pub(crate) fn name_holes(disk: &dyn Disk, dir: &Path, ranges: Vec<Range<LogIndex
     let mut orphans: Vec<(LogIndex, &str)> =
         orphaned(&names).filter_map(|name| Some((first_index_of(name)?, name))).collect();
     orphans.sort_unstable();
+    let oldest = names.iter().filter_map(|name| parse_segment_name(name)).min_by_key(|(_, sequence)| *sequence);
     let hole = |range: Range<LogIndex>| {
         let within = orphans.iter().filter(|(first, _)| range.contains(first));
         let mut files: Vec<PathBuf> = within.map(|(_, name)| dir.join(name)).collect();
         if files.is_empty() {
             // Segments leave the chain from the oldest on, so a hole that ends at the oldest one may be its predecessor.
-            let oldest = names.iter().filter_map(|name| parse_segment_name(name)).min_by_key(|(_, sequence)| *sequence);
             let predecessor =
                 oldest.filter(|(first, _)| *first == range.end).and_then(|(_, sequence)| sequence.checked_sub(1));
             files.extend(predecessor.map(|sequence| segment_file(dir, &names, sequence)));

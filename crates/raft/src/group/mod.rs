@@ -269,8 +269,7 @@ impl RaftGroup {
     /// The size of the log's files and of the pack that it is receiving, without preallocated space. It does no I/O.
     #[must_use]
     pub fn stored_bytes(&self) -> u64 {
-        let file_bytes: u64 = self.log.segments().iter().map(|file| file.size_bytes).sum();
-        file_bytes + self.transfers.staged_bytes.load(Ordering::Relaxed)
+        self.log.file_bytes() + self.transfers.staged_bytes.load(Ordering::Relaxed)
     }
 
     /// Watches the log's disk use and the cleaner's work.
