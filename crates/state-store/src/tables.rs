@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use duolog_state::rows::Applied;
@@ -44,6 +44,7 @@ pub(crate) struct Store {
     budget: StoreBudget,
     /// Bytes written since RocksDB last reported no stall. At least [`STALL_CHECK_BYTES`] if a check is due.
     unchecked_bytes: AtomicUsize,
+    rows_read: AtomicU64,
 }
 
 /// Marker file with the cause of a detected corruption. Marked tables are not opened again.
@@ -268,6 +269,7 @@ impl Store {
             is_read_only: false,
             budget: budget.clone(),
             unchecked_bytes: AtomicUsize::new(STALL_CHECK_BYTES),
+            rows_read: AtomicU64::new(0),
         }
     }
 
@@ -348,6 +350,7 @@ impl Store {
 impl TableReader for RocksReader {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
         let store = &self.store;
+        store.rows_read.fetch_add(1, Ordering::Relaxed);
         Ok(store.db.get_cf(store.handle(table), key).map_err(|error| store.error("read", error))?)
     }
 
@@ -365,6 +368,10 @@ impl TableReader for RocksReader {
     ) -> Result<Vec<Row>, StateError> {
         let mut rows = self.store.db.raw_iterator_cf_opt(self.store.handle(table), bounded_above(to_exclusive));
         scan(&self.store, &mut rows, from, limit)
+    }
+
+    fn rows_read(&self) -> u64 {
+        self.store.rows_read.load(Ordering::Relaxed)
     }
 }
 
@@ -385,6 +392,10 @@ impl TableReader for RocksTables {
         limit: usize,
     ) -> Result<Vec<Row>, StateError> {
         self.reader.scan(table, from, to_exclusive, limit)
+    }
+
+    fn rows_read(&self) -> u64 {
+        self.reader.rows_read()
     }
 }
 
@@ -430,6 +441,7 @@ pub(crate) fn bounded_below(from: &[u8]) -> ReadOptions {
 pub(crate) type Rows<'a> = rocksdb::DBRawIteratorWithThreadMode<'a, DB>;
 
 pub(crate) fn last(store: &Store, rows: &mut Rows<'_>, to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+    store.rows_read.fetch_add(1, Ordering::Relaxed);
     rows.seek_for_prev(to_exclusive);
     if rows.key() == Some(to_exclusive) {
         rows.prev();
@@ -447,8 +459,12 @@ pub(crate) fn scan(store: &Store, rows: &mut Rows<'_>, from: &[u8], limit: usize
             break;
         };
         found.push((key.to_vec(), value.to_vec()));
-        rows.next();
+        // The step to a row that nobody needs may pass many deleted ones.
+        if found.len() < limit {
+            rows.next();
+        }
     }
+    store.rows_read.fetch_add(1 + found.len() as u64, Ordering::Relaxed);
     rows.status().map_err(|error| store.error("scan", error))?;
     Ok(found)
 }

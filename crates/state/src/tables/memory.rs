@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use super::{Row, TableId, TableReader, TableWriter, WriteSet};
@@ -14,6 +15,7 @@ type Rows = BTreeMap<TableId, BTreeMap<Arc<[u8]>, Arc<[u8]>>>;
 #[derive(Debug, Clone, Default)]
 pub struct MemoryTables {
     rows: Arc<RwLock<Rows>>,
+    rows_read: Arc<AtomicU64>,
 }
 
 /// A copy of [`MemoryTables`] at one moment.
@@ -38,7 +40,7 @@ impl MemoryTables {
     /// Independent tables with the rows of a snapshot, as a replica finds them after a crash.
     #[must_use]
     pub fn restore(snapshot: MemorySnapshot) -> Self {
-        Self { rows: Arc::new(RwLock::new(snapshot.rows)) }
+        Self { rows: Arc::new(RwLock::new(snapshot.rows)), rows_read: Arc::default() }
     }
 
     // A write cannot panic halfway, so the rows behind a poisoned lock are consistent.
@@ -49,10 +51,12 @@ impl MemoryTables {
 
 impl TableReader for MemoryTables {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        self.rows_read.fetch_add(1, Ordering::Relaxed);
         Ok(get(&self.read(), table, key))
     }
 
     fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        self.rows_read.fetch_add(1, Ordering::Relaxed);
         Ok(last(&self.read(), table, from, to_exclusive))
     }
 
@@ -63,7 +67,13 @@ impl TableReader for MemoryTables {
         to_exclusive: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>, StateError> {
-        Ok(scan(&self.read(), table, from, to_exclusive, limit))
+        let rows = scan(&self.read(), table, from, to_exclusive, limit);
+        self.rows_read.fetch_add(1 + rows.len() as u64, Ordering::Relaxed);
+        Ok(rows)
+    }
+
+    fn rows_read(&self) -> u64 {
+        self.rows_read.load(Ordering::Relaxed)
     }
 }
 

@@ -139,6 +139,11 @@ pub trait TableReader: Send + Sync {
         to_exclusive: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>, StateError>;
+
+    /// The work of all handles to these tables so far: one per call, plus the rows of each scan. 0 if it is not counted.
+    fn rows_read(&self) -> u64 {
+        0
+    }
 }
 
 /// Tables that can be written: one [`WriteSet`] per applied chunk.
@@ -168,5 +173,9 @@ impl<R: TableReader + ?Sized> TableReader for &R {
         limit: usize,
     ) -> Result<Vec<Row>, StateError> {
         (**self).scan(table, from, to_exclusive, limit)
+    }
+
+    fn rows_read(&self) -> u64 {
+        (**self).rows_read()
     }
 }
