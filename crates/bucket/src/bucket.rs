@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_rate_limiter::RateLimiter;
+use duolog_scheduler::{Scheduler, Work};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -40,7 +40,7 @@ pub struct Bucket {
     store: Arc<dyn Store>,
     stats: Arc<Mutex<Stats>>,
     upload_bytes_per_second: u64,
-    uploads: Arc<RateLimiter>,
+    scheduler: Arc<Scheduler>,
 }
 
 /// The requests of this process. Each attempt counts.
@@ -74,7 +74,7 @@ impl Bucket {
     /// A bucket on any store. It starts no thread.
     #[must_use]
     pub fn new(url: String, store: Arc<dyn Store>) -> Self {
-        Self { url: url.into(), store, stats: Arc::default(), upload_bytes_per_second: 0, uploads: Arc::default() }
+        Self { url: url.into(), store, stats: Arc::default(), upload_bytes_per_second: 0, scheduler: Arc::default() }
     }
 
     /// Opens a bucket without sending a request. `options` override the cloud's environment variables.
@@ -98,6 +98,12 @@ impl Bucket {
     #[must_use]
     pub fn with_upload_limit(self, upload_bytes_per_second: u64) -> Self {
         Self { upload_bytes_per_second, ..self }
+    }
+
+    /// Paces the uploads with the scheduler of a node.
+    #[must_use]
+    pub fn with_scheduler(self, scheduler: Arc<Scheduler>) -> Self {
+        Self { scheduler, ..self }
     }
 
     /// Its URL, which has no credentials.
@@ -194,7 +200,7 @@ impl Bucket {
 
     /// Waits until the upload limit has paid for the earlier uploads, and charges this one.
     pub(crate) async fn pace_upload(&self, size_bytes: u64) {
-        self.uploads.admit(size_bytes, self.upload_bytes_per_second).await;
+        self.scheduler.admit(Work::Upload, size_bytes, self.upload_bytes_per_second).await;
     }
 
     pub(crate) fn corrupt(&self, key: &str, evidence: &str) -> BucketError {

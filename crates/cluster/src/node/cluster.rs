@@ -24,6 +24,7 @@ use duolog_raft::transport::hooks::Hooks;
 use duolog_raft::types::type_config::{CommandResponse, Member};
 use duolog_raft::util::tasks::Tasks;
 use duolog_raft::util::thread_safe::ThreadSafe;
+use duolog_scheduler::Scheduler;
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, LogIndex, NodeId, Term};
 use futures_util::future::BoxFuture;
@@ -72,9 +73,11 @@ impl Cluster {
         let failed = || context("failed to start the Raft threads");
         let control = Builder::new_multi_thread().worker_threads(2).thread_name("control").enable_all().build();
         let control = control.map_err(failed())?;
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let scheduler = Arc::new(Scheduler::new(cores));
         let mut runtimes = Shards::start_runtimes(options.broker_groups).map_err(failed())?;
         let shards = Shards::on(runtimes.iter().map(|runtime| runtime.handle().clone()));
-        let started = control.block_on(start::start(options, prepare, hooks, shards))?;
+        let started = control.block_on(start::start(options, prepare, hooks, shards, scheduler))?;
         runtimes.insert(0, control);
         Ok(Self::new(started, runtimes))
     }
@@ -91,7 +94,8 @@ impl Cluster {
     ) -> futures_util::future::LocalBoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async {
             let started =
-                start::start(options, prepare, hooks, Shards::on([tokio::runtime::Handle::current()])).await?;
+                start::start(options, prepare, hooks, Shards::on([tokio::runtime::Handle::current()]), Arc::default())
+                    .await?;
             Ok(Self::new(started, Vec::new()))
         })
     }

@@ -20,6 +20,7 @@ use duolog_raft::types::type_config::Member;
 use duolog_raft::util::blocking::blocking;
 use duolog_raft::util::files;
 use duolog_raft::util::tasks::Tasks;
+use duolog_scheduler::Scheduler;
 use duolog_types::BrokerGroupId;
 use duolog_types::topology::ReplicaId;
 use futures_util::future::BoxFuture;
@@ -40,6 +41,7 @@ pub(super) struct Opener {
     pub(super) clock: Arc<ClusterClock>,
     pub(super) hooks: Hooks,
     pub(super) dialer: Arc<Dialer>,
+    pub(super) scheduler: Arc<Scheduler>,
     pub(super) shards: Shards,
     pub(super) tasks: Tasks,
     pub(super) throttle: Arc<Throttle>,
@@ -77,6 +79,7 @@ impl Opener {
             identity: self.identity.clone(),
             guard: self.guard.clone(),
             clock: self.clock.clone(),
+            scheduler: self.scheduler.clone(),
             hooks: self.hooks.clone(),
             dialer: self.dialer.clone(),
             tasks,

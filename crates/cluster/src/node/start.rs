@@ -14,10 +14,12 @@ use duolog_raft::local::disk_space::DiskMonitor;
 use duolog_raft::local::fitness::Fitness;
 use duolog_raft::local::identity::{IdentityError, NodeFile};
 use duolog_raft::local::power_loss_guard::PowerLossGuard;
+use duolog_raft::storage::transfers::Throttle;
 use duolog_raft::transport::connector::Incoming;
 use duolog_raft::transport::hooks::Hooks;
 use duolog_raft::util::files;
 use duolog_raft::util::tasks::Tasks;
+use duolog_scheduler::Scheduler;
 use duolog_types::BrokerGroupId;
 use duolog_types::topology::{BROKER_GROUPS_MAX, ReplicaId};
 use parking_lot::{Mutex, RwLock};
@@ -69,14 +71,16 @@ pub(crate) struct Started {
 
 /// Starts the node with the current runtime as its control runtime.
 pub(crate) async fn start(
-    options: ClusterOptions,
+    mut options: ClusterOptions,
     prepare: PrepareReplica,
     hooks: Hooks,
     shards: Shards,
+    scheduler: Arc<Scheduler>,
 ) -> Result<Started, StartError> {
     if !options.nodes.iter().any(|node| node.id == options.node_id) {
         return Err(StartError::NotListed(options.node_id));
     }
+    options.bucket = options.bucket.take().map(|bucket| bucket.with_scheduler(scheduler.clone()));
     let lock = lock_data_dir(&options.data_dir)?;
     NodeFile::check_level(&options.data_dir).map_err(IdentityError::from)?;
     let dialer = Arc::new(discovery::dialer(&options, hooks.clone()));
@@ -114,7 +118,8 @@ pub(crate) async fn start(
     let clock = Arc::new(ClusterClock::new(options.node_id, saved_time, hooks.injected_bugs));
     let opener = Opener {
         prepare,
-        throttle: Arc::default(),
+        throttle: Arc::new(Throttle::new(scheduler.clone())),
+        scheduler,
         clock: clock.clone(),
         identity: identity.clone(),
         guard: guard.clone(),

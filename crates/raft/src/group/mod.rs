@@ -20,6 +20,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use duolog_commit_log::{CommitLog, Recovered};
+use duolog_scheduler::Scheduler;
 use duolog_types::topology::{ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, NodeId, Term};
 use openraft::Raft;
@@ -73,6 +74,7 @@ pub struct RaftGroup {
     pub raft: ThreadSafe<GroupRaft>,
     log: CommitLog,
     clock: Arc<ClusterClock>,
+    scheduler: Arc<Scheduler>,
     /// How far the local log is written and flushed.
     pub progress: LogProgress,
     /// The applied state and its directory.
@@ -169,6 +171,12 @@ impl RaftGroup {
     #[must_use]
     pub fn clock(&self) -> &ClusterClock {
         &self.clock
+    }
+
+    /// The node's scheduler of background work.
+    #[must_use]
+    pub fn scheduler(&self) -> &Arc<Scheduler> {
+        &self.scheduler
     }
 
     /// The group's id.

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use duolog_commit_log::{CommitLog, Disk, LogOptions};
+use duolog_scheduler::Scheduler;
 use duolog_types::topology::ReplicaId;
 use duolog_types::{BrokerGroupId, NodeId};
 use openraft::{Config, EntryPayload, Raft, SnapshotPolicy};
@@ -89,6 +90,8 @@ pub struct GroupOptions {
     pub cleaner: Cleaner,
     /// The node's limit on copies to new replicas.
     pub throttle: Arc<Throttle>,
+    /// The node's scheduler of background work.
+    pub scheduler: Arc<Scheduler>,
     /// The thread of the Raft core.
     pub shard: Shard,
 }
@@ -152,6 +155,7 @@ impl RaftGroup {
             cell.clone(),
             progress.clone(),
             Box::new(is_follower.clone()),
+            options.scheduler.clone(),
             options.hooks.injected_bugs,
         );
         options.tasks.spawn("state-flusher", Some(options.id), state_machine.flusher());
@@ -184,6 +188,7 @@ impl RaftGroup {
         let group = Arc::new(Self {
             id: options.id,
             clock: options.clock,
+            scheduler: options.scheduler,
             replica: options.replica,
             tasks: options.tasks,
             topology: OnceLock::new(),

@@ -13,6 +13,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use duolog_commit_log::CommitLog;
+use duolog_scheduler::Scheduler;
 use duolog_state::{AppliedEntry, EntryKind};
 use duolog_types::{LogIndex, Term};
 use futures_util::{Stream, StreamExt};
@@ -48,6 +49,7 @@ pub struct StateMachine {
     eviction: PageEviction,
     /// Whether another node is known to lead.
     is_follower: Box<dyn Fn() -> bool + Send + Sync>,
+    scheduler: Arc<Scheduler>,
 }
 
 impl StateMachine {
@@ -55,6 +57,7 @@ impl StateMachine {
         cell: Arc<StateDir>,
         progress: LogProgress,
         is_follower: Box<dyn Fn() -> bool + Send + Sync>,
+        scheduler: Arc<Scheduler>,
         injected_bugs: InjectedBugs,
     ) -> Self {
         let log = cell.log();
@@ -68,6 +71,7 @@ impl StateMachine {
             flush_request: Arc::default(),
             eviction,
             is_follower,
+            scheduler,
         }
     }
 
@@ -105,6 +109,9 @@ impl StateMachine {
         }
         let entries: Vec<AppliedEntry> = chunk.iter().map(|(entry, _)| applied_entry(entry)).collect();
         self.unflushed_bytes += entries.iter().map(|entry| entry.body.len() as u64).sum::<u64>();
+        if entries.iter().any(|entry| entry.kind == EntryKind::Batches) {
+            self.scheduler.note_client_activity();
+        }
         let evicted = self.eviction.add(&entries).filter(|_| (self.is_follower)());
         let (cell, may_block) = (self.cell.clone(), self.cell.may_block(&entries));
         let apply = move || {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
-use duolog_rate_limiter::RateLimiter;
+use duolog_scheduler::{Scheduler, Work};
 use duolog_types::BrokerGroupId;
 use duolog_types::topology::{ReplicaId, Topology};
 use parking_lot::Mutex;
@@ -24,10 +24,15 @@ use crate::types::type_config::StoredMembership;
 pub struct Throttle {
     /// Set before the first Raft core runs.
     pub(crate) topology: OnceLock<watch::Receiver<Arc<Topology>>>,
-    limiter: RateLimiter,
+    scheduler: Arc<Scheduler>,
 }
 
 impl Throttle {
+    /// A throttle that paces with the scheduler of its node.
+    pub fn new(scheduler: Arc<Scheduler>) -> Self {
+        Self { topology: OnceLock::new(), scheduler }
+    }
+
     fn topology(&self) -> Arc<Topology> {
         self.topology.get().map(|topology| topology.borrow().clone()).unwrap_or_default()
     }
@@ -123,7 +128,7 @@ impl Pacer {
                 Some(_) => throttle.topology().balancer.throttle_bytes_per_second,
                 None => 0,
             };
-            throttle.limiter.wait(bytes as u64, rate).await;
+            throttle.scheduler.pace(Work::Transfer, bytes as u64, rate).await;
         }
     }
 }

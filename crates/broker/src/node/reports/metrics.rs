@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use duolog_cluster::admin::{AlertKind, BalanceReport};
 use duolog_cluster::{CleanerStatus, DiskState, UnfitReason};
+use duolog_scheduler::Work;
 use duolog_state::reader;
 use duolog_state::rows::CheckBackCounts;
 use duolog_types::{BrokerGroupId, Durability, FeatureLevel, LatencyCounts, Offset, TopicPartition};
@@ -56,6 +57,9 @@ const OF_GROUPS: &[OfGroup] = &[
     }),
     OfGroup("broker_group_installed_snapshots", Counter, "Snapshots that were installed.", |replica| {
         replica.group().installed_snapshots()
+    }),
+    OfGroup("state_rows_read", Counter, "Lookups in the state, and the rows that they returned.", |replica| {
+        replica.tables().rows_read()
     }),
     OfGroup("broker_group_scrubbed_bytes", Counter, "Bytes that the scrubber has verified.", |replica| {
         replica.group().scrub_counts().verified_bytes()
@@ -190,6 +194,7 @@ impl fmt::Debug for Broker {
 impl Collector for Broker {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         self.encode_node(&mut encoder)?;
+        self.encode_background_work(&mut encoder)?;
         self.encode_balancer(&mut encoder)?;
         self.encode_bucket(&mut encoder)?;
         self.encode_backups(&mut encoder)?;
@@ -450,6 +455,25 @@ impl Broker {
         OF_CHECK_BACK.iter().try_for_each(|&OfCheckBack(name, kind, help, value)| {
             family(encoder, name, kind, help, counts.iter().map(|(group, of)| (of_group(*group), value(of))))
         })
+    }
+
+    fn encode_background_work(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let scheduler = self.0.replicas.cluster.system().scheduler();
+        let labels = |work: Work| vec![("work", work.name().to_owned())];
+        let bytes = Work::ALL.map(|work| (labels(work), scheduler.usage(work).bytes));
+        family(encoder, "background_bytes", Counter, "Bytes that background work has charged to its rate.", bytes)?;
+        let usage = Work::ALL.map(|work| scheduler.usage(work));
+        for (name, help, times) in [
+            ("background_busy_seconds", "Duration of the steps of background work.", usage.map(|of| of.busy)),
+            ("background_waited_seconds", "Time that background work has waited.", usage.map(|of| of.waited)),
+        ] {
+            let mut metric = encoder.encode_descriptor(name, help, None, Counter)?;
+            for (work, time) in Work::ALL.into_iter().zip(times) {
+                let labels = labels(work);
+                metric.encode_family(&labels)?.encode_counter::<NoLabelSet, f64, f64>(&time.as_secs_f64(), None)?;
+            }
+        }
+        Ok(())
     }
 
     fn encode_transactions(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {

@@ -326,6 +326,7 @@ impl PartitionReader {
             for (bytes, batch) in read::read_all(&self.replica, &batches[..count]).zip(&batches) {
                 match bytes {
                     Ok(bytes) => {
+                        self.replica.group().scheduler().note_client_activity();
                         read.volume = read.volume.plus(Volume::of_batch(&bytes));
                         read.records.push(bytes);
                     }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use duolog_record::entry::Address;
+use duolog_scheduler::Work;
 use duolog_state::reader::{self, Batch};
 use duolog_state::rows::{PartitionRow, TopicRow};
 use duolog_state::tiered_run::{ObjectBuilder, TieredBatch};
@@ -41,7 +42,7 @@ pub(super) async fn read(replica: &Replica, backlog: &mut Backlog, unreadable: &
         }
         object
     };
-    disk_read::cold(fill).await
+    replica.group().scheduler().step(Work::Upload, disk_read::cold(fill)).await
 }
 
 /// Reads runs that were uploaded before. It omits those that it cannot read, and sets `unreadable` then.
@@ -63,7 +64,7 @@ pub(super) async fn read_again(
         }
         object
     };
-    disk_read::cold(fill).await
+    replica.group().scheduler().step(Work::Upload, disk_read::cold(fill)).await
 }
 
 /// The first run of the batches in `offsets`, from the partition's current `start` on. Empty if there is nothing to upload.

@@ -1,6 +1,4 @@
-//! The rate limiter of background work: the cleaner, compaction, the scrubbers, uploads and the copies to new replicas.
-
-#![warn(missing_docs)]
+//! The byte rate of one kind of background work.
 
 use std::time::Duration;
 
@@ -15,13 +13,13 @@ const BURST: Duration = Duration::from_millis(20);
 
 /// Limits the bytes per second of all its callers together. They are served in the order of their charges.
 #[derive(Debug, Default)]
-pub struct RateLimiter(Mutex<Bucket>);
+pub(crate) struct RateLimiter(Mutex<Bucket>);
 
 impl RateLimiter {
     /// Waits until the rate has paid for `bytes`. The rate may change meanwhile, and 0 is unlimited.
     ///
     /// With a limit it always yields, so that a slow loop does not block its thread.
-    pub async fn wait(&self, bytes: u64, bytes_per_second: impl Fn() -> u64) {
+    pub(crate) async fn wait(&self, bytes: u64, bytes_per_second: impl Fn() -> u64) {
         let (mut unpaid_bytes, mut needed_bytes) = (bytes, 0.0);
         while let rate @ 1.. = bytes_per_second() {
             let rate = rate as f64;
@@ -41,7 +39,7 @@ impl RateLimiter {
 
     /// Charges `bytes`, and waits only until the earlier charges are paid. So a long operation overlaps with its own
     /// payment. It always yields. A rate of 0 is unlimited.
-    pub async fn admit(&self, bytes: u64, bytes_per_second: u64) {
+    pub(crate) async fn admit(&self, bytes: u64, bytes_per_second: u64) {
         let (rate, now) = (bytes_per_second as f64, Instant::now());
         let earlier_bytes = self.0.lock().charge(bytes, rate, now) - bytes as f64;
         let delay = self.0.lock().delay(earlier_bytes, rate, now);

@@ -1,0 +1,218 @@
+//! The scheduler of a node's background work: the cleaner, compaction, expiry, the scrubbers, uploads and transfers.
+//!
+//! It limits the time that this work takes from clients, and the bytes per second of each kind. It has no task or thread.
+
+#![warn(missing_docs)]
+
+mod rate_limiter;
+mod slots;
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::rate_limiter::RateLimiter;
+use crate::slots::Slots;
+
+/// A kind of background work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Work {
+    /// Packing and rewriting log files.
+    Cleaning,
+    /// Cleaning that must not yield to clients. It shares the byte rate of [`Work::Cleaning`].
+    UrgentCleaning,
+    /// Compaction of topics by key.
+    Compaction,
+    /// The search for expired records and rows.
+    Expiry,
+    /// The verification of logs and states.
+    Scrubbing,
+    /// Uploads to the bucket.
+    Upload,
+    /// Copies to other replicas. They restore redundancy, so only their byte rate limits them.
+    Transfer,
+}
+
+impl Work {
+    /// Every kind.
+    pub const ALL: [Self; 7] = [
+        Self::Cleaning,
+        Self::UrgentCleaning,
+        Self::Compaction,
+        Self::Expiry,
+        Self::Scrubbing,
+        Self::Upload,
+        Self::Transfer,
+    ];
+
+    /// Its label in metrics.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Cleaning => "cleaning",
+            Self::UrgentCleaning => "urgent_cleaning",
+            Self::Compaction => "compaction",
+            Self::Expiry => "expiry",
+            Self::Scrubbing => "scrubbing",
+            Self::Upload => "upload",
+            Self::Transfer => "transfer",
+        }
+    }
+}
+
+/// The totals of one kind of work since startup.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The bytes that were charged to its rate.
+    pub bytes: u64,
+    /// The duration of its completed steps.
+    pub busy: Duration,
+    /// The time that it waited for a slot or for its rate.
+    pub waited: Duration,
+}
+
+/// Paces all background work of one node.
+#[derive(Debug)]
+pub struct Scheduler {
+    slots: Slots,
+    limiters: [RateLimiter; Work::ALL.len()],
+    usage: [Mutex<Usage>; Work::ALL.len()],
+}
+
+impl Default for Scheduler {
+    /// A scheduler with one slot, on any machine.
+    fn default() -> Self {
+        Self::new(1)
+    }
+}
+
+impl Scheduler {
+    /// A scheduler with one slot per two cores.
+    #[must_use]
+    pub fn new(cores: usize) -> Self {
+        Self { slots: Slots::new((cores / 2).max(1)), limiters: Default::default(), usage: Default::default() }
+    }
+
+    /// How many steps run at a time, apart from urgent cleaning and transfers.
+    #[must_use]
+    pub fn slots(&self) -> usize {
+        self.slots.count()
+    }
+
+    /// Records that records were written or read for a client. It takes no lock and reads no clock.
+    pub fn note_client_activity(&self) {
+        self.slots.note_client_activity();
+    }
+
+    /// Runs one short piece of local work, in the order of the calls. It must not contain another step or wait for a peer.
+    ///
+    /// # Cancel safety
+    /// Dropping the future frees its slot.
+    pub async fn step<T>(&self, work: Work, future: impl Future<Output = T>) -> T {
+        let queued_at = Instant::now();
+        let is_urgent = matches!(work, Work::UrgentCleaning | Work::Transfer);
+        let _turn = if is_urgent { None } else { self.slots.acquire().await };
+        self.record_wait(work, 0, queued_at);
+        let started_at = Instant::now();
+        let output = future.await;
+        self.usage[work as usize].lock().busy += started_at.elapsed();
+        output
+    }
+
+    /// Waits until the node's rate for this kind has paid for `bytes`. The rate may change meanwhile, and 0 is unlimited.
+    /// With a limit it always yields.
+    pub async fn pace(&self, work: Work, bytes: u64, bytes_per_second: impl Fn() -> u64) {
+        let queued_at = Instant::now();
+        self.limiter(work).wait(bytes, bytes_per_second).await;
+        self.record_wait(work, bytes, queued_at);
+    }
+
+    /// Like [`Scheduler::pace`], but waits only for the earlier charges. So a long operation overlaps with its own payment.
+    pub async fn admit(&self, work: Work, bytes: u64, bytes_per_second: u64) {
+        let queued_at = Instant::now();
+        self.limiter(work).admit(bytes, bytes_per_second).await;
+        self.record_wait(work, bytes, queued_at);
+    }
+
+    /// The totals of one kind.
+    #[must_use]
+    pub fn usage(&self, work: Work) -> Usage {
+        *self.usage[work as usize].lock()
+    }
+
+    fn limiter(&self, work: Work) -> &RateLimiter {
+        let payer = if work == Work::UrgentCleaning { Work::Cleaning } else { work };
+        &self.limiters[payer as usize]
+    }
+
+    fn record_wait(&self, work: Work, bytes: u64, queued_at: Instant) {
+        let mut usage = self.usage[work as usize].lock();
+        usage.bytes += bytes;
+        usage.waited += queued_at.elapsed();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+
+    async fn work_for(duration_ms: u64) {
+        sleep(Duration::from_millis(duration_ms)).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn optional_work_rests_only_while_clients_are_active() {
+        for (work, has_clients, step_ms, rest_ratio) in [
+            (Work::Cleaning, false, 20, 0),
+            (Work::Cleaning, true, 20, 4),
+            (Work::Scrubbing, true, 1, 4),
+            (Work::UrgentCleaning, true, 20, 0),
+            (Work::Transfer, true, 20, 0),
+        ] {
+            let scheduler = Scheduler::default();
+            for _ in 0..100 {
+                if has_clients {
+                    scheduler.note_client_activity();
+                }
+                scheduler.step(work, work_for(step_ms)).await;
+            }
+            let usage = scheduler.usage(work);
+            assert_eq!(usage.waited.div_duration_f64(usage.busy).round() as u64, rest_ratio, "{work:?}: {usage:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn concurrent_steps_follow_the_cores() {
+        for (cores, rounds) in [(1, 3), (4, 2), (32, 1)] {
+            let (scheduler, start) = (Scheduler::new(cores), Instant::now());
+            let step = |work| scheduler.step(work, work_for(100));
+            tokio::join!(step(Work::Cleaning), step(Work::Compaction), step(Work::Expiry), step(Work::Transfer));
+            assert_eq!(start.elapsed().as_millis() / 100, rounds, "{cores} cores");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stuck_step_loses_its_slot() {
+        let (scheduler, start) = (Scheduler::default(), Instant::now());
+        let mut stuck = Box::pin(scheduler.step(Work::Cleaning, pending::<()>()));
+        timeout(Duration::from_millis(1), &mut stuck).await.unwrap_err();
+        for _ in 0..10 {
+            scheduler.step(Work::Expiry, ready(())).await;
+        }
+        assert_eq!(start.elapsed().as_millis() / 100, 5);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_two_kinds_of_cleaning_share_a_rate() {
+        for (other, seconds) in [(Work::UrgentCleaning, 4), (Work::Compaction, 2)] {
+            let (scheduler, start) = (Scheduler::default(), Instant::now());
+            tokio::join!(scheduler.pace(Work::Cleaning, 2_200, || 1_000), scheduler.pace(other, 2_200, || 1_000));
+            assert_eq!((start.elapsed().as_secs(), scheduler.usage(other).bytes), (seconds, 2_200));
+        }
+    }
+}
