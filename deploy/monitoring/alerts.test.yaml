@@ -256,6 +256,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologCorruptionFound", job="duolog", instance="a", broker_group="1"}', value: 1 }
 
+  - name: DuologScrubOverdue
+    interval: 1m
+    input_series:
+      - { series: 'duolog_broker_group_scrub_overdue{job="duolog", instance="a", broker_group="1"}', values: 0x9 1x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="DuologScrubOverdue", job="duolog", instance="a", broker_group="1"}', value: 1 }
+
   - name: DuologDiskFillingUp
     interval: 1m
     input_series:

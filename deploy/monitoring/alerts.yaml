@@ -183,6 +183,13 @@ groups:
           summary: "{{ $labels.instance }} found corrupt log entries of broker group {{ $labels.broker_group }} within the last day."
           runbook_url: docs/operations/runbook.md#when-a-log-is-corrupt
 
+      - alert: DuologScrubOverdue
+        expr: duolog_broker_group_scrub_overdue == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has not verified all data of broker group {{ $labels.broker_group }} within the scrub period."
+          runbook_url: docs/operations/runbook.md#when-scrubbing-is-overdue
+
       - alert: DuologDiskFillingUp
         expr: |-
           predict_linear(duolog_node_disk_free_bytes[6h], 86400) < 2 ^ 30

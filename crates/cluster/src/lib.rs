@@ -30,6 +30,7 @@ pub use duolog_raft::local::power_loss_guard::PowerLossGuard;
 pub use duolog_raft::storage::cleaning::{CleanerOptions, CleanerStatus};
 pub use duolog_raft::storage::log_store::AppendListener;
 pub use duolog_raft::storage::scrub::{ScrubCounts, ScrubOptions};
+pub use duolog_raft::storage::scrub_schedule::{ScrubPass, ScrubPosition, ScrubTarget};
 pub use duolog_raft::storage::state_dir::{ReplicatedState, StateFactory, StateFiles};
 pub use duolog_raft::transport::dialer::Traffic;
 pub use duolog_raft::transport::tls::NodeTls;

@@ -20,8 +20,8 @@ use crate::types::raft_times::RaftTimes;
 pub fn open(dir: &Path, options: GroupOptions) -> BoxFuture<'_, io::Result<Arc<RaftGroup>>> {
     Box::pin(async move {
         let (id, tasks) = (options.id, options.tasks.clone());
-        let spawn_scrubber = |state, peers, scrub| {
-            tasks.spawn("log-scrubber", Some(id), Scrubber::new(id, state, peers, scrub).run());
+        let spawn_scrubber = |state, peers, scrub, schedule| {
+            tasks.spawn("log-scrubber", Some(id), Scrubber::new(id, state, peers, scrub, schedule).run());
         };
         let opened = RaftGroup::open(dir, options, spawn_scrubber).await;
         if opened.is_err() {

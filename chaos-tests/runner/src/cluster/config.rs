@@ -17,7 +17,7 @@ const CLEANER_INTERVAL: Duration = Duration::from_millis(500);
 const PACK_AFTER_MS: u64 = 5_000;
 
 /// So that a flipped bit is found within seconds.
-const SCRUB_INTERVAL: Duration = Duration::from_secs(1);
+const SCRUB_INTERVAL: Duration = Duration::from_secs(2);
 pub const SCRUB_BYTES_PER_SECOND: u64 = 32 << 20;
 
 const BROKER_GROUPS: u32 = 4;

@@ -1,49 +1,56 @@
-//! Rate-limited scrubber for a replica's tables. On corruption the node exits; after a restart it copies the tables
+//! The scrubber of a replica's tables. On corruption the node exits; after a restart it copies the tables
 //! from another node.
 //!
 //! Ordinary reads also verify data and also stop the node. Another node then becomes leader, and corrupt data is never
 //! served.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_rate_limiter::RateLimiter;
-use duolog_state::{StateError, TableId};
+use duolog_cluster::{ScrubPass, ScrubPosition, ScrubTarget, blocking};
+use duolog_scheduler::Work;
+use duolog_state::TableId;
 use tokio::time::sleep;
 
 use crate::replica::Replica;
 
 /// Bytes verified per step.
-const CHUNK_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
+/// The pause after a failed step.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Poll interval for corruption found by readers.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Verifies all tables periodically until the replica stops.
+/// Verifies all tables, pass after pass, until the replica stops.
 pub(crate) async fn verify(replica: Arc<Replica>) {
-    let options = replica.group().scrub_options();
-    if options.bytes_per_second == 0 {
-        return;
-    }
-    sleep(options.first_pass()).await;
+    let group = replica.group();
+    let Some(mut pass) = group.scrub_schedule().resume(ScrubTarget::State, group.log().clone()).await else { return };
     loop {
-        if let Err(error) = pass(&replica).await {
-            let broker_group = replica.id();
-            tracing::warn!(%broker_group, %error, "failed to verify the state; the next pass retries");
+        match verify_tables(&replica, &mut pass).await {
+            Ok(()) => pass.finish().await,
+            Err(error) => {
+                let broker_group = replica.id();
+                tracing::warn!(%broker_group, %error, "failed to verify the state; retrying");
+                sleep(RETRY_INTERVAL).await;
+            }
         }
-        sleep(options.interval()).await;
     }
 }
 
-async fn pass(replica: &Replica) -> Result<(), StateError> {
-    let limiter = RateLimiter::default();
-    for table in TableId::ALL {
-        let mut from = Some(Vec::new());
-        while let Some(row) = from {
-            // If a snapshot has replaced the tables, the pass continues on the new ones.
-            let (bytes, next) = replica.tables().verify(table, &row, CHUNK_BYTES)?;
-            from = next;
-            limiter.wait(bytes as u64, || replica.group().scrub_options().bytes_per_second).await;
-        }
+async fn verify_tables(replica: &Arc<Replica>, pass: &mut ScrubPass<'_>) -> io::Result<()> {
+    let mut position = pass.begin().await;
+    while let Some(&table) = TableId::ALL.get(position.index as usize) {
+        let (ScrubPosition { index, key }, owner) = (position, replica.clone());
+        // If a snapshot has replaced the tables, the pass continues on the new ones.
+        let read = blocking(move || owner.tables().verify(table, &key, CHUNK_BYTES).map_err(io::Error::other));
+        let (bytes, next) = replica.group().scheduler().step(Work::Scrubbing, read).await?;
+        position = match next {
+            Some(key) => ScrubPosition { index, key },
+            None => ScrubPosition { index: index + 1, key: Vec::new() },
+        };
+        pass.pace(bytes as u64).await;
+        pass.advance(position.clone()).await;
     }
     Ok(())
 }

@@ -59,6 +59,8 @@ pub struct ReplicaStatus {
     pub reclaimable_bytes: Option<u64>,
     /// Its [`crate::RaftGroup::log_corruption`]. Also `None` if it did not respond.
     pub log_corruption: Option<String>,
+    /// Whether one of its scrubbers has missed its period.
+    pub scrub_overdue: bool,
 }
 
 /// Queries the members of a broker group concurrently. `None` if there is no such group.
@@ -115,6 +117,7 @@ async fn replica_status(
         applied_next: status.as_ref().map_or(0, |status| status.applied_next),
         live_bytes: status.as_ref().and_then(|status| status.live_bytes),
         reclaimable_bytes: status.as_ref().and_then(|status| status.reclaimable_bytes),
+        scrub_overdue: status.as_ref().is_some_and(|status| status.scrub_overdue),
         log_corruption: status.and_then(|status| status.log_corruption),
     }
 }

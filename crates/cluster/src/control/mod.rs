@@ -11,7 +11,7 @@ pub(crate) mod topology;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::{Duration, Instant};
 
 use duolog_bucket::Objects;
@@ -103,7 +103,6 @@ impl Shared {
         self.disk_monitor.set_replica_count(groups.len() as u64);
         for group in groups.values() {
             group.log().resize_tail_cache(self.options.log.tail_cache_bytes / groups.len());
-            group.scrub.replica_count.store(groups.len() as u64, Ordering::Relaxed);
         }
         previous
     }
@@ -224,6 +223,7 @@ impl Shared {
             live_bytes: cleaner.is_measured.then_some(cleaner.live_bytes),
             reclaimable_bytes: cleaner.is_measured.then_some(cleaner.reclaimable_bytes),
             log_corruption: group.log_corruption(),
+            scrub_overdue: group.scrub_schedule().is_overdue(),
             stopping: self.drain.is_stopping(),
         }
     }

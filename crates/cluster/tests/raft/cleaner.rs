@@ -110,7 +110,7 @@ fn a_lagging_replica_holds_back_all_nodes_that_are_not_read_only() {
 
 #[scenario]
 fn corrupt_and_deleted_files_are_repaired_from_a_peer_that_has_only_packs() {
-    let scrub = ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 };
+    let scrub = ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 50 };
     let nodes = Nodes::led_by(1, Settings { scrub, ..Settings::small_segments() });
     mixed_load(&nodes);
     for id in [1, 2] {
@@ -145,7 +145,7 @@ fn a_batch_that_no_replica_has_keeps_its_file_until_it_dies() {
 
 #[scenario]
 fn an_archive_that_is_deleted_while_the_node_runs_is_restored() {
-    let scrub = ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 };
+    let scrub = ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 50 };
     let nodes = Nodes::led_by(1, Settings { scrub, ..Settings::small_segments() });
     let last = load(&nodes, 1, "kept", 40);
     nodes.until_everywhere("kept 39");

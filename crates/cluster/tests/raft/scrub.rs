@@ -1,10 +1,11 @@
 //! Disk corruption is detected and repaired from another replica while the node keeps serving.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use duolog_cluster::ScrubOptions;
 use duolog_commit_log::SegmentRole;
-use duolog_simulator::scenario;
+use duolog_simulator::{pass, scenario};
 use duolog_types::LogIndex;
 
 use crate::common::corruption::{corrupt, corrupt_entry, sealed_segment};
@@ -29,7 +30,7 @@ fn loaded(scrub: ScrubOptions) -> Nodes {
 
 #[scenario]
 fn scrubber_repairs_corrupt_entries() {
-    let nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 });
+    let nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 50 });
     for id in [1, 2] {
         let path = sealed_segment(&nodes, id);
         let whole = corrupt(&nodes, id, &path);
@@ -95,7 +96,7 @@ fn repair_waits_until_peer_with_entry_is_reachable() {
 
 #[scenario]
 fn unrepairable_entry_is_unchanged_and_reported() {
-    let mut nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 });
+    let mut nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 50 });
     nodes.kill(2);
     nodes.kill(3);
     let path = sealed_segment(&nodes, 1);
@@ -136,7 +137,7 @@ fn unrepairable_entry_does_not_block_other_repairs() {
 
 #[scenario]
 fn read_error_does_not_abort_scrub() {
-    let nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 });
+    let nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 50 });
     let segments = nodes.group(1).log().segments();
     let first = segments.into_iter().find(|segment| segment.role == SegmentRole::Sealed).expect("several segments");
     // Two records share the page, so neither can be repaired.
@@ -147,4 +148,19 @@ fn read_error_does_not_abort_scrub() {
     let group = nodes.group(1);
     nodes.until_true("it is counted", || group.scrub_counts().corrupt() > 2);
     nodes.write_everywhere("service goes on");
+}
+
+/// The first pass starts after 20 seconds and takes about ten. The next one is due after 40.
+#[scenario]
+fn a_pass_is_spread_out_and_reads_each_file_once() {
+    let nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 50_000 });
+    let group = nodes.group(1);
+    pass(Duration::from_secs(10));
+    nodes.until_true("the pass starts", || group.scrub_counts().verified_bytes() > 0);
+    pass(Duration::from_millis(500));
+    let (early_bytes, file_bytes) = (group.scrub_counts().verified_bytes(), group.log().file_bytes());
+    assert!(early_bytes < file_bytes / 2, "{early_bytes} of {file_bytes}");
+    pass(Duration::from_secs(18));
+    let bytes = group.scrub_counts().verified_bytes();
+    assert!((file_bytes / 2..=file_bytes).contains(&bytes), "{bytes} of {file_bytes}");
 }

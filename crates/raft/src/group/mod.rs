@@ -38,7 +38,8 @@ use crate::local::power_loss_guard::PowerLossGuard;
 use crate::storage::cleaning::{Cleaner, CleanerStatus};
 use crate::storage::copy::{BatchSources, LiveBatches};
 use crate::storage::log_store::LogProgress;
-use crate::storage::scrub::{Scrub, ScrubCounts, ScrubOptions};
+use crate::storage::scrub::{Scrub, ScrubCounts};
+use crate::storage::scrub_schedule::ScrubSchedule;
 use crate::storage::snapshot::SnapshotSource;
 use crate::storage::state_dir::StateDir;
 use crate::storage::state_machine::StateMachine;
@@ -105,6 +106,7 @@ pub struct RaftGroup {
     pub sources: BatchSources,
     /// What the scrubber has found.
     pub scrub: Arc<Scrub>,
+    scrub_schedule: Arc<ScrubSchedule>,
     pub(crate) transferring_leadership: watch::Sender<bool>,
     /// Proposals wait until this time, or until it is reset. The cut of a backup sets it.
     pub held_until: watch::Sender<Option<tokio::time::Instant>>,
@@ -208,10 +210,10 @@ impl RaftGroup {
         self.scrub.corruption()
     }
 
-    /// The scrubber's options, with this group's share of the read rate.
+    /// The pace and the progress of the scrubbers.
     #[must_use]
-    pub fn scrub_options(&self) -> ScrubOptions {
-        self.scrub.options()
+    pub fn scrub_schedule(&self) -> &ScrubSchedule {
+        &self.scrub_schedule
     }
 
     /// The result of log recovery at startup.

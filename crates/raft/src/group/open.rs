@@ -30,6 +30,7 @@ use crate::storage::cleaning::Cleaner;
 use crate::storage::copy::BatchSources;
 use crate::storage::log_store::{AppendListener, LogStore, ProgressObserver, flushed};
 use crate::storage::scrub::{Scrub, ScrubOptions};
+use crate::storage::scrub_schedule::ScrubSchedule;
 use crate::storage::snapshot;
 use crate::storage::state_dir::{StateDir, StateFactory};
 use crate::storage::state_machine::StateMachine;
@@ -102,7 +103,7 @@ impl RaftGroup {
     pub(crate) async fn open(
         dir: &Path,
         options: GroupOptions,
-        spawn_scrubber: impl FnOnce(Arc<StateDir>, Arc<Peers>, Arc<Scrub>),
+        spawn_scrubber: impl FnOnce(Arc<StateDir>, Arc<Peers>, Arc<Scrub>, Arc<ScrubSchedule>),
     ) -> io::Result<Arc<Self>> {
         let scratch = dir.join("snapshot");
         snapshot::clean_scratch(&scratch)?;
@@ -124,7 +125,9 @@ impl RaftGroup {
         let lease = Arc::new(Lease::new(options.replica.0));
         let election_timeout_max = Duration::from_millis(options.times.election_timeout_max_ms);
         let in_sync = Arc::new(InSyncTracker::new(options.replica.0, election_timeout_max));
-        let scrub = Arc::new(Scrub::new(options.scrub));
+        let scrub = Arc::new(Scrub::new());
+        let scrub_schedule =
+            Arc::new(ScrubSchedule::new(options.scrub, dir, options.scheduler.clone(), options.clock.now()));
         let purging = watch::Sender::new(0);
         let peers = Arc::new(Peers::new(&options));
         let sources = BatchSources { log: log.clone(), peers: peers.clone(), scrub: Some(scrub.clone()) };
@@ -146,7 +149,7 @@ impl RaftGroup {
             tasks: options.tasks.of_node(),
             purging: purging.clone(),
         });
-        spawn_scrubber(cell.clone(), peers.clone(), scrub.clone());
+        spawn_scrubber(cell.clone(), peers.clone(), scrub.clone(), scrub_schedule.clone());
         let config = raft_config(&options.cluster_name, options.times, &options.hooks).map_err(io::Error::other)?;
         let (leadership_tx, leadership) = watch::channel(Leadership::default());
         let known = leadership.clone();
@@ -216,6 +219,7 @@ impl RaftGroup {
             peers,
             sources,
             scrub,
+            scrub_schedule,
             transferring_leadership: watch::channel(false).0,
             held_until: watch::Sender::new(None),
             transfer: tokio::sync::Mutex::default(),

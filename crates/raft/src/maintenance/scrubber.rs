@@ -1,4 +1,4 @@
-//! The scrubber: verifies sealed and cold log files at a limited rate, and repairs corruption from another replica.
+//! The scrubber: verifies sealed and cold log files within a period, and repairs corruption from another replica.
 //!
 //! ```text
 //!  periodic scans of the files ───────────────┐                    ┌─▶ a peer has the entry: CommitLog::repair, in place
@@ -19,6 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use duolog_commit_log::{CommitLog, LogError, Repair, SegmentInfo, SegmentRole};
+use duolog_scheduler::Work;
 use duolog_types::{BrokerGroupId, LogIndex};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -30,6 +31,7 @@ use crate::group::repair_source::Peers;
 use crate::maintenance::cleaner;
 use crate::storage::repair_queue::Repairs;
 use crate::storage::scrub::{Scrub, Suspect};
+use crate::storage::scrub_schedule::{ScrubPass, ScrubPosition, ScrubSchedule, ScrubTarget};
 use crate::storage::snapshot::SnapshotSource;
 use crate::storage::state_dir::StateDir;
 use crate::transport::codec;
@@ -52,6 +54,7 @@ pub(crate) struct Scrubber {
     cell: Arc<StateDir>,
     peers: Arc<Peers>,
     scrub: Arc<Scrub>,
+    schedule: Arc<ScrubSchedule>,
     /// Limits the checks and in-place repairs. Raft may wait for one, so a rewrite holds no permit.
     searches: Semaphore,
     /// Serializes the rewrites. Many suspects may be in one file, and the first rewrite repairs them all.
@@ -61,9 +64,15 @@ pub(crate) struct Scrubber {
 }
 
 impl Scrubber {
-    pub(crate) fn new(group: BrokerGroupId, cell: Arc<StateDir>, peers: Arc<Peers>, scrub: Arc<Scrub>) -> Self {
+    pub(crate) fn new(
+        group: BrokerGroupId,
+        cell: Arc<StateDir>,
+        peers: Arc<Peers>,
+        scrub: Arc<Scrub>,
+        schedule: Arc<ScrubSchedule>,
+    ) -> Self {
         let (searches, (rewriting, corrupt_packs)) = (Semaphore::new(SEARCHES_MAX), Default::default());
-        Self { group, log: cell.log(), cell, peers, scrub, searches, rewriting, corrupt_packs }
+        Self { group, log: cell.log(), cell, peers, scrub, schedule, searches, rewriting, corrupt_packs }
     }
 
     /// Runs for the lifetime of the group. Must start before the Raft core is built, which reads the log.
@@ -88,34 +97,55 @@ impl Scrubber {
         }
     }
 
-    /// Periodically verifies all sealed files.
+    /// Verifies all sealed files, pass after pass.
     async fn verify_all(&self) {
-        let options = self.scrub.options();
-        if options.bytes_per_second == 0 {
-            return;
-        }
-        sleep(options.first_pass()).await;
+        let Some(mut pass) = self.schedule.resume(ScrubTarget::Log, self.log.clone()).await else { return };
         loop {
-            for file in self.log.segments() {
-                match file.role {
-                    SegmentRole::Sealed | SegmentRole::Archive => {
-                        self.verify_file(file.range.start.0..file.range.end.0).await
+            let mut next = LogIndex(pass.begin().await.index);
+            // Later files belong to the next pass.
+            let end = self.log.segments().iter().map(|file| file.range.end).max().unwrap_or(next);
+            while next < end
+                && let Some(first) = self.log.next_file(next)
+            {
+                // Files may overlap. Each is verified when the position passes its end.
+                let mut files = self.log.files_in(next..first.range.end);
+                files.retain(|file| file.range.end <= first.range.end);
+                for file in files {
+                    match file.role {
+                        SegmentRole::Sealed | SegmentRole::Archive => {
+                            self.verify_file(file.range.start.0..file.range.end.0, &mut pass).await;
+                        }
+                        SegmentRole::Pack => self.scrub_pack(file, &mut pass).await,
+                        SegmentRole::Active => {}
                     }
-                    SegmentRole::Pack => self.scrub_pack(file).await,
-                    SegmentRole::Active => {}
                 }
+                next = first.range.end;
+                pass.advance(ScrubPosition { index: next.0, key: Vec::new() }).await;
             }
-            sleep(options.interval()).await;
+            pass.finish().await;
         }
     }
 
-    /// Verifies the entries of a file at the configured rate, and queues corrupt ones for repair.
-    async fn verify_file(&self, mut range: Range<u64>) {
+    /// The files whose range contains `index`.
+    fn files_at(&self, index: LogIndex) -> Vec<SegmentInfo> {
+        self.log.files_in(index..LogIndex(index.0 + 1))
+    }
+
+    /// Whether a segment or an archive should have the whole entry.
+    fn has_entry_file(&self, index: LogIndex) -> bool {
+        self.files_at(index).iter().any(|file| file.role != SegmentRole::Pack)
+    }
+
+    /// Verifies the entries of a file, and queues corrupt ones for repair.
+    async fn verify_file(&self, mut range: Range<u64>, pass: &mut ScrubPass<'_>) {
         while !range.is_empty() {
             let (log, from) = (self.log.clone(), range.clone());
-            let (bytes, next, corrupt) = match blocking(move || verify(&log, &from)).await {
+            let step = self.schedule.scheduler.step(Work::Scrubbing, blocking(move || verify(&log, &from)));
+            let (bytes, next, corrupt) = match step.await {
                 Ok(Some(verified)) => verified,
-                // The file was cleaned or has lost entries. Only the state can tell which.
+                // The cleaner has replaced the file.
+                Ok(None) if !self.has_entry_file(LogIndex(range.start)) => return,
+                // The file has lost entries. Only the state can tell whether they are needed.
                 Ok(None) => {
                     let unreadable = self.find_unreadable(LogIndex(range.start)..LogIndex(range.end)).await;
                     return unreadable.into_iter().for_each(|(index, _)| self.scrub.suspect(index));
@@ -132,30 +162,34 @@ impl Scrubber {
             }
             range.start = next;
             // The size of a corrupt entry is unknown.
-            self.scrub.pace(if corrupt.is_some() { CHUNK_BYTES } else { bytes }).await;
+            pass.pace(if corrupt.is_some() { CHUNK_BYTES } else { bytes }).await;
         }
     }
 
-    /// Verifies a pack at the configured rate. The repair verifies it again, because the cleaner may have replaced it.
-    async fn scrub_pack(&self, pack: SegmentInfo) {
-        if self.verify_pack(pack.path.clone(), true).await.is_err() {
+    /// Verifies a pack. The repair verifies it again, because the cleaner may have replaced it.
+    async fn scrub_pack(&self, pack: SegmentInfo, pass: &mut ScrubPass<'_>) {
+        if self.verify_pack(&pack, Some(pass)).await.is_err() {
             self.corrupt_packs.lock().push(pack.path);
             self.scrub.suspect(pack.range.start);
         }
     }
 
-    async fn verify_pack(&self, path: PathBuf, is_paced: bool) -> io::Result<()> {
-        let log = self.log.clone();
-        let mut scan = blocking(move || log.scan_pack(&path).map_err(io::Error::other)).await?;
-        loop {
+    /// Without a pass, it verifies for a repair and does not pause.
+    async fn verify_pack(&self, pack: &SegmentInfo, mut pass: Option<&mut ScrubPass<'_>>) -> io::Result<()> {
+        let work = if pass.is_some() { Work::Scrubbing } else { Work::UrgentCleaning };
+        let (scheduler, log, path) = (&self.schedule.scheduler, self.log.clone(), pack.path.clone());
+        let mut scan = scheduler.step(work, blocking(move || log.scan_pack(&path).map_err(io::Error::other))).await?;
+        // A scan may take hours, and its handle would keep the space of a deleted pack.
+        while self.files_at(pack.range.start).contains(pack) {
             let verified;
-            (verified, scan) = blocking(move || Ok((scan.next(), scan))).await?;
-            let Some(bytes) = verified.transpose().map_err(io::Error::other)? else { return Ok(()) };
-            if is_paced {
+            (verified, scan) = scheduler.step(work, blocking(move || Ok((scan.next(), scan)))).await?;
+            let Some(bytes) = verified.transpose().map_err(io::Error::other)? else { break };
+            if let Some(pass) = &mut pass {
                 self.scrub.counts.verified_bytes.fetch_add(bytes, Ordering::Relaxed);
-                self.scrub.pace(bytes).await;
+                pass.pace(bytes).await;
             }
         }
+        Ok(())
     }
 
     /// Repairs suspected entries. Searches run concurrently, because one may wait for an unreachable node.
@@ -190,7 +224,7 @@ impl Scrubber {
         self.corrupt_packs.lock().retain(|path| packs.iter().any(|pack| pack.path == *path));
         packs.retain(|pack| pack.range.contains(&index) && self.corrupt_packs.lock().contains(&pack.path));
         for pack in packs {
-            if let Err(error) = self.verify_pack(pack.path.clone(), false).await {
+            if let Err(error) = self.verify_pack(&pack, None).await {
                 return Some(error.to_string());
             }
             self.corrupt_packs.lock().retain(|path| *path != pack.path);
@@ -248,9 +282,7 @@ impl Scrubber {
     /// Overwrites the entry with a peer's copy. Applied entries are identical on all replicas. Returns `false` if the file must be
     /// rewritten instead.
     async fn repair_in_place(&self, index: LogIndex) -> io::Result<bool> {
-        let mut holders = self.log.segments();
-        holders.retain(|file| file.range.contains(&index) && file.role != SegmentRole::Pack);
-        if holders.is_empty() {
+        if !self.has_entry_file(index) {
             return Ok(false);
         }
         // A rewrite purges the entry, so one that Raft may read is worth waiting for.

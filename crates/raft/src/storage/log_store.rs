@@ -409,7 +409,6 @@ mod tests {
     use openraft::EntryPayload;
 
     use super::*;
-    use crate::storage::scrub::ScrubOptions;
 
     const EIO: i32 = 5;
 
@@ -441,14 +440,7 @@ mod tests {
         log.append(entries.collect(), None).unwrap();
         log.flush_and_wait().unwrap();
         let guard = PowerLossGuard::open(dir.path(), &dir.path().join("boot_id"), &[BrokerGroupId(0)]).unwrap();
-        LogStore::new(
-            log,
-            observer,
-            Arc::new(NoopListener),
-            Arc::new(guard),
-            Arc::new(Scrub::new(ScrubOptions::default())),
-            Arc::new(|| true),
-        )
+        LogStore::new(log, observer, Arc::new(NoopListener), Arc::new(guard), Arc::new(Scrub::new()), Arc::new(|| true))
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@ pub mod log_store;
 pub(crate) mod page_eviction;
 pub(crate) mod repair_queue;
 pub mod scrub;
+pub mod scrub_schedule;
 pub mod snapshot;
 pub mod state_dir;
 pub mod state_machine;

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use duolog_rate_limiter::RateLimiter;
 use duolog_types::LogIndex;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -12,37 +11,21 @@ use tokio::time::timeout;
 
 use crate::storage::repair_queue::Waiter;
 
-/// Maximum delay from startup to the first pass.
-const FIRST_PASS_MAX: Duration = Duration::from_secs(60);
 /// Longest wait of Raft's reader for a repair.
 const REPAIR_WAIT: Duration = Duration::from_secs(10);
 
 /// Scrubber options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScrubOptions {
-    /// Read rate across all broker groups. With 0, only corruption that readers find is repaired.
+    /// Maximum read rate of the node. With 0, only corruption that readers find is repaired.
     pub bytes_per_second: u64,
-    /// Time between passes, in milliseconds.
+    /// The period within which all data is verified, in milliseconds.
     pub interval_ms: u64,
 }
 
 impl Default for ScrubOptions {
     fn default() -> Self {
-        Self { bytes_per_second: 4 << 20, interval_ms: 86_400_000 }
-    }
-}
-
-impl ScrubOptions {
-    /// Time between passes.
-    #[must_use]
-    pub fn interval(&self) -> Duration {
-        Duration::from_millis(self.interval_ms)
-    }
-
-    /// Delay from startup to the first pass.
-    #[must_use]
-    pub fn first_pass(&self) -> Duration {
-        self.interval().min(FIRST_PASS_MAX)
+        Self { bytes_per_second: 128 << 20, interval_ms: 604_800_000 }
     }
 }
 
@@ -51,10 +34,6 @@ pub(crate) type Suspect = (LogIndex, Option<Waiter>);
 
 /// Handle to a group's scrubber: the queue of suspected entries, and the counters.
 pub struct Scrub {
-    options: ScrubOptions,
-    /// The replicas of the node, which share the read rate.
-    pub replica_count: AtomicU64,
-    limiter: RateLimiter,
     suspects: mpsc::UnboundedSender<Suspect>,
     pub(crate) queue: Mutex<Option<mpsc::UnboundedReceiver<Suspect>>>,
     pub(crate) counts: ScrubCounts,
@@ -90,30 +69,10 @@ impl ScrubCounts {
 }
 
 impl Scrub {
-    pub(crate) fn new(options: ScrubOptions) -> Self {
+    pub(crate) fn new() -> Self {
         let (suspects, queue) = mpsc::unbounded_channel();
         let (counts, corrupt, hole) = Default::default();
-        Self {
-            options,
-            replica_count: AtomicU64::new(1),
-            limiter: RateLimiter::default(),
-            suspects,
-            queue: Mutex::new(Some(queue)),
-            counts,
-            corrupt,
-            hole,
-        }
-    }
-
-    /// The options, with this replica's present share of the read rate.
-    pub(crate) fn options(&self) -> ScrubOptions {
-        let bytes_per_second = self.options.bytes_per_second.div_ceil(self.replica_count.load(Ordering::Relaxed));
-        ScrubOptions { bytes_per_second, ..self.options }
-    }
-
-    /// Waits for as long as `bytes` take at this replica's share of the read rate.
-    pub(crate) async fn pace(&self, bytes: u64) {
-        self.limiter.wait(bytes, || self.options().bytes_per_second).await;
+        Self { suspects, queue: Mutex::new(Some(queue)), counts, corrupt, hole }
     }
 
     /// Describes the first corruption that is not repaired yet.

@@ -527,7 +527,7 @@ impl SnapshotSource for StateDir {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::sync::Barrier;
 
     use duolog_commit_log::{LogOptions, SimDisk};
@@ -620,7 +620,7 @@ mod tests {
         }
     }
 
-    fn empty_log() -> CommitLog {
+    pub(crate) fn empty_log() -> CommitLog {
         let (observer, _) = ProgressObserver::new();
         let disk = Arc::new(SimDisk::new());
         let (log, _) = CommitLog::open(disk, Path::new("/log"), LogOptions::default(), observer).unwrap();

@@ -24,7 +24,7 @@ const CACHE_BYTES: usize = 8 << 20;
   duolog verify -b 10.0.0.1:8090 --output json
 
 Exit code 0: no problems. 1: corrupt or missing files, or replicas that differ; the output has the details.
-A running node verifies its own log continuously: see log.scrub_bytes_per_second in docs/reference/config.md.")]
+A running node verifies its own log continuously: see log.scrub_interval_ms in docs/reference/config.md.")]
 pub struct VerifyCommand {
     /// Verify the log records and the state in this data directory of a stopped node. Default: compare the states
     /// of all replicas of the running cluster.

@@ -139,11 +139,12 @@ pub struct Log {
     /// Milliseconds for which a log must be nearly idle before its small batches are sorted ahead of `log.pack_after_ms`.
     /// A sealed segment waits at most five minutes for that. 0 disables early sorting.
     pub pack_idle_ms: u64,
-    /// Scrubber read rate, applied separately to log files and to the state. A corrupt entry is repaired from
+    /// Maximum read rate of the scrubber, for log files and the state together. A corrupt entry is repaired from
     /// another node. A node with a corrupt state exits and copies the state on restart. 0 disables scrubbing;
     /// corruption that readers find is still repaired.
     pub scrub_bytes_per_second: u64,
-    /// Milliseconds from the end of one scrubber pass to the start of the next.
+    /// The period in milliseconds within which all sealed log files and the state are verified, across restarts.
+    /// The read rate follows from it: a pass is spread over two fifths of the period.
     pub scrub_interval_ms: u64,
 }
 
@@ -308,8 +309,8 @@ impl Default for Log {
             cleaner_bytes_per_second: 64 << 20,
             pack_after_ms: 3_600_000,
             pack_idle_ms: 10_000,
-            scrub_bytes_per_second: 4 << 20,
-            scrub_interval_ms: 86_400_000,
+            scrub_bytes_per_second: 128 << 20,
+            scrub_interval_ms: 604_800_000,
         }
     }
 }

@@ -17,7 +17,7 @@ const RECORD_BYTES: u64 = 300_000;
 const RECORDS: u64 = 8;
 const PERIODIC: &str =
     "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 100\n[broker]\nretention_check_interval_ms = 100\n";
-const ON_REQUEST: &str = "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 0\nscrub_interval_ms = 200\n";
+const ON_REQUEST: &str = "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 0\nscrub_interval_ms = 500\n";
 
 fn value(number: u64) -> String {
     format!("record {number:02} ").repeat(RECORD_BYTES as usize / 10)

@@ -8,7 +8,7 @@ use crate::common::{Cluster, DATA_GROUP, Layout, wait_for};
 
 const TOPIC: &str = "t";
 const RECORDS: usize = 200;
-const SCRUB: &str = "[log]\nscrub_interval_ms = 200\nscrub_bytes_per_second = 100000000\n";
+const SCRUB: &str = "[log]\nscrub_interval_ms = 500\nscrub_bytes_per_second = 100000000\n";
 
 fn cluster_with_records(nodes: u64) -> Cluster {
     let cluster = Cluster::with_records(Layout { nodes, broker_groups: 2, tables: SCRUB }, TOPIC, std::iter::empty());

@@ -540,7 +540,7 @@ impl SimNode {
             disk: Arc::new(WatchedDisk { disk: disk.process(), cold_files: self.cold_files.clone() }),
             mapped_endpoints: Vec::new(),
             disk_free_bytes_min: DISK_FREE_BYTES_MIN,
-            scrub: ScrubOptions { bytes_per_second: 1 << 20, interval_ms: 3_000 },
+            scrub: ScrubOptions { bytes_per_second: 1 << 20, interval_ms: 7_500 },
             cleaner,
             times: RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 250, election_timeout_max_ms: 400 },
             drop_received_marks: false,

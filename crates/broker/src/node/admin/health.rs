@@ -74,6 +74,9 @@ enum Finding {
         node: String,
         corruption: String,
     },
+    ScrubOverdue {
+        node: String,
+    },
 }
 
 impl Finding {
@@ -94,6 +97,7 @@ impl Finding {
                 let is = if unreachable.len() == 1 { "is" } else { "are" };
                 format!("{groups} {has} no quorum: {} {is} unreachable", named("node", unreachable))
             }
+            Self::ScrubOverdue { node } => format!("{node} has not verified {groups} within log.scrub_interval_ms"),
             Self::NoLeader => format!("{groups} {has} no leader"),
             Self::ReadOnly { writable, voters } => format!(
                 "{groups} {is} read-only: {writable} of {voters} voters have free disk space, {} are needed",
@@ -236,6 +240,9 @@ fn findings(group: &GroupStatus) -> Vec<Finding> {
             let (is_follower, is_full) = (group.leader != Some(replica.node_id), replica.disk == DiskState::Exhausted);
             findings.push(Finding::Disk { is_follower, node: node(), is_full });
         }
+        if replica.scrub_overdue {
+            findings.push(Finding::ScrubOverdue { node: node() });
+        }
         if let Some(corruption) = replica.log_corruption.clone() {
             findings.push(Finding::Corrupt { node: node(), corruption });
         }
@@ -266,6 +273,7 @@ pub(crate) mod tests {
             live_bytes: None,
             reclaimable_bytes: None,
             log_corruption: None,
+            scrub_overdue: false,
         };
         let mut group = GroupStatus { id, term: 3, leader: Some(0), replicas: (0..3).map(replica).collect() };
         change(&mut group);
@@ -326,6 +334,8 @@ pub(crate) mod tests {
         check(&[group(0, |group| group.replicas[1].guarded = true)], Degraded, &["node 1 (h1) is guarded"]);
         let corrupt = group(0, |group| group.replicas[1].log_corruption = Some("a file is missing".into()));
         check(&[corrupt], Degraded, &["the log of broker group 0 on node 1 (h1) is corrupt: a file is missing"]);
+        let overdue = group(0, |group| group.replicas[1].scrub_overdue = true);
+        check(&[overdue], Degraded, &["node 1 (h1) has not verified broker group 0"]);
         let learner = group(0, |group| (group.replicas[2].voter, group.replicas[2].reachable) = (false, false));
         check(&[learner], Healthy, &[]);
         let refilling = group(1, |group| {

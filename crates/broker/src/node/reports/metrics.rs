@@ -64,6 +64,9 @@ const OF_GROUPS: &[OfGroup] = &[
     OfGroup("broker_group_scrubbed_bytes", Counter, "Bytes that the scrubber has verified.", |replica| {
         replica.group().scrub_counts().verified_bytes()
     }),
+    OfGroup("broker_group_scrub_overdue", Gauge, "1 while a scrubber has missed its period.", |replica| {
+        u64::from(replica.group().scrub_schedule().is_overdue())
+    }),
     OfGroup("broker_group_corrupt_entries", Counter, "Log entries found corrupt.", |replica| {
         replica.group().scrub_counts().corrupt()
     }),
@@ -126,6 +129,9 @@ const IF_KNOWN: &[IfKnown] = &[
     }),
     IfKnown("broker_group_out_of_sync", "1 while this node is a voter that is not in sync.", |replica| {
         (replica.group().voter_count() > 0).then(|| u64::from(replica.group().is_out_of_sync()))
+    }),
+    IfKnown("broker_group_unverified_age_seconds", "Age of the oldest unverified file or row.", |replica| {
+        Some(replica.group().scrub_schedule().unverified_age()?.as_secs())
     }),
     IfKnown("broker_group_light_queues", "Leader only: lite topics and light message queues.", |replica| {
         Some(replica.term()?.light_queue_count.load(Ordering::Relaxed))
