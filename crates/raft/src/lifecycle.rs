@@ -40,7 +40,7 @@ pub fn start_core(
     group.topology.get_or_init(|| topology.clone());
     group.transfers.throttle.topology.get_or_init(|| topology);
     on_open(group.clone());
-    let _shard = group.shard.enter();
+    let _shard = group.shard.runtime.enter();
     group.raft.run();
 }
 

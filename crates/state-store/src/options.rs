@@ -19,8 +19,6 @@ pub(crate) const WRITE_BUFFERS_MAX: u8 = 3;
 const MEMTABLE_FILTER_BYTES: usize = 64 << 10;
 /// The format of SST files. Snapshots carry them to older builds, so it must not follow the default of a newer RocksDB.
 const FORMAT_VERSION: i32 = 7;
-const OPEN_FILES_MAX: i32 = 256;
-const BACKGROUND_JOBS: i32 = 2;
 
 pub(crate) fn database(budget: &StoreBudget) -> Options {
     // RocksDB would preallocate megabytes for each small file, which a full disk lacks, and write the host name into it.
@@ -33,8 +31,8 @@ pub(crate) fn database(budget: &StoreBudget) -> Options {
     // Tables must become durable together, because no write-ahead log can reconcile them.
     options.set_atomic_flush(true);
     options.set_write_buffer_manager(&budget.write_buffers);
-    options.set_max_background_jobs(BACKGROUND_JOBS);
-    options.set_max_open_files(OPEN_FILES_MAX);
+    options.set_max_background_jobs(budget.background_jobs);
+    options.set_max_open_files(budget.open_files_max);
     options.set_bytes_per_sync(1 << 20);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(4 << 20);

@@ -50,8 +50,9 @@ pub struct Cluster {
     calls: Calls,
     /// The connections that carry calls, until the call server takes them.
     call_connections: Mutex<Option<Incoming>>,
-    /// The control runtime, and then those of the shards. Empty in a simulation, and after a stop.
-    runtimes: Mutex<Vec<Runtime>>,
+    /// The control runtime. `None` in a simulation, and after a stop.
+    control: Mutex<Option<Runtime>>,
+    shards: ThreadSafe<Shards>,
     _lock: File,
 }
 
@@ -75,11 +76,10 @@ impl Cluster {
         let control = control.map_err(failed())?;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let scheduler = Arc::new(Scheduler::new(cores));
-        let mut runtimes = Shards::start_runtimes(options.broker_groups).map_err(failed())?;
-        let shards = Shards::on(runtimes.iter().map(|runtime| runtime.handle().clone()));
-        let started = control.block_on(start::start(options, prepare, hooks, shards, scheduler))?;
-        runtimes.insert(0, control);
-        Ok(Self::new(started, runtimes))
+        let shards = Shards::start(cores).map_err(failed())?;
+        let started = control.block_on(start::start(options, prepare, hooks, shards.clone(), scheduler));
+        let started = started.inspect_err(|_| drop(shards.take_runtimes()))?;
+        Ok(Self::new(started, Some(control), shards))
     }
 
     /// Like [`Cluster::start`], but on the caller's runtime, for single-threaded simulations.
@@ -93,20 +93,31 @@ impl Cluster {
         hooks: Hooks,
     ) -> futures_util::future::LocalBoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async {
-            let started =
-                start::start(options, prepare, hooks, Shards::on([tokio::runtime::Handle::current()]), Arc::default())
-                    .await?;
-            Ok(Self::new(started, Vec::new()))
+            let shards = Shards::on(tokio::runtime::Handle::current());
+            let started = start::start(options, prepare, hooks, shards.clone(), Arc::default()).await?;
+            Ok(Self::new(started, None, shards))
         })
     }
 
-    fn new(start::Started { shared, lock, call_connections }: start::Started, runtimes: Vec<Runtime>) -> Self {
+    fn new(
+        start::Started { shared, lock, call_connections }: start::Started,
+        control: Option<Runtime>,
+        shards: Shards,
+    ) -> Self {
         let (shared, call_connections) = (ThreadSafe::new(shared), Mutex::new(Some(call_connections)));
-        Self { calls: Calls(shared.clone()), shared, call_connections, runtimes: Mutex::new(runtimes), _lock: lock }
+        Self {
+            calls: Calls(shared.clone()),
+            shared,
+            call_connections,
+            control: Mutex::new(control),
+            shards: ThreadSafe::new(shards),
+            _lock: lock,
+        }
     }
 
     pub(crate) fn take_runtimes(&self) -> Vec<Runtime> {
-        std::mem::take(&mut self.runtimes.lock())
+        let control = self.control.lock().take();
+        control.into_iter().chain(self.shards.take_runtimes()).collect()
     }
 
     /// The topology as this node has applied it. It may be old or empty after a restart.
@@ -398,7 +409,7 @@ impl Cluster {
     /// # Errors
     /// A flush failed.
     pub fn close(&self) -> io::Result<()> {
-        let Some(runtime) = self.runtimes.lock().first().map(|runtime| runtime.handle().clone()) else { return Ok(()) };
+        let Some(runtime) = self.control.lock().as_ref().map(|runtime| runtime.handle().clone()) else { return Ok(()) };
         self.shared.drain.stop();
         runtime.block_on(stop_notice::send(&self.shared));
         runtime.block_on(self.stop_here())

@@ -87,7 +87,7 @@ impl Opener {
             scrub: options.scrub,
             cleaner: Cleaner::new(options.cleaner, self.disk_monitor.clone(), self.cleaning_turn.clone()),
             throttle: self.throttle.clone(),
-            shard: self.shards.of(id),
+            shard: self.shards.assign(id),
         };
         Box::pin(async move {
             let created = dir.clone();

@@ -70,7 +70,7 @@ pub struct RaftGroup {
     tasks: Tasks,
     /// Set before the Raft core runs.
     pub(crate) topology: OnceLock<watch::Receiver<Arc<Topology>>>,
-    pub(crate) shard: tokio::runtime::Handle,
+    pub(crate) shard: Arc<shards::Shard>,
     /// The Raft core.
     pub raft: ThreadSafe<GroupRaft>,
     log: CommitLog,
@@ -124,7 +124,7 @@ impl RaftGroup {
 
     /// As [`RaftGroup::spawn`], for a task that ends with another scope than the replica's.
     pub fn spawn_in(&self, scope: &Tasks, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
-        let _shard = self.shard.enter();
+        let _shard = self.shard.runtime.enter();
         scope.spawn_busy(name, self.id, Box::pin(future));
     }
 

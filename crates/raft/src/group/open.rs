@@ -94,7 +94,7 @@ pub struct GroupOptions {
     /// The node's scheduler of background work.
     pub scheduler: Arc<Scheduler>,
     /// The thread of the Raft core.
-    pub shard: Shard,
+    pub shard: Arc<Shard>,
 }
 
 impl RaftGroup {
@@ -170,10 +170,10 @@ impl RaftGroup {
             scrub.clone(),
             Arc::new(is_follower),
         );
-        let shard = options.shard.runtime;
+        let shard = options.shard;
         // openraft spawns the task that applies entries on the runtime that builds it.
         let building = Raft::build(options.replica.0, Arc::new(config), PeerFactory(network), log_store, state_machine);
-        let raft = shard.spawn(building).await?.map_err(|error| io::Error::other(error_text::fatal(&error)))?;
+        let raft = shard.runtime.spawn(building).await?.map_err(|error| io::Error::other(error_text::fatal(&error)))?;
         let (watermarks_tx, watermarks) = watch::channel(Watermarks::default());
         let tracker = ProgressTracker {
             replica: options.replica,
@@ -228,7 +228,7 @@ impl RaftGroup {
         // This is the only writer.
         let _ = group.peers.group.set(Arc::downgrade(&group));
         // It ends with the Raft core and not with the other tasks, because it must publish that nobody leads.
-        let on_shard = group.shard.enter();
+        let on_shard = group.shard.runtime.enter();
         group.tasks.of_node().spawn_busy("progress-tracker", group.id, Box::pin(tracker.run()));
         drop(on_shard);
         Ok(group)

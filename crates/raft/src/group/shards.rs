@@ -3,11 +3,12 @@
 //! A group's Raft core, sequencer, apply and lanes all run on its shard, so an entry passes between them without waking
 //! a thread. Nothing may block there, because the shard also serves the heartbeats of its groups.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::num::NonZero;
 use std::sync::Arc;
 
 use duolog_types::BrokerGroupId;
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::group::network::heartbeats::HeartbeatLanes;
@@ -22,26 +23,93 @@ pub struct Shard {
 
 /// The shards of a node.
 #[derive(Clone)]
-pub struct Shards(Vec<Shard>);
+pub struct Shards(Arc<Mutex<Pool>>);
+
+struct Pool {
+    /// Never empty. Each replica holds one reference to its shard.
+    shards: Vec<Arc<Shard>>,
+    shards_max: usize,
+    /// The shard of each group's latest replica.
+    assigned: BTreeMap<BrokerGroupId, Shard>,
+    runtimes: Vec<Runtime>,
+}
 
 impl Shards {
-    /// Starts one runtime per broker group, for at most half of the cores. The clients and the logs need the others.
+    /// Starts the first shard. Others start on demand, for at most half of the cores. The clients and the logs need the
+    /// rest. The owner must end them with [`Shards::take_runtimes`].
     ///
     /// # Errors
-    /// A thread cannot be started.
-    pub fn start_runtimes(broker_groups: u32) -> io::Result<Vec<Runtime>> {
-        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-        let start = |_| Builder::new_multi_thread().worker_threads(1).thread_name("shard").enable_all().build();
-        (0..(cores / 2).min(broker_groups as usize).max(1)).map(start).collect()
+    /// The runtime cannot be started.
+    pub fn start(cores: usize) -> io::Result<Self> {
+        let mut pool =
+            Pool { shards: Vec::new(), shards_max: cores / 2, assigned: BTreeMap::new(), runtimes: Vec::new() };
+        pool.grow()?;
+        Ok(Self(Arc::new(Mutex::new(pool))))
     }
 
-    /// One shard per runtime. There must be at least one.
-    pub fn on(runtimes: impl IntoIterator<Item = Handle>) -> Self {
-        Self(runtimes.into_iter().map(|runtime| Shard { runtime, heartbeat_lanes: Arc::default() }).collect())
+    /// A single shard on an existing runtime.
+    pub fn on(runtime: Handle) -> Self {
+        let shards = vec![Arc::new(Shard { runtime, heartbeat_lanes: Arc::default() })];
+        Self(Arc::new(Mutex::new(Pool { shards, shards_max: 1, assigned: BTreeMap::new(), runtimes: Vec::new() })))
     }
 
-    /// The shard that runs a broker group.
+    /// Chooses the shard with the fewest replicas for a new one. The replica counts until the result is dropped.
+    pub fn assign(&self, group: BrokerGroupId) -> Arc<Shard> {
+        let mut pool = self.0.lock();
+        if pool.shards.len() < pool.shards_max
+            && pool.shards.iter().all(|shard| Arc::strong_count(shard) > 1)
+            && let Err(error) = pool.grow()
+        {
+            tracing::warn!(broker_group = %group, %error, "failed to start a shard; the broker group shares another");
+        }
+        let shard = pool.shards.iter().min_by_key(|shard| Arc::strong_count(shard)).expect("there is a shard").clone();
+        pool.assigned.insert(group, Shard::clone(&shard));
+        shard
+    }
+
+    /// The shard that runs a broker group, or the first one if the group has had no replica here.
     pub fn of(&self, group: BrokerGroupId) -> Shard {
-        self.0[group.0 as usize % self.0.len()].clone()
+        let pool = self.0.lock();
+        pool.assigned.get(&group).unwrap_or(pool.shards[0].as_ref()).clone()
+    }
+
+    /// Hands over the runtimes for their shutdown. No shard starts afterwards.
+    pub fn take_runtimes(&self) -> Vec<Runtime> {
+        let mut pool = self.0.lock();
+        pool.shards_max = 0;
+        std::mem::take(&mut pool.runtimes)
+    }
+}
+
+impl Pool {
+    fn grow(&mut self) -> io::Result<()> {
+        let runtime = Builder::new_multi_thread().worker_threads(1).thread_name("shard").enable_all().build()?;
+        self.shards.push(Arc::new(Shard { runtime: runtime.handle().clone(), heartbeat_lanes: Arc::default() }));
+        self.runtimes.push(runtime);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn threads_follow_the_cores_and_the_replicas() {
+        for (cores, replicas, threads) in [(1, 4, 1), (32, 2, 2), (12, 24, 6)] {
+            let shards = Shards::start(cores).unwrap();
+            let _replicas: Vec<_> = (0..replicas).map(|id| shards.assign(BrokerGroupId(id))).collect();
+            assert_eq!(shards.take_runtimes().len(), threads);
+        }
+    }
+
+    #[test]
+    fn a_new_replica_gets_the_emptiest_shard() {
+        let shards = Shards::start(4).unwrap();
+        let [first, second, _third, fourth] = [0, 2, 4, 6].map(|id| shards.assign(BrokerGroupId(id)));
+        assert!(!Arc::ptr_eq(&first, &second));
+        drop(fourth);
+        assert!(Arc::ptr_eq(&shards.assign(BrokerGroupId(8)), &second));
+        assert!(Arc::ptr_eq(&shards.of(BrokerGroupId(8)).heartbeat_lanes, &second.heartbeat_lanes));
     }
 }
