@@ -165,6 +165,10 @@ impl ScrubPass<'_> {
             }
         };
         let position = self.progress.position.clone();
+        if position.index == 0 && position.key.is_empty() {
+            // The node may have been down when the pass was due.
+            (self.progress.pass_start_ms, self.progress.verified_bytes) = (self.schedule.now_ms(), 0);
+        }
         self.advance(position.clone()).await;
         position
     }
