@@ -95,6 +95,7 @@ pub(crate) struct Replica {
     tables: RwLock<Option<Arc<dyn StateReader>>>,
     group: ThreadSafe<OnceLock<Arc<RaftGroup>>>,
     /// It begins and ends with `term`. It has its own lock, which is all that an append takes.
+    /// Only the shard may read the tables under it.
     leader: Mutex<Option<LeaderLog<Waiter>>>,
     purgatory: FetchPurgatory,
     log_starts: LogStarts,
@@ -308,14 +309,22 @@ impl Replica {
 
     /// High watermark and log end of a partition that this node serves; `None` when it is not hosted here.
     pub(crate) fn ends(&self, partition: TopicPartition) -> Result<Option<(Offset, Offset)>, BrokerError> {
+        let term = {
+            let leader = self.leader.lock();
+            let log = leader.as_ref().ok_or_else(|| self.not_leader())?;
+            if let Some(ends) = log.ends(partition) {
+                return Ok(Some(ends));
+            }
+            log.term()
+        };
+        let end = reader::log_end(&*self.tables(), partition)?;
         let mut leader = self.leader.lock();
-        let log = leader.as_mut().ok_or_else(|| self.not_leader())?;
+        let log = leader.as_mut().filter(|log| log.term() == term).ok_or_else(|| self.not_leader())?;
         if let Some(ends) = log.ends(partition) {
             return Ok(Some(ends));
         }
-        // Nothing was appended in this term and the lock prevents appends, so the applied end is the log end.
-        let end = reader::log_end(&*self.tables(), partition)?;
-        if let Some(end) = end {
+        // Only a deletion removes a partition from the leader log. Otherwise nothing was appended, so the applied end is the log end.
+        if let Some(end) = end.filter(|_| !log.is_deleted(partition.topic)) {
             log.learn(partition, end);
         }
         Ok(end.map(|end| (end, end)))
@@ -512,5 +521,60 @@ impl Replica {
             Self::bump(&self.topics_changed);
             self.purgatory.wake_all_of(&changed);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Weak;
+
+    use duolog_state::rows::Applied;
+    use duolog_state::tables::Row;
+    use duolog_state::{StateError, TableId, TableReader};
+    use duolog_types::TopicId;
+
+    use super::*;
+
+    struct NoListener;
+
+    impl LightQueueListener for NoListener {
+        fn term_changed(&self) {}
+        fn light_message_added(&self, _: &LightQueue, _: Offset) {}
+    }
+
+    const PARTITION: TopicPartition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
+
+    /// Empty tables. During a read, the shard moves the end of the partition to 7.
+    struct RacingTables(Weak<Replica>);
+
+    impl TableReader for RacingTables {
+        fn get(&self, _: TableId, _: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+            let replica = self.0.upgrade().unwrap();
+            let mut leader = replica.leader.try_lock().expect("the shard does not wait for a read");
+            leader.as_mut().unwrap().learn(PARTITION, Offset(7));
+            Ok(None)
+        }
+
+        fn last(&self, _: TableId, _: &[u8], _: &[u8]) -> Result<Option<Row>, StateError> {
+            Ok(None)
+        }
+
+        fn scan(&self, _: TableId, _: &[u8], _: Option<&[u8]>, _: usize) -> Result<Vec<Row>, StateError> {
+            Ok(Vec::new())
+        }
+    }
+
+    impl StateReader for RacingTables {
+        fn state_hash(&self) -> Result<(Option<Applied>, u64), StateError> {
+            Ok((None, 0))
+        }
+    }
+
+    #[test]
+    fn ends_are_read_without_the_lock_and_a_concurrent_append_wins() {
+        let (replica, _events) = Replica::new(BrokerGroupId(1), NodeId(0), Arc::new(NoListener));
+        *replica.tables.write() = Some(Arc::new(RacingTables(Arc::downgrade(&replica))));
+        *replica.leader.lock() = Some(LeaderLog::new(Term(1)));
+        assert_eq!(replica.ends(PARTITION), Ok(Some((Offset(7), Offset(7)))));
     }
 }

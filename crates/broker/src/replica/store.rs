@@ -10,7 +10,7 @@ use duolog_cluster::{CommandResponse, Mark, ReplicatedState, StateFactory, State
 use duolog_record::entry::EntryView;
 use duolog_state::command::Command;
 use duolog_state::reader::{self, StoredBatch};
-use duolog_state::rows::Applied;
+use duolog_state::rows::{Applied, MembershipRow};
 use duolog_state::{AppliedEntry, EntryKind, Machine, StateError, TableId, TableReader, TableWriter};
 use duolog_state_store::{RocksFiles, RocksReader, RocksTables, StoreBudget};
 use duolog_types::bucket::{BucketState, ObjectRef};
@@ -83,6 +83,8 @@ pub(crate) struct Factory<S> {
 
 struct StoredState<T> {
     machine: Machine<T>,
+    /// A copy of the row. A snapshot reads it under a lock that the shard takes.
+    membership: Option<MembershipRow>,
     /// `None` in a private copy.
     replica: Option<Weak<Replica>>,
     released: Vec<RangeInclusive<LogIndex>>,
@@ -100,7 +102,8 @@ impl<S: StateStore> Factory<S> {
             replica.opened(tables.reader());
         }
         let machine = Machine::open(tables)?;
-        Ok(Box::new(StoredState { machine, replica, released: vec![LogIndex(0)..=LogIndex(u64::MAX)] }))
+        let membership = machine.membership()?;
+        Ok(Box::new(StoredState { machine, membership, replica, released: vec![LogIndex(0)..=LogIndex(u64::MAX)] }))
     }
 }
 
@@ -131,8 +134,8 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
     }
 
     fn membership(&self) -> Option<(Mark, Vec<u8>)> {
-        let row = self.machine.membership().ok().flatten()?;
-        Some((mark(row.position), row.body))
+        let row = self.membership.as_ref()?;
+        Some((mark(row.position), row.body.clone()))
     }
 
     fn topology(&self) -> Arc<Topology> {
@@ -154,6 +157,9 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
 
     fn apply(&mut self, chunk: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>> {
         let applied = self.machine.apply(chunk)?;
+        if chunk.iter().any(|entry| entry.kind == EntryKind::Membership) {
+            self.membership = self.machine.membership()?;
+        }
         if let Some((last, replica)) = chunk.last().zip(self.replica.as_ref().and_then(Weak::upgrade)) {
             replica.applied(last.index, &applied.events);
         }
