@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use super::catalog::{catalog, preferred_hosts, topics_changed};
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::MetadataImage;
+use crate::replica::disk_read;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::groups::GroupRequest;
@@ -168,7 +169,8 @@ impl Drop for Driver {
 impl Driver {
     async fn lead(&mut self) {
         let term = self.term.number;
-        match load(&*self.term.replica.tables()) {
+        let tables = self.term.replica.tables();
+        match disk_read::cold(move || load(&*tables)).await {
             Ok(commands) => {
                 tracing::info!(broker_group = %self.term.replica.id(), %term, consumer_groups = commands.len(), "became coordinator");
                 commands.iter().for_each(|command| self.machine.replay(command));
