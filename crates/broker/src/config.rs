@@ -49,6 +49,8 @@ pub struct Settings {
     pub transactional_id_expiration: Duration,
     /// Interval at which pop progress is synced to committed offsets.
     pub consumer_offset_interval: Duration,
+    /// The deliveries of all pop queues at which the largest queues get no new messages; at least 1.
+    pub deliveries_max: usize,
     /// How long a delivery is renewed for a live consumer, at most.
     pub renew_max: Duration,
     /// The delay levels of classic clients (`messageDelayLevel`).

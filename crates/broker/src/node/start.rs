@@ -184,6 +184,7 @@ impl Broker {
         let tasks = replicas.cluster.tasks();
         tasks.spawn("metadata-loader", None, loader::load_metadata(metadata.clone()));
         tasks.spawn("subscription-expiry", None, pop.clone().expire_subscriptions());
+        tasks.spawn("backlog-limit", None, pop.clone().limit_backlog());
         tasks.spawn("liveness", None, liveness::watch(metadata.clone()));
         tasks.spawn("run-loader", None, cache::loader::run(tiered_cache, replicas.clone()));
         tasks.spawn("trace-writer", None, trace::run(pop.clone(), trace_events));

@@ -16,6 +16,12 @@ impl TermProbe {
     pub fn queue_count(&self) -> Option<usize> {
         Some(self.0.upgrade()?.queues.all().len())
     }
+
+    /// The running total of the rows that were read from the tables of the term's replica.
+    #[must_use]
+    pub fn rows_read(&self) -> Option<u64> {
+        Some(self.0.upgrade()?.replica.tables().rows_read())
+    }
 }
 
 impl Broker {

@@ -14,6 +14,8 @@ const MIB: usize = 1 << 20;
 const LIMIT_BYTES_MIN: usize = 256 * MIB;
 /// The program, its threads and its open stores.
 const BASE_BYTES: usize = 96 * MIB;
+/// An estimate for a pop delivery of one message, with its entries in the indexes of its queue.
+const DELIVERY_BYTES: usize = 300;
 
 static DEFAULT_LIMIT_BYTES: LazyLock<usize> = LazyLock::new(|| default_limit_bytes(Path::new("/")));
 
@@ -45,6 +47,12 @@ pub struct MemoryPlan {
 }
 
 impl MemoryPlan {
+    /// The pop deliveries that take a quarter of the limit. Like all state, they come on top of the caches and pools.
+    #[must_use]
+    pub fn deliveries_max(&self) -> usize {
+        self.limit_bytes / 4 / DELIVERY_BYTES
+    }
+
     fn total_bytes(&self) -> usize {
         let Limits { request_bytes, slow_request_bytes, long_poll_bytes, response_bytes, codec_bytes, .. } =
             self.clients;

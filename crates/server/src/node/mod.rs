@@ -287,6 +287,7 @@ fn settings(config: &NodeConfig) -> Settings {
         producer_id_expiration_check_interval: Duration::from_millis(
             config.broker.producer_id_expiration_check_interval_ms,
         ),
+        deliveries_max: memory.deliveries_max(),
         consumer_offset_interval: Duration::from_millis(config.broker.consumer_offset_interval_ms),
         renew_max: Duration::from_millis(config.broker.renew_max_ms),
         limits: memory.clients,

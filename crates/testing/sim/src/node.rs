@@ -613,6 +613,7 @@ fn settings(Setup { profile, bucket, limits, .. }: Setup) -> Settings {
         transactional_id_expiration: Duration::from_millis(if expires_early { 300 } else { 604_800_000 }),
         // Longer than a client needs to find the leader. The records have no timestamps, so only activity keeps a producer id.
         producer_id_expiration_check_interval: Duration::from_secs(10),
+        deliveries_max: usize::MAX,
         consumer_offset_interval: Duration::from_secs(2),
         renew_max: Duration::from_secs(10_800),
         write_buffer_bytes: 1 << 20,

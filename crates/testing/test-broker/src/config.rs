@@ -30,6 +30,7 @@ pub fn settings() -> Settings {
         transaction_max_timeout: Duration::from_secs(900),
         transactional_id_expiration: Duration::from_secs(604_800),
         producer_id_expiration_check_interval: Duration::from_secs(600),
+        deliveries_max: usize::MAX,
         consumer_offset_interval: Duration::from_millis(50),
         renew_max: Duration::from_secs(10_800),
         limits: Default::default(),

@@ -9,6 +9,8 @@
 //! ```
 //!
 //! While a group has Kafka members, they own its committed offsets, and the sync is off in both directions.
+//!
+//! An idle queue is unloaded once it is in sync, so abandoned groups cost no work. Its next load follows an external commit.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -18,7 +20,7 @@ use std::time::Duration;
 use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_state::command::{Command, GroupCommand, PopUpdate, Progress};
 use duolog_state::{Response, reader};
-use duolog_types::{BrokerGroupId, FlushPolicy, Offset, TimestampMs, TopicPartition};
+use duolog_types::{BrokerGroupId, ConsumptionMode, FlushPolicy, Offset, TimestampMs, TopicPartition};
 use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -33,7 +35,7 @@ use crate::partition::leader_query::ask;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::published::{PublishedOffset, own_commit};
 use crate::replica::term::queues::{Queue, QueueHandle};
-use crate::replica::{PARK_MAX, Replica};
+use crate::replica::{PARK_MAX, Replica, disk_read};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 /// The most queues in one query of a coordinator.
@@ -60,11 +62,13 @@ pub(crate) async fn publish(service: PopService, term: Arc<LeaderTerm>, reset_ap
         for (handle, stored) in with_stored_offsets(&service, term.queues.all()).await {
             let mut queue = handle.lock().await;
             let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
+            let has_members = stored.has_members;
             match sync_queue(&service, &term, &mut queue, stored) {
                 Ok(Some((seen, offset))) => {
                     drop(queue);
                     commits.entry(group).or_default().push(Published { partition, seen, offset, handle });
                 }
+                Ok(None) if !has_members && is_idle(&service, &queue) => term.queues.unload(&handle, &queue),
                 Ok(None) => is_seeking |= queue.seeking.is_some(),
                 Err(error) => {
                     tracing::debug!(consumer_group = %group, %partition, %error, "failed to sync consumer group progress");
@@ -78,6 +82,20 @@ pub(crate) async fn publish(service: PopService, term: Arc<LeaderTerm>, reset_ap
             tick.reset_after(SEEK_INTERVAL.min(tick.period()));
         }
     }
+}
+
+fn refresh_interval(service: &PopService) -> Duration {
+    REFRESH_INTERVAL.min(service.settings.offsets_retention / 4)
+}
+
+/// Whether no consumer has polled for a whole refresh interval, and no message is invisible. Heartbeats renew only the
+/// deliveries of loaded queues.
+fn is_idle(service: &PopService, queue: &Queue) -> bool {
+    let now = service.replicas.clock().now();
+    !queue.is_used
+        && queue.seeking.is_none()
+        && now >= queue.published.alive + refresh_interval(service)
+        && queue.pop.next_due(now).is_none()
 }
 
 /// Adds the committed offset to each queue. It leaves out the queues whose coordinator does not respond.
@@ -150,8 +168,7 @@ fn sync_queue(
         return Ok(None);
     }
     let progress = lite::progress(service, term, queue, seen.as_ref())?.unwrap_or_else(|| queue.pop.progress());
-    let interval = REFRESH_INTERVAL.min(service.settings.offsets_retention / 4);
-    if queue.is_used && now >= queue.published.alive + interval {
+    if queue.is_used && now >= queue.published.alive + refresh_interval(service) {
         queue.is_used = false;
         queue.published.alive = now;
         let update = queue.pop.touch(now);
@@ -231,15 +248,18 @@ pub(crate) fn idle_consumers(
 ) -> ItemResult<Vec<(GroupId, TopicPartition)>> {
     let before = now - service.settings.offsets_retention;
     let catalog = service.metadata.catalog();
+    if !catalog.groups().any(|(_, row)| row.config.mode() == ConsumptionMode::Broadcasting) {
+        return Ok(Vec::new());
+    }
     let tables = replica.tables();
     let mut idle = Vec::new();
     for topic in catalog.topics() {
         let hosted = topic.hosted_by(replica.id()).unwrap_or_default();
         for partition in hosted.iter().map(|&partition| TopicPartition { topic: topic.id, partition }) {
             for group in reader::pop_groups(&*tables, partition)? {
-                let cursor = reader::pop_cursor(&*tables, partition, &group)?;
-                let is_idle = cursor.is_none_or(|cursor| cursor.at < before);
-                if is_idle && consumers::broadcasting(&catalog, &group).is_some() {
+                if consumers::broadcasting(&catalog, &group).is_some()
+                    && reader::pop_cursor(&*tables, partition, &group)?.is_none_or(|cursor| cursor.at < before)
+                {
                     idle.push((group, partition));
                 }
             }
@@ -257,7 +277,7 @@ pub(crate) async fn expire_idle(service: PopService, term: Arc<LeaderTerm>) {
 
 async fn delete_idle(service: &PopService, replica: &Replica) -> ItemResult<()> {
     let Some(now) = service.replicas.expiry_time() else { return Ok(()) };
-    for (group, partition) in idle_consumers(service, replica, now)? {
+    for (group, partition) in disk_read::cold(|| idle_consumers(service, replica, now)).await? {
         tracing::info!(consumer_group = %group, %partition, "expiring an idle consumer of a broadcasting group");
         let LedQueue { term, handle, .. } = led(service, &group, partition).await?;
         term.delete_queue(&mut *handle.lock().await).await?;

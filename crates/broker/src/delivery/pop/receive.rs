@@ -37,9 +37,6 @@ use crate::tiering::cache::{Miss, ReadError, ReadResult};
 
 /// Maximum messages per response.
 const COUNT_MAX: usize = 1_024;
-/// Maximum in-flight deliveries per queue; at the limit no new messages are offered. Each failed message awaiting
-/// redelivery is its own delivery and takes a few hundred bytes.
-const DELIVERIES_MAX: usize = 1_000_000;
 /// Retry delay for a message that is unreadable or moving to the dead-letter topic.
 const RETRY_MS: u64 = 10_000;
 /// Longest sleep between polls. No wakeup reports a step of the clock, or records in a partition that this node began to lead
@@ -509,7 +506,7 @@ impl QueueScan<'_> {
     /// Offers records from the cursor until the delivery is full. Sets `has_more` if a byte limit stops the scan.
     fn read_new(&mut self, queue: &mut Queue) -> ReadResult<()> {
         let Self { reader, request, popped, acquisition, records, .. } = self;
-        if queue.pop.deliveries().len() >= DELIVERIES_MAX {
+        if queue.is_full() {
             // Redeliveries free capacity.
             return Ok(());
         }

@@ -78,8 +78,7 @@ async fn open(
         // Consumption goes on without the coordinator. The offset sync follows an external commit later.
         read(deadline.min(Instant::now() + COORDINATOR_WAIT)).await.unwrap_or_default().pop().unwrap_or_default()
     };
-    let load = || load(reader, group, stored);
-    disk_read::cold(|| term.queues.queue(QueueKind::Pop, group, partition, load)).await
+    term.queues.queue(QueueKind::Pop, group, partition, || load(reader, group, stored)).await
 }
 
 impl PopService {

@@ -102,11 +102,12 @@ pub(crate) fn poll_name(group: &GroupId) -> GroupId {
 }
 
 /// The queue of a share group in a term. It is loaded on first use.
-pub(crate) fn open(term: &LeaderTerm, group: &GroupId, partition: TopicPartition) -> ItemResult<QueueHandle> {
-    term.queues.queue(QueueKind::Share, group, partition, || {
+pub(crate) async fn open(term: &LeaderTerm, group: &GroupId, partition: TopicPartition) -> ItemResult<QueueHandle> {
+    let read = || {
         let now = term.replica.clock().now();
         Ok((load(&term.replica, term.number, group, partition)?, PublishedOffset::nothing(now, None, now), None))
-    })
+    };
+    term.queues.queue(QueueKind::Share, group, partition, read).await
 }
 
 /// Loads the queue of a share group from the applied state.
@@ -183,7 +184,7 @@ impl LeaderQuery for ResetShares {
         for &(partition, start) in &self.starts {
             // Apply would skip the update of a partition that this broker group has not created yet.
             replica.ends(partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
-            let handle = open(term, &self.group, partition)?;
+            let handle = open(term, &self.group, partition).await?;
             let mut queue = handle.lock().await;
             let update =
                 queue.pop.reset_share(self.state_epoch, start.filter(|start| start.0 >= 0), replica.clock().now());

@@ -27,7 +27,8 @@ impl ShareQueue {
         }
         let term = reader.leader_term().await?;
         term.queues.check_capacity(QueueKind::Share, group, reader.partition)?;
-        Ok(Self { handle: progress::open(&term, group, reader.partition)?, term })
+        let handle = progress::open(&term, group, reader.partition).await?;
+        Ok(Self { term, handle })
     }
 
     /// Changes the queue outside a fetch, and wakes a member if records are available afterwards.

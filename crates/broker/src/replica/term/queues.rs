@@ -1,26 +1,31 @@
 //! The queues of the partitions that a broker group leads, one per consumer group and partition.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use duolog_leader::pop::{PopQueue, PopUpdate, QueueKind};
 use duolog_record::group::GroupId;
 use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::acked::AckedReceipts;
 use super::published::PublishedOffset;
 use crate::error::{BrokerError, ItemResult};
-use crate::replica::Replica;
 use crate::replica::term::LeaderTerm;
+use crate::replica::{Replica, disk_read};
 
 /// Bounds of the per-queue response cache for retries with the same attempt id. A response is kept while any of its
 /// messages is in flight. The cache is pruned when it has doubled, starting at the lower bound.
 const ATTEMPTS_REMEMBERED: std::ops::RangeInclusive<usize> = 64..=1_024;
 
-/// Most RocketMQ groups, and most share groups, with a loaded queue in one partition. Their progress never expires, and any reader can invent groups.
+/// Most RocketMQ groups, and most share groups, that a term serves in one partition. Their progress never expires, and any reader can invent groups.
 const GROUPS_MAX: usize = 10_000;
+
+/// Most deliveries of a queue. Each failed message that awaits its redelivery is a delivery of its own.
+const DELIVERIES_MAX: usize = 1_000_000;
 
 /// The epoch of a term's queues. It ends when an update fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -38,6 +43,10 @@ pub(crate) struct QueueUpdate {
 pub(crate) struct Queue {
     pub(crate) pop: PopQueue,
     queue_epoch: QueueEpoch,
+    /// [`Inner::submitted`] just after this queue's last [`Queues::submit`].
+    last_update: AtomicU64,
+    /// The queue's share of the node's deliveries, while the node has too many.
+    pub(crate) fair_share: Option<usize>,
     delivery_of_attempt: VecDeque<(String, DeliveryId)>,
     /// The cache size that triggers pruning.
     prune_at: usize,
@@ -65,6 +74,8 @@ impl Queue {
         Self {
             pop,
             queue_epoch,
+            last_update: AtomicU64::new(0),
+            fair_share: None,
             delivery_of_attempt: VecDeque::new(),
             prune_at: *ATTEMPTS_REMEMBERED.start(),
             published,
@@ -74,6 +85,11 @@ impl Queue {
             timer: None,
             is_storing: false,
         }
+    }
+
+    /// Whether new messages must wait until deliveries are settled.
+    pub(crate) fn is_full(&self) -> bool {
+        self.pop.deliveries().len() >= self.fair_share.map_or(DELIVERIES_MAX, |share| share.min(DELIVERIES_MAX))
     }
 
     /// The delivery that was returned for this attempt id.
@@ -103,12 +119,15 @@ impl Queue {
 
 pub(crate) type QueueHandle = Arc<tokio::sync::Mutex<Queue>>;
 
+type QueueKey = (QueueKind, GroupId, TopicPartition);
+
 /// All queues of a term.
 ///
 /// A queue runs ahead of the applied state by its proposed updates. If a proposal fails within a term (a full disk), no
 /// dependent update may follow, or the cursor would pass undelivered messages. The epoch of all queues therefore ends:
 /// unproposed updates are rejected, and the queues are reloaded once nothing is in flight.
 pub(crate) struct Queues {
+    /// The shard takes this lock, so no queue is loaded or freed under it.
     inner: Mutex<Inner>,
 }
 
@@ -117,7 +136,13 @@ struct Inner {
     /// `None` once the term has stopped.
     proposer: Option<mpsc::UnboundedSender<QueueUpdate>>,
     queue_epoch: QueueEpoch,
-    queues: HashMap<(QueueKind, GroupId, TopicPartition), QueueHandle>,
+    queues: HashMap<QueueKey, QueueHandle>,
+    /// The queues that are being loaded. The channel closes when the load ends.
+    loading: HashMap<QueueKey, watch::Sender<()>>,
+    /// The idle queues that were unloaded. They still count towards [`GROUPS_MAX`].
+    unloaded: HashSet<QueueKey>,
+    /// All updates of this term. They end in the order of their submission.
+    submitted: u64,
     /// Updates of all epochs of this term that are queued or in flight.
     in_flight: usize,
     has_failed: bool,
@@ -129,11 +154,41 @@ impl Inner {
     fn send(&mut self, queue_epoch: QueueEpoch, update: PopUpdate) -> oneshot::Receiver<()> {
         let (reply, response) = oneshot::channel();
         if let Some(proposer) = self.proposer.as_ref().filter(|_| self.queue_epoch == queue_epoch) {
+            self.submitted += 1;
             self.in_flight += 1;
             // A closed channel drops the reply, and the waiter sees that.
             let _ = proposer.send(QueueUpdate { queue_epoch, update, reply });
         }
         response
+    }
+}
+
+/// The exclusive right to load a queue. Nothing updates the queue's rows meanwhile.
+struct LoadGuard<'a> {
+    queues: &'a Queues,
+    key: &'a QueueKey,
+}
+
+impl Drop for LoadGuard<'_> {
+    fn drop(&mut self) {
+        self.queues.inner.lock().loading.remove(self.key);
+    }
+}
+
+/// The last handle of a term may be dropped on the shard.
+impl Drop for Queues {
+    fn drop(&mut self) {
+        free(std::mem::take(&mut self.inner.get_mut().queues));
+    }
+}
+
+/// Frees queues on a blocking thread, because each delivery is an allocation. A simulation allows no other threads.
+fn free(queues: HashMap<QueueKey, QueueHandle>) {
+    if !queues.is_empty()
+        && let Ok(runtime) = Handle::try_current()
+        && runtime.runtime_flavor() != RuntimeFlavor::CurrentThread
+    {
+        runtime.spawn_blocking(move || drop(queues));
     }
 }
 
@@ -150,7 +205,9 @@ impl Queues {
     }
 
     pub(super) fn remove_partitions(&self, deleted: &BTreeSet<TopicPartition>) {
-        self.inner.lock().queues.retain(|(.., known), _| !deleted.contains(known));
+        let mut inner = self.inner.lock();
+        inner.unloaded.retain(|(.., known)| !deleted.contains(known));
+        free(inner.queues.extract_if(|(.., known), _| deleted.contains(known)).collect());
     }
 
     /// The queue of a RocketMQ group in a partition, when it is loaded.
@@ -161,8 +218,9 @@ impl Queues {
     /// Checks that a partition has room for a group. Concurrent requests may exceed the limit slightly.
     pub(crate) fn check_capacity(&self, kind: QueueKind, group: &GroupId, partition: TopicPartition) -> ItemResult<()> {
         let inner = self.inner.lock();
-        let groups = inner.queues.keys().filter(|(of, _, known)| (*of, *known) == (kind, partition));
-        if inner.queues.len() < GROUPS_MAX
+        let groups =
+            inner.queues.keys().chain(&inner.unloaded).filter(|(of, _, known)| (*of, *known) == (kind, partition));
+        if inner.queues.len() + inner.unloaded.len() < GROUPS_MAX
             || inner.queues.contains_key(&(kind, group.clone(), partition))
             || groups.count() < GROUPS_MAX
         {
@@ -174,31 +232,65 @@ impl Queues {
     }
 
     /// The queue of a group in a partition. If it is not loaded, `load` returns
-    /// its state and the update to replicate first.
-    pub(crate) fn queue(
+    /// its state and the update to replicate first. It runs as a cold read, and only requests for this queue wait for it.
+    pub(crate) async fn queue(
         &self,
         kind: QueueKind,
         group: &GroupId,
         partition: TopicPartition,
         load: impl FnOnce() -> ItemResult<(PopQueue, PublishedOffset, Option<PopUpdate>)>,
     ) -> ItemResult<QueueHandle> {
+        let key = (kind, group.clone(), partition);
+        let queue_epoch = loop {
+            let mut other_load = {
+                let mut inner = self.inner.lock();
+                if inner.has_failed {
+                    return Err(BrokerError::LeaderNotAvailable);
+                }
+                if let Some(queue) = inner.queues.get(&key) {
+                    return Ok(queue.clone());
+                }
+                let Some(other_load) = inner.loading.get(&key).map(watch::Sender::subscribe) else {
+                    inner.loading.insert(key.clone(), watch::Sender::new(()));
+                    break inner.queue_epoch;
+                };
+                other_load
+            };
+            // Nothing is sent, so this returns when the channel closes.
+            let _ = other_load.changed().await;
+        };
+        let _guard = LoadGuard { queues: self, key: &key };
+        let (pop, published, first) = disk_read::cold(load).await?;
+        // Declared last, so it is released before the guard or a rejected queue is dropped.
         let mut inner = self.inner.lock();
-        if inner.has_failed {
+        if inner.queue_epoch != queue_epoch {
             return Err(BrokerError::LeaderNotAvailable);
         }
-        let queue_epoch = inner.queue_epoch;
-        if let Some(queue) = inner.queues.get(&(kind, group.clone(), partition)) {
-            return Ok(queue.clone());
-        }
-        let (pop, published, first) = load()?;
         // A failure ends the queue's epoch.
         let seeking = first.map(|update| inner.send(queue_epoch, update));
         let queue = Arc::new(tokio::sync::Mutex::new(Queue::new(pop, queue_epoch, published, seeking)));
-        inner.queues.insert((kind, group.clone(), partition), queue.clone());
+        inner.unloaded.remove(&key);
+        inner.queues.insert(key.clone(), queue.clone());
         Ok(queue)
     }
 
-    /// Every queue of a RocketMQ group in the term.
+    /// Unloads the locked queue of a RocketMQ group, unless another task holds it or it is ahead of the applied state.
+    /// The caller must not update it afterwards. The next request loads it as a new leader would.
+    pub(crate) fn unload(&self, handle: &QueueHandle, queue: &Queue) {
+        let key = (QueueKind::Pop, queue.pop.group().clone(), queue.pop.partition());
+        let mut inner = self.inner.lock();
+        let is_applied = queue.seeking.is_none()
+            && queue.last_update.load(Ordering::Relaxed) + inner.in_flight as u64 <= inner.submitted;
+        // The two handles are the caller's and the map's. A third can be made only under the lock.
+        let is_unshared =
+            Arc::strong_count(handle) == 2 && inner.queues.get(&key).is_some_and(|known| Arc::ptr_eq(known, handle));
+        if is_applied && is_unshared {
+            inner.queues.remove(&key);
+            inner.unloaded.insert(key);
+        }
+    }
+
+    /// Every loaded queue of a RocketMQ group in the term.
     pub(crate) fn all(&self) -> Vec<QueueHandle> {
         let inner = self.inner.lock();
         let queues = inner.queues.iter().filter(|((kind, ..), _)| *kind == QueueKind::Pop);
@@ -207,7 +299,10 @@ impl Queues {
 
     /// See [`LeaderTerm::update_queue`].
     pub(crate) fn submit(&self, queue: &Queue, update: PopUpdate) -> oneshot::Receiver<()> {
-        self.inner.lock().send(queue.queue_epoch, update)
+        let mut inner = self.inner.lock();
+        let response = inner.send(queue.queue_epoch, update);
+        queue.last_update.store(inner.submitted, Ordering::Relaxed);
+        response
     }
 
     /// Remembers receipts that a locked queue has just settled.
@@ -233,7 +328,7 @@ impl Queues {
         let mut inner = self.inner.lock();
         inner.in_flight = inner.in_flight.saturating_sub(count);
         if !is_applied && inner.queue_epoch == queue_epoch {
-            inner.queues.clear();
+            free(std::mem::take(&mut inner.queues));
             inner.acknowledged = AckedReceipts::default();
             inner.has_failed = true;
             inner.queue_epoch = QueueEpoch(queue_epoch.0 + 1);
@@ -300,6 +395,7 @@ mod tests {
     use duolog_leader::pop::NewDelivery;
     use duolog_state::reader;
     use duolog_types::TopicId;
+    use futures_util::FutureExt;
 
     use super::*;
 
@@ -388,6 +484,58 @@ mod tests {
         assert!(one.try_recv().is_err() && two.try_recv().is_err());
     }
 
+    /// Gets the queue of a group. `during_load` runs if it has to be loaded.
+    async fn open(queues: &Queues, group: &str, during_load: impl FnOnce()) -> ItemResult<QueueHandle> {
+        let group = GroupId(group.to_owned());
+        let load = || {
+            assert!(!queues.inner.is_locked(), "the shard would wait for the load");
+            during_load();
+            let pop = PopQueue::load(group.clone(), PARTITION, Offset(0), reader::PopState::default());
+            Ok((pop, PublishedOffset::nothing(TimestampMs(0), None, TimestampMs(0)), None))
+        };
+        queues.queue(QueueKind::Pop, &group, PARTITION, load).await
+    }
+
+    #[tokio::test]
+    async fn only_requests_for_the_same_queue_wait_for_a_load() {
+        let (queues, _updates) = Queues::new();
+        let mut second = Box::pin(open(&queues, "g", || panic!("the queue was loaded twice")));
+        let during_load = || {
+            assert!(second.as_mut().now_or_never().is_none());
+            assert!(matches!(open(&queues, "other", || {}).now_or_never(), Some(Ok(_))));
+        };
+        let first = open(&queues, "g", during_load).await.unwrap();
+        let second = second.await.unwrap();
+        assert!(Arc::ptr_eq(&first, &second));
+    }
+
+    #[tokio::test]
+    async fn load_that_overlaps_a_failed_proposal_is_rejected() {
+        let (queues, _updates) = Queues::new();
+        assert!(open(&queues, "g", || queues.ended(QueueEpoch(0), 0, false)).await.is_err());
+        let handle = open(&queues, "g", || {}).await.unwrap();
+        assert_eq!(handle.lock().await.queue_epoch, QueueEpoch(1));
+    }
+
+    #[tokio::test]
+    async fn queue_stays_loaded_while_it_is_held_or_has_an_update_in_flight() {
+        let (queues, _updates) = Queues::new();
+        let handle = open(&queues, "g", || {}).await.unwrap();
+        let mut queue = handle.lock().await;
+        let update = queue.pop.touch(TimestampMs(1));
+        drop(queues.submit(&queue, update));
+        let is_unloaded = || {
+            queues.unload(&handle, &queue);
+            queues.all().is_empty()
+        };
+        assert!(!is_unloaded());
+        queues.ended(QueueEpoch(0), 1, true);
+        let held = queues.all();
+        assert!(!is_unloaded());
+        drop(held);
+        assert!(is_unloaded());
+    }
+
     #[test]
     fn groups_are_limited_per_partition() {
         let (queues, _updates) = Queues::new();
@@ -401,5 +549,8 @@ mod tests {
         assert_eq!(check("0", PARTITION), Ok(()));
         assert!(matches!(check("new", PARTITION), Err(BrokerError::PolicyViolation(_))));
         assert_eq!(check("new", TopicPartition { partition: 1, ..PARTITION }), Ok(()));
+        let keys = queues.inner.lock().queues.drain().map(|(key, _)| key).collect();
+        queues.inner.lock().unloaded = keys;
+        assert!(matches!(check("new", PARTITION), Err(BrokerError::PolicyViolation(_))));
     }
 }

@@ -1,5 +1,6 @@
 //! Pop consumption on a real node, across restarts.
 
+mod backlog;
 mod consumer_groups;
 mod dead_letters;
 mod filters;

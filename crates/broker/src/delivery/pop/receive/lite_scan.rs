@@ -4,7 +4,7 @@ use duolog_record::light::LightQueue;
 use duolog_state::reader;
 use duolog_types::{Offset, TimestampMs};
 
-use super::{COUNT_MAX, DELIVERIES_MAX, PopResult, QueueScan};
+use super::{COUNT_MAX, PopResult, QueueScan};
 use crate::delivery::lite::{self, Candidate, LiteSubscriptions, Subscriber};
 use crate::error::ItemResult;
 use crate::partition::read::records;
@@ -72,7 +72,7 @@ impl QueueScan<'_> {
         log_start: Offset,
         cost: &mut usize,
     ) -> ReadResult<Option<Offset>> {
-        if queue.pop.lite_waits(&self.acquisition, candidate.order) || queue.pop.deliveries().len() >= DELIVERIES_MAX {
+        if queue.pop.lite_waits(&self.acquisition, candidate.order) || queue.is_full() {
             return Ok(Some(candidate.first));
         }
         let (tables, topic) = (self.reader.replica.tables(), LightQueue::lite(self.reader.partition, &candidate.name));
