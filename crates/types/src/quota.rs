@@ -67,8 +67,10 @@ impl QuotaKind {
         let expected = match self {
             Self::Produce | Self::Consume if is_whole => return Ok(value as u64),
             Self::Produce | Self::Consume => "a whole number of bytes per second, at least 1",
-            Self::Request | Self::Mutation if value >= 1e-6 => return Ok((value * 1e6).round() as u64),
-            Self::Request | Self::Mutation => "at least 0.000001",
+            Self::Request | Self::Mutation if value.is_finite() && value >= 1e-6 => {
+                return Ok((value * 1e6).round() as u64);
+            }
+            Self::Request | Self::Mutation => "a finite number, at least 0.000001",
         };
         Err(format!("invalid value {value} for {}: expected {expected}", self.key()))
     }
@@ -227,5 +229,17 @@ impl ClientQuotas {
             self.0.insert(entity, rates);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_must_be_finite() {
+        for kind in QuotaKind::ALL {
+            assert_eq!([1.0, f64::INFINITY, f64::NAN].map(|value| kind.rate_of(value).is_ok()), [true, false, false]);
+        }
     }
 }
