@@ -72,7 +72,10 @@ pub(super) async fn reserve_scan(client: &Client) -> ApiResult<Reservation> {
 }
 
 /// Encodes a response with records, beside the threads that serve connections.
-pub(super) async fn encode(response: impl Serialize + Send + 'static, memory: Reservation) -> ApiResult<Response> {
+pub(super) async fn encode(
+    response: impl Serialize + Send + 'static,
+    memory: Option<Reservation>,
+) -> ApiResult<Response> {
     let (response, _memory) = tokio::task::spawn_blocking(move || (Json(response).into_response(), memory)).await?;
     Ok(response)
 }

@@ -202,8 +202,8 @@ async fn search_messages(
     Path(Name(topic)): Path<Name>,
     Query(query): Query<SearchQuery>,
 ) -> ApiResult<Response> {
-    let memory = shares::reserve_scan(&context.client).await?;
-    shares::encode(messages::search(&context, &topic, query).await?, memory).await
+    let found = messages::search(&context, &topic, query).await?;
+    shares::encode(found, context.scan_memory.into_inner()).await
 }
 
 /// Shows a message, its deliveries, and which consumer groups have consumed it.
@@ -216,8 +216,8 @@ async fn trace_message(
     context: Context,
     Path((Name(topic), partition, offset)): Path<(Name, u32, i64)>,
 ) -> ApiResult<Response> {
-    let memory = shares::reserve_scan(&context.client).await?;
-    shares::encode(messages::trace(&context, &topic, partition, offset).await?, memory).await
+    let trace = messages::trace(&context, &topic, partition, offset).await?;
+    shares::encode(trace, context.scan_memory.into_inner()).await
 }
 
 /// Stores a copy of a message. A dead letter returns to its original topic.
@@ -232,7 +232,6 @@ async fn resend_message(
     Path((Name(topic), partition, offset)): Path<(Name, u32, i64)>,
     Json(body): Json<Resend>,
 ) -> ApiResult<Json<Resent>> {
-    let _memory = shares::reserve_scan(&context.client).await?;
     resend::resend(&context, &topic, partition, offset, body).await.map(Json)
 }
 

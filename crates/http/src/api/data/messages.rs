@@ -50,7 +50,8 @@ pub(super) async fn search(context: &Context, name: &str, query: SearchQuery) ->
     // The copy of a Kafka record has a derived id, which contains no time.
     let since_ms = query.since_ms.or(default.filter(|since| !holds_copies(name) && *since <= now(context).0));
     throttle(context, QuotaKind::Consume, 0).await?;
-    let mut found = find(context, &view, since_ms, &Goal::Search { criterion, until_ms: query.until_ms, limit }).await;
+    let mut found =
+        find(context, &view, since_ms, &Goal::Search { criterion, until_ms: query.until_ms, limit }).await?;
     found.keep_oldest(limit);
     Ok(SearchResult {
         topic: name.to_owned(),
@@ -61,7 +62,12 @@ pub(super) async fn search(context: &Context, name: &str, query: SearchQuery) ->
     })
 }
 
-pub(super) async fn find(context: &Context, view: &TopicView, since_ms: Option<i64>, goal: &Goal) -> Scanned {
+pub(super) async fn find(
+    context: &Context,
+    view: &TopicView,
+    since_ms: Option<i64>,
+    goal: &Goal,
+) -> ApiResult<Scanned> {
     let positions =
         vec![since_ms.map_or(Position::Earliest, |since| Position::Time(since.max(0))); view.partitions.len()];
     Reader { context, view, positions, read_committed: true, time_max: TIME_MAX }.scan(goal).await
@@ -74,7 +80,7 @@ async fn record_at(context: &Context, view: &TopicView, partition: u32, offset: 
     let mut positions = vec![Position::Skipped; view.partitions.len()];
     positions[partition as usize] = Position::Offset(offset.max(0));
     let reader = Reader { context, view, positions, read_committed: true, time_max: TIME_MAX };
-    let mut found = reader.scan(&Goal::Read { limit: 1, value_bytes_max: u32::MAX as usize, wait_ms: 0 }).await;
+    let mut found = reader.scan(&Goal::Read { limit: 1, value_bytes_max: u32::MAX as usize, wait_ms: 0 }).await?;
     if let Some(record) = found.records.pop().map(|(_, record)| shown(record)).filter(|record| record.offset == offset)
     {
         return Ok(record);
@@ -118,7 +124,7 @@ pub(super) async fn trace(context: &Context, name: &str, partition: u32, offset:
         Ok(traces) => {
             let criterion = Criterion::Key(format!("{name}/{partition}/{offset}"));
             let goal = Goal::Search { criterion, until_ms: None, limit: LIMIT_MAX as usize };
-            let found = find(context, &traces, Some(record.timestamp_ms.saturating_sub(BEFORE_ID_MS)), &goal).await;
+            let found = find(context, &traces, Some(record.timestamp_ms.saturating_sub(BEFORE_ID_MS)), &goal).await?;
             events.extend(found.records.into_iter().filter_map(|(_, record)| event(shown(record))));
             events.sort_by_key(|event| event.time_ms);
             warnings.extend(found.warnings.into_iter().map(|warning| format!("topic {TRACE_TOPIC}: {warning}")));

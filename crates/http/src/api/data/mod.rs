@@ -25,9 +25,10 @@ use axum::http::request;
 use duolog_admin_api::Page;
 use duolog_broker::Quota;
 use duolog_broker::api::{ItemResult, TopicRef, TopicView};
-use duolog_broker::resources::Client;
+use duolog_broker::resources::{Client, Reservation};
 use duolog_types::{AclOperation, Action, QuotaKind, TimestampMs};
 pub(super) use handlers::add;
+use tokio::sync::Mutex;
 
 use crate::access::Caller;
 use crate::error::{ApiError, ApiResult};
@@ -49,6 +50,8 @@ struct Context {
     caller: Caller,
     /// Without limits, unless the route reads or writes records.
     client: Client,
+    /// The first scan reserves it. Later scans of the request share it.
+    scan_memory: Mutex<Option<Reservation>>,
 }
 
 impl FromRequestParts<HttpState> for Context {
@@ -58,6 +61,7 @@ impl FromRequestParts<HttpState> for Context {
         let client = parts.extensions.get().cloned().unwrap_or_default();
         Ok(Self {
             client,
+            scan_memory: Mutex::new(None),
             node: http_state.handles()?.clone(),
             caller: Caller::from_request_parts(parts, http_state).await?,
         })

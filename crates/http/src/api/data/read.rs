@@ -66,8 +66,13 @@ impl Reader<'_> {
         })
     }
 
-    /// Calls all leaders, and joins their results.
-    pub(super) async fn scan(&self, goal: &Goal) -> Scanned {
+    /// Calls all leaders, and joins their results. It fails only if the request gets no memory. Wait for the quota first.
+    pub(super) async fn scan(&self, goal: &Goal) -> ApiResult<Scanned> {
+        let mut memory = self.context.scan_memory.lock().await;
+        if memory.is_none() {
+            *memory = Some(shares::reserve_scan(&self.context.client).await?);
+        }
+        drop(memory);
         let (requests, leaderless) = self.requests(goal);
         let mut all = Scanned::default();
         if let Some(first) = leaderless.first() {
@@ -87,20 +92,21 @@ impl Reader<'_> {
             all.has_failed |= part.has_failed;
             all.warnings.extend(part.warnings);
         }
-        all
+        Ok(all)
     }
 
     /// Waits for a record without returning it, so that the wait needs no memory. If a partition is unreadable, it only pauses,
-    /// because a new leader would not wake the others' polls. Returns whether a leader's poll has read anything.
-    async fn wait(&self, wait_ms: u32, has_failed: bool) -> bool {
+    /// because a new leader would not wake the others' polls. Returns the result of the first poll that ends.
+    async fn wait(&self, wait_ms: u32, has_failed: bool) -> Scanned {
+        *self.context.scan_memory.lock().await = None;
         let (requests, _) = self.requests(&Goal::Read { limit: 0, value_bytes_max: 0, wait_ms });
         if has_failed || requests.is_empty() {
             tokio::time::sleep(Duration::from_millis(wait_ms.into()).min(PAUSE)).await;
-            return false;
+            return Scanned::default();
         }
         let polls: Vec<_> =
             requests.into_iter().map(|(leader, request)| Box::pin(self.call_leader(leader, request))).collect();
-        select_all(polls).await.0.bytes > 0
+        select_all(polls).await.0
     }
 
     fn advance(&mut self, next: &BTreeMap<u32, i64>) {
@@ -112,14 +118,14 @@ impl Reader<'_> {
     }
 
     /// Moves back from the ends to the newest `count` records. Returns the warnings.
-    async fn rewind(&mut self, count: usize) -> Vec<String> {
-        let mut found = self.scan(&Goal::Newest { count }).await;
+    async fn rewind(&mut self, count: usize) -> ApiResult<Vec<String>> {
+        let mut found = self.scan(&Goal::Newest { count }).await?;
         found.newest.sort_unstable();
         for (_, partition, offset) in found.newest.iter().rev().take(count) {
             found.next.insert(*partition, *offset);
         }
         self.advance(&found.next);
-        found.warnings
+        Ok(found.warnings)
     }
 }
 
@@ -134,20 +140,18 @@ pub(super) async fn read(context: &Context, name: &str, query: &ReadQuery) -> Ap
     // Otherwise the wait for the bucket would leave no time to decode the records.
     let time_max = if view.config.is_tiered() { TIME_MAX + LOAD_WAIT } else { TIME_MAX };
     let mut reader = Reader { context, view: &view, positions, read_committed, time_max };
-    let mut memory = shares::reserve_scan(&context.client).await?;
-    let mut warnings = if newest > 0 { reader.rewind(newest).await } else { Vec::new() };
+    let mut warnings = if newest > 0 { reader.rewind(newest).await? } else { Vec::new() };
     let goal = Goal::Read { limit, value_bytes_max, wait_ms: 0 };
-    let mut found = reader.scan(&goal).await;
+    let mut found = reader.scan(&goal).await?;
     if found.records.is_empty() && wait_ms > 0 {
-        memory.resize(0);
         reader.advance(&found.next);
         warnings.append(&mut found.warnings);
-        // Without memory, a tail gets no records and polls again.
-        if reader.wait(wait_ms, found.has_failed).await
-            && let Ok(reserved) = shares::reserve_scan(&context.client).await
-        {
-            memory = reserved;
-            found = reader.scan(&goal).await;
+        let mut polled = reader.wait(wait_ms, found.has_failed).await;
+        if polled.bytes == 0 {
+            warnings.append(&mut polled.warnings);
+        } else {
+            // Without memory, a tail gets no records and polls again.
+            found = reader.scan(&goal).await.unwrap_or(found);
         }
         // The permission may have been revoked during the wait.
         topic(context, AclOperation::Read, name)?;
@@ -162,6 +166,7 @@ pub(super) async fn read(context: &Context, name: &str, query: &ReadQuery) -> Ap
     warnings.sort_unstable();
     warnings.dedup();
     let records = found.records.into_iter().map(|(_, record)| shown(record)).collect();
+    let memory = context.scan_memory.lock().await.take();
     shares::encode(Records { topic: name.to_owned(), records, cursor, warnings }, memory).await
 }
 

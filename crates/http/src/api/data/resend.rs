@@ -96,7 +96,7 @@ async fn find_original(context: &Context, name: &str, letter: &Record) -> Option
     let key = letter.key.as_deref().and_then(|key| String::from_utf8(key.to_vec()).ok());
     for criterion in [Some(Criterion::Id(id.to_owned())), key.map(Criterion::Key)] {
         let goal = Goal::Search { criterion: criterion?, until_ms: None, limit: LIMIT_MAX as usize };
-        for (_, found) in find(context, &view, None, &goal).await.records {
+        for (_, found) in find(context, &view, None, &goal).await.ok()?.records {
             let found = shown(found);
             let (partition, offset) = (found.partition, found.offset);
             let derived = || derived_id(TopicPartition { topic: view.id, partition }, Offset(offset));

@@ -175,7 +175,7 @@ async fn at_timestamp(
         positions[*partition as usize] = Position::Time(time_ms.max(0));
     }
     let found =
-        Reader { context, view, positions, read_committed: false, time_max: TIME_MAX }.scan(&Goal::Resolve).await;
+        Reader { context, view, positions, read_committed: false, time_max: TIME_MAX }.scan(&Goal::Resolve).await?;
     match partitions.iter().find(|partition| !found.next.contains_key(partition)) {
         Some(missing) => Err(no_leader(&view.name, *missing)),
         None => Ok(found.next),
