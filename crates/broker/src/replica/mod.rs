@@ -7,6 +7,7 @@ pub(crate) mod disk_read;
 mod expiry;
 pub(crate) mod inbox;
 pub(crate) mod leader_log;
+mod live_topics;
 mod log_starts;
 pub(crate) mod manager;
 pub(crate) mod open_transactions;
@@ -37,6 +38,7 @@ use crate::replica::catalog_journal::CatalogJournal;
 use crate::replica::counters::Counters;
 use crate::replica::inbox::Inbox;
 use crate::replica::leader_log::LeaderLog;
+use crate::replica::live_topics::LiveTopics;
 use crate::replica::log_starts::LogStarts;
 use crate::replica::open_transactions::OpenTransactions;
 use crate::replica::purgatory::FetchPurgatory;
@@ -99,6 +101,7 @@ pub(crate) struct Replica {
     leader: Mutex<Option<LeaderLog<Waiter>>>,
     purgatory: FetchPurgatory,
     log_starts: LogStarts,
+    live_topics: LiveTopics,
     term: watch::Sender<Option<Arc<LeaderTerm>>>,
     /// Change notifications of the applied state, by kind.
     catalog_changed: watch::Sender<u64>,
@@ -135,6 +138,7 @@ impl Replica {
             leader: Mutex::new(None),
             purgatory: FetchPurgatory::default(),
             log_starts: LogStarts::default(),
+            live_topics: LiveTopics::default(),
             term: watch::channel(None).0,
             catalog_changed: watch::channel(0).0,
             topics_changed: watch::channel(0).0,
@@ -373,20 +377,6 @@ impl Replica {
         }
     }
 
-    /// The partitions that this replica hosts.
-    pub(crate) fn hosted_partitions(&self) -> Vec<TopicPartition> {
-        let Ok(topics) = reader::hosted_topics(&*self.tables()) else { return Vec::new() };
-        topics
-            .into_iter()
-            .flat_map(|(topic, row)| match row {
-                TopicRow::Live { partitions, .. } => {
-                    partitions.into_iter().map(|partition| TopicPartition { topic, partition }).collect::<Vec<_>>()
-                }
-                TopicRow::Deleted { .. } => Vec::new(),
-            })
-            .collect()
-    }
-
     pub(crate) fn inbox(&self) -> &Inbox {
         &self.inbox
     }
@@ -424,7 +414,9 @@ pub(crate) fn outcome_unknown() -> BrokerError {
 impl Replica {
     /// The state was opened or replaced by a snapshot; later reads must use `tables`.
     fn opened(&self, tables: Arc<dyn StateReader>) {
-        match reader::hosted_topics(&*tables) {
+        let topics = reader::hosted_topics(&*tables);
+        self.live_topics.load(topics.as_deref().ok());
+        match topics {
             Ok(topics) => {
                 let versions = topics.iter().map(|(_, row)| match row {
                     TopicRow::Live { catalog_version, .. } | TopicRow::Deleted { catalog_version } => *catalog_version,
@@ -456,6 +448,7 @@ impl Replica {
                 }
                 StateEvent::PartitionDeleted { partition } => {
                     self.log_starts.invalidate(*partition);
+                    self.live_topics.remove(partition.topic);
                     deleted.insert(*partition);
                     changed.push(*partition);
                 }
@@ -464,6 +457,7 @@ impl Replica {
                     catalog = true;
                 }
                 StateEvent::TopicUpserted { topic_id, catalog_version, partitions } => {
+                    self.live_topics.insert(*topic_id);
                     self.topics_version.fetch_max(*catalog_version, Ordering::Relaxed);
                     changed.extend(partitions.iter().map(|&partition| TopicPartition { topic: *topic_id, partition }));
                 }

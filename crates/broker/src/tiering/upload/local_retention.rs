@@ -134,7 +134,7 @@ impl Task<'_> {
 fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
     let (tables, mut starts) = (replica.tables(), Vec::new());
     let Some(now) = replica.clock().confirmed() else { return Ok(starts) };
-    for topic in plan::tiered_topics(&*tables)? {
+    for topic in plan::tiered_topics(replica)? {
         for partition in topic.topic_partitions() {
             if let Some(row) = reader::partition_row(&*tables, partition)?
                 && row.local_start < row.upload_start()

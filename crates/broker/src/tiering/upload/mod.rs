@@ -35,10 +35,12 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, check_interval: Duration) {
     let (mut changes, mut topics, mut check_at) = (term.replica.subscribe_topics(), Vec::new(), Instant::now());
     changes.mark_changed();
+    // The applied index before the last round, if that succeeded.
+    let mut settled_at: Option<u64> = None;
     loop {
         if changes.borrow_and_update().has_changed() {
-            match disk_read::cold(|| plan::tiered_topics(&*term.replica.tables())).await {
-                Ok(tiered) => topics = tiered,
+            match disk_read::cold(|| plan::tiered_topics(&term.replica)).await {
+                Ok(tiered) => (topics, settled_at) = (tiered, None),
                 Err(error) => {
                     tracing::error!(broker_group = %term.replica.id(), %error, "failed to read the tiered topics");
                     changes.mark_changed();
@@ -48,7 +50,10 @@ pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, ch
         // Local batches are deleted only once per interval, so smaller objects in between would free nothing.
         let started_at = Instant::now();
         let checks_retention = started_at >= check_at;
-        let result = round(&replicas, &term, &topics, checks_retention).await;
+        let applied = term.replica.group().applied().borrow().map(|mark| mark.index);
+        let is_idle = !checks_retention && settled_at == applied;
+        let result = if is_idle { Ok(()) } else { round(&replicas, &term, &topics, checks_retention).await };
+        settled_at = applied.filter(|_| result.is_ok());
         if checks_retention && result.is_ok() {
             check_at = started_at + check_interval;
         }

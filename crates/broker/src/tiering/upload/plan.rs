@@ -6,6 +6,8 @@ use duolog_state::rows::TopicRow;
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{Offset, TieringConfig, TimestampMs, TopicId, TopicPartition};
 
+use crate::replica::Replica;
+
 /// A run ends with the batch that reaches this size. Readers load whole runs.
 pub(super) const RUN_BYTES: u64 = 4 << 20;
 /// An object ends with the run that reaches this size.
@@ -71,8 +73,8 @@ impl Backlog {
     }
 }
 
-pub(super) fn tiered_topics(tables: &dyn TableReader) -> Result<Vec<TieredTopic>, StateError> {
-    let tiered = reader::hosted_topics(tables)?.into_iter().filter_map(|(id, row)| {
+pub(super) fn tiered_topics(replica: &Replica) -> Result<Vec<TieredTopic>, StateError> {
+    let tiered = replica.live_topics()?.into_iter().filter_map(|(id, row)| {
         let TopicRow::Live { partitions, config, .. } = row else { return None };
         let tiering = config.tiering()?;
         let sharing = match (config.retention_ms(), config.retention_bytes()) {

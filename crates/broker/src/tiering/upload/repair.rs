@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use duolog_state::command::TierCommand;
-use duolog_state::{StateError, TableReader, reader};
+use duolog_state::{StateError, reader};
 use duolog_types::bucket::ObjectId;
 use duolog_types::{FeatureLevel, Offset, TopicPartition};
 
-use crate::replica::disk_read;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::term::LeaderTerm;
+use crate::replica::{Replica, disk_read};
 use crate::tiering::upload::{commit, object, plan};
 
 /// The local offsets of each run in an object.
@@ -21,8 +21,7 @@ pub(super) async fn run(replicas: &ReplicaManager, term: &LeaderTerm, lost: &BTr
     if lost.is_empty() {
         return Ok(());
     }
-    let repairs =
-        disk_read::cold(|| local_runs(&*term.replica.tables(), lost)).await.map_err(|error| error.to_string())?;
+    let repairs = disk_read::cold(|| local_runs(&term.replica, lost)).await.map_err(|error| error.to_string())?;
     let mut unreadable = None;
     for (lost, runs) in repairs {
         let turn = replicas.upload_turn.lock().await;
@@ -46,14 +45,12 @@ pub(super) async fn run(replicas: &ReplicaManager, term: &LeaderTerm, lost: &BTr
     unreadable.map_or(Ok(()), Err)
 }
 
-fn local_runs(
-    tables: &dyn TableReader,
-    lost: &BTreeSet<ObjectId>,
-) -> Result<BTreeMap<ObjectId, LocalRuns>, StateError> {
+fn local_runs(replica: &Replica, lost: &BTreeSet<ObjectId>) -> Result<BTreeMap<ObjectId, LocalRuns>, StateError> {
+    let tables = replica.tables();
     let mut found = BTreeMap::<_, LocalRuns>::new();
-    for partition in plan::tiered_topics(tables)?.iter().flat_map(plan::TieredTopic::topic_partitions) {
-        let start = reader::local_start(tables, partition)?;
-        reader::first_run(tables, partition, start, |run| {
+    for partition in plan::tiered_topics(replica)?.iter().flat_map(plan::TieredTopic::topic_partitions) {
+        let start = reader::local_start(&*tables, partition)?;
+        reader::first_run(&*tables, partition, start, |run| {
             if lost.contains(&run.object.id) {
                 found.entry(run.object.id).or_default().push((partition, run.base_offset.max(start)..run.end_offset));
             }
