@@ -169,7 +169,8 @@ pub(super) fn delete_local_batches(
     };
     let gapless_bytes = position(first_kept)? - position(gaps_end)?;
     let passed_bytes = gapless_bytes + compaction::release_range(context, tp, first_before, gaps_end)?;
-    context.tables.delete_range(TableId::ConsumeQueue, keys::batch(tp, Offset(0)), keys::batch(tp, first_kept));
+    // The cost of overlapping range deletions in a memtable grows with the square of their number.
+    context.tables.delete_range(TableId::ConsumeQueue, keys::batch(tp, first_before), keys::batch(tp, first_kept));
     if local_start == tail.end {
         context.tables.note_emptied_partition();
     }

@@ -217,6 +217,18 @@ pub fn scan_batches(
     batches_in(tables, tp, first..Offset(i64::MAX), limit)
 }
 
+/// The first batch from a partition's local start. A reverse seek from there would step over the deleted rows, so it is the fallback.
+pub(super) fn batch_at_start(
+    tables: &dyn TableReader,
+    tp: TopicPartition,
+    start: Offset,
+) -> Result<Option<Batch>, StateError> {
+    match get(tables, TableId::ConsumeQueue, &keys::batch(tp, start))? {
+        Some(row) => Ok(Some(Batch { base_offset: start, row })),
+        None => Ok(scan_batches(tables, tp, start, 1)?.pop()),
+    }
+}
+
 /// Batches whose base offset is in `offsets`, in order, at most `limit`.
 ///
 /// # Errors
@@ -266,6 +278,9 @@ fn oversize_end_by_scan(
     bytes_min: u64,
 ) -> Result<Offset, StateError> {
     let mut excess_bytes = partition_size_bytes(tables, tp)?.unwrap_or(0).saturating_sub(bytes_min);
+    if batch_at_start(tables, tp, log_start)?.is_none_or(|first| u64::from(first.row.size_bytes) > excess_bytes) {
+        return Ok(log_start);
+    }
     let mut end = log_start;
     loop {
         let page = scan_batches(tables, tp, end, PAGE_ROWS)?;
@@ -293,6 +308,9 @@ fn oversize_end_by_position(
         return super::run_partition_point(tables, tp, row.log_start, |run| {
             run.end_position_bytes() <= excess_end_bytes
         });
+    }
+    if batch_at_start(tables, tp, row.local_start)?.is_none_or(|first| end_bytes(&first.row) > excess_end_bytes) {
+        return Ok(row.local_start);
     }
     partition_point(tables, tp, row.local_start..tail.end, |row| end_bytes(row) <= excess_end_bytes)
 }

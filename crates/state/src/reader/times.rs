@@ -6,7 +6,7 @@
 
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 
-use super::partitions::batch_before;
+use super::partitions::{batch_at_start, batch_before};
 use super::{Batch, PAGE_ROWS, scan_batches};
 use crate::rows::TimeRow;
 use crate::tables::{TableId, TableReader};
@@ -119,7 +119,7 @@ fn older_local_end(
     time: TimestampMs,
 ) -> Result<Offset, StateError> {
     let is_young = |batch: &Batch| batch.row.max_timestamp >= time;
-    if scan_batches(tables, tp, start, 1)?.first().is_none_or(is_young) {
+    if batch_at_start(tables, tp, start)?.as_ref().is_none_or(is_young) {
         return Ok(start);
     }
     let log_end = super::log_end(tables, tp)?.unwrap_or(start);
@@ -162,14 +162,15 @@ fn first_batch(
     from: Offset,
     mut predicate: impl FnMut(&Batch) -> bool,
 ) -> Result<Option<Batch>, StateError> {
-    let mut next = from;
+    // Many scans stop at one of the first batches.
+    let (mut next, mut page_rows) = (from, 8);
     loop {
-        let page = scan_batches(tables, tp, next, PAGE_ROWS)?;
+        let page = scan_batches(tables, tp, next, page_rows)?;
         if let Some(found) = page.iter().find(|batch| predicate(batch)) {
             return Ok(Some(*found));
         }
         match page.last() {
-            Some(last) if page.len() == PAGE_ROWS => next = last.end_offset(),
+            Some(last) if page.len() == page_rows => (next, page_rows) = (last.end_offset(), PAGE_ROWS),
             _ => return Ok(None),
         }
     }

@@ -12,6 +12,8 @@ use duolog_types::{FeatureLevel, LogIndex, Offset};
 struct Counting {
     tables: MemoryTables,
     emptying_writes: usize,
+    /// The range deletions in the consume queue.
+    ranges: Vec<(TableId, Vec<u8>, Vec<u8>)>,
 }
 
 impl TableReader for Counting {
@@ -31,6 +33,7 @@ impl TableReader for Counting {
 impl TableWriter for Counting {
     fn write(&mut self, changes: &WriteSet) -> Result<(), StateError> {
         self.emptying_writes += usize::from(changes.empties_partition());
+        self.ranges.extend(changes.ranges().iter().filter(|range| range.0 == TableId::ConsumeQueue).cloned());
         self.tables.write(changes)
     }
 }
@@ -39,7 +42,8 @@ impl TableWriter for Counting {
 fn only_the_deletion_of_all_batches_empties_a_partition() {
     let mut sample = SampleLog::new(11);
     let log: Vec<AppliedEntry> = sample.by_ref().take(500).collect();
-    let mut machine = Machine::open(Counting { tables: MemoryTables::new(), emptying_writes: 0 }).unwrap();
+    let mut machine =
+        Machine::open(Counting { tables: MemoryTables::new(), emptying_writes: 0, ranges: Vec::new() }).unwrap();
     for run in log.chunks(7) {
         machine.apply(run).unwrap();
     }
@@ -66,5 +70,9 @@ fn only_the_deletion_of_all_batches_empties_a_partition() {
             }])
             .unwrap();
         assert_eq!(machine.tables().emptying_writes - before, expected, "{command:?}");
+        if index.0 == log.last().unwrap().index.0 + 2 {
+            let [.., first, second] = &machine.tables().ranges[..] else { panic!("each advance deletes a range") };
+            assert_eq!(first.2, second.1, "a range deletion starts at the end of the previous one");
+        }
     }
 }
