@@ -9,15 +9,17 @@ use duolog_cluster::ProposeError;
 use duolog_state::command::{Command, PartitionCommand, TierCommand};
 use duolog_state::{Response, StateError, TableReader, reader};
 use duolog_types::{Offset, TopicPartition};
-use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use futures_util::future::try_join_all;
 
+use crate::replica::disk_read;
 use crate::replica::term::LeaderTerm;
 
 /// Maximum deferred messages, and compacted batches, per step.
 pub(crate) const LATE_MAX: usize = 5_000;
 /// After this time, the remaining work is left to the next check.
 const ADVANCE_TIMEOUT: Duration = Duration::from_secs(60);
-const ADVANCED_AT_ONCE: usize = 256;
+/// Maximum partitions of [`advance_all`].
+pub(crate) const ADVANCED_AT_ONCE: usize = 256;
 
 /// The start that is advanced.
 #[derive(Debug, Clone, Copy)]
@@ -52,6 +54,27 @@ pub(crate) async fn advance(
     }
 }
 
+/// As [`advance`] for the log starts of several partitions, with one entry per step.
+async fn advance_together(term: &LeaderTerm, mut starts: Vec<(TopicPartition, Offset)>) -> Result<(), ProposeError> {
+    while !starts.is_empty() {
+        let (mut commands, mut unfinished) = (Vec::new(), Vec::new());
+        let plan = || -> Result<(), StateError> {
+            for &(partition, offset) in &starts {
+                let step = step_end(&*term.replica.tables(), partition, LATE_MAX / starts.len())?;
+                let to = step.map_or(offset, |step| step.min(offset));
+                commands.push(PartitionCommand::AdvanceLogStart { partition, offset: to });
+                unfinished.extend((to < offset).then_some((partition, offset)));
+            }
+            Ok(())
+        };
+        disk_read::cold(plan).await.map_err(|error| ProposeError::Unknown(error.to_string()))?;
+        let Response::Each(_) = term.propose(&Command::PartitionsBatch(commands)).await? else { break };
+        // A deleted partition has no further step.
+        starts = unfinished;
+    }
+    Ok(())
+}
+
 /// The offset at which the next step must end, if there is one.
 fn step_end(
     tables: &dyn TableReader,
@@ -68,11 +91,18 @@ fn step_end(
 
 /// Bounded by a timeout, because a proposal waits for ever without a quorum. Returns whether it has finished.
 pub(crate) async fn advance_all(term: &LeaderTerm, start: Start, starts: Vec<(TopicPartition, Offset)>) -> bool {
-    // Advances that are applied together cost little more than one.
-    let late_max = LATE_MAX / starts.len().clamp(1, ADVANCED_AT_ONCE);
-    let advanced = stream::iter(starts).map(Ok).try_for_each_concurrent(ADVANCED_AT_ONCE, |(partition, offset)| {
-        advance(term, partition, start, offset, late_max).map_ok(drop)
-    });
+    assert!(starts.len() <= ADVANCED_AT_ONCE, "{} partitions", starts.len());
+    let advanced = async move {
+        if matches!(start, Start::Log) {
+            return advance_together(term, starts).await;
+        }
+        // Advances that are applied together cost little more than one.
+        let mut advances = Vec::new();
+        for &(partition, offset) in &starts {
+            advances.push(advance(term, partition, start, offset, LATE_MAX / starts.len()));
+        }
+        try_join_all(advances).await.map(drop)
+    };
     match tokio::time::timeout(ADVANCE_TIMEOUT, advanced).await {
         Ok(Ok(())) => return true,
         Ok(Err(error)) => {

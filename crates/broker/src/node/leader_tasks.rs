@@ -40,7 +40,7 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
     term.spawn("deferred-cleanup", |term| deferred::clean_up(replicas.clone(), term));
 
     let interval = settings.retention_check_interval;
-    term.every("retention", interval, replicas, retention::check);
+    term.spawn("retention", |term| retention::run(replicas.clone(), term, interval));
     term.every("light-retention", interval, pop, delivery::trim_light_queues);
     term.spawn("uploader", |term| upload::run(replicas.clone(), term, interval));
     term.spawn("local-retention", |term| local_retention::run(replicas.clone(), term, interval));

@@ -3,30 +3,50 @@
 //! They are replicated, which deletes rows. The log cleaner of each replica then frees the disk.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use duolog_cluster::blocking;
+use duolog_scheduler::Work;
 use duolog_state::rows::TopicRow;
 use duolog_state::{StateError, reader};
-use duolog_types::{Offset, TimestampMs, TopicPartition};
+use duolog_types::{Offset, TimestampMs, TopicConfig, TopicPartition};
 
-use crate::log_start::{self, Start};
-use crate::replica::Replica;
+use crate::log_start::{self, ADVANCED_AT_ONCE, Start};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::term::LeaderTerm;
+use crate::replica::term::retention_timer::RetentionTimer;
+use crate::replica::{Replica, disk_read};
 
-/// Applies retention to one broker group.
-pub(crate) async fn check(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>) {
-    let (replica, expiry_time) = (term.replica.clone(), replicas.expiry_time());
-    match blocking(move || Ok(overdue(&replica, expiry_time)?)).await {
-        Ok(starts) => _ = log_start::advance_all(&term, Start::Log, starts).await,
-        Err(error) => tracing::error!(broker_group = %term.replica.id(), %error, "failed to check retention"),
+/// Applies retention to one broker group until the term ends.
+pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, interval: Duration) {
+    let mut timer = RetentionTimer::new(&term.replica, "retention", interval);
+    loop {
+        timer.tick().await;
+        if let Err(error) = check(&replicas, &term).await {
+            tracing::error!(broker_group = %term.replica.id(), %error, "failed to check retention");
+        }
     }
+}
+
+async fn check(replicas: &ReplicaManager, term: &LeaderTerm) -> Result<(), StateError> {
+    let replica = &term.replica;
+    let all = disk_read::cold(|| replica.partitions_with(has_retention)).await?;
+    for partitions in all.chunks(ADVANCED_AT_ONCE) {
+        // A step may wait for its turn, so it reads the time and the configs itself.
+        let read = disk_read::cold(|| overdue(replica, partitions, replicas.expiry_time()));
+        let starts = replica.group().scheduler().step(Work::Expiry, read).await?;
+        log_start::advance_all(term, Start::Log, starts).await;
+    }
+    Ok(())
+}
+
+fn has_retention(config: &TopicConfig) -> bool {
+    config.retention_ms().is_some() || config.retention_bytes().is_some()
 }
 
 /// The number of offsets that retention would delete from each partition at `now`.
 pub(crate) fn overdue_records(replica: &Replica, now: TimestampMs) -> Result<Vec<(TopicPartition, u64)>, StateError> {
     let mut counts = Vec::new();
-    for (partition, offset) in overdue(replica, Some(now))? {
+    for (partition, offset) in overdue(replica, &replica.partitions_with(has_retention)?, Some(now))? {
         let count = offset.0 - reader::log_start(&*replica.tables(), partition)?.0;
         if count > 0 {
             counts.push((partition, count.unsigned_abs()));
@@ -36,12 +56,16 @@ pub(crate) fn overdue_records(replica: &Replica, now: TimestampMs) -> Result<Vec
 }
 
 /// The new log starts that retention requires.
-fn overdue(replica: &Replica, expiry_time: Option<TimestampMs>) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
+fn overdue(
+    replica: &Replica,
+    partitions: &[TopicPartition],
+    expiry_time: Option<TimestampMs>,
+) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
     let tables = replica.tables();
     let mut starts = Vec::new();
-    for (topic, row) in reader::hosted_topics(&*tables)? {
-        let TopicRow::Live { partitions, config, .. } = row else { continue };
-        for partition in partitions.into_iter().map(|partition| TopicPartition { topic, partition }) {
+    for of_topic in partitions.chunk_by(|a, b| a.topic == b.topic) {
+        let Some(TopicRow::Live { config, .. }) = reader::hosted_topic(&*tables, of_topic[0].topic)? else { continue };
+        for &partition in of_topic {
             let Some(row) = reader::partition_row(&*tables, partition)? else { continue };
             let by_time = match config.retention_ms().zip(expiry_time) {
                 Some((ms, now)) => reader::expired_end(&*tables, partition, TimestampMs(now.0.saturating_sub(ms)))?,

@@ -45,6 +45,7 @@ use crate::replica::purgatory::FetchPurgatory;
 use crate::replica::read_failures::ReadFailures;
 use crate::replica::sequencer::SequencerEvent;
 use crate::replica::store::StateReader;
+use crate::replica::term::retention_timer::DueChecks;
 use crate::replica::term::{LeaderTerm, StartTasks};
 
 /// Longest time that a request waits for a leader that is about to serve.
@@ -102,6 +103,7 @@ pub(crate) struct Replica {
     purgatory: FetchPurgatory,
     log_starts: LogStarts,
     live_topics: LiveTopics,
+    due_checks: DueChecks,
     term: watch::Sender<Option<Arc<LeaderTerm>>>,
     /// Change notifications of the applied state, by kind.
     catalog_changed: watch::Sender<u64>,
@@ -139,6 +141,7 @@ impl Replica {
             purgatory: FetchPurgatory::default(),
             log_starts: LogStarts::default(),
             live_topics: LiveTopics::default(),
+            due_checks: DueChecks::default(),
             term: watch::channel(None).0,
             catalog_changed: watch::channel(0).0,
             topics_changed: watch::channel(0).0,
@@ -418,6 +421,9 @@ impl Replica {
         self.live_topics.load(topics.as_deref().ok());
         match topics {
             Ok(topics) => {
+                if !topics.is_empty() {
+                    self.due_checks.note_old_topics();
+                }
                 let versions = topics.iter().map(|(_, row)| match row {
                     TopicRow::Live { catalog_version, .. } | TopicRow::Deleted { catalog_version } => *catalog_version,
                 });

@@ -12,6 +12,7 @@ pub(crate) mod groups;
 pub(crate) mod locks;
 pub(crate) mod published;
 pub(crate) mod queues;
+pub(crate) mod retention_timer;
 pub(crate) mod tiering;
 pub(crate) mod timers;
 pub(crate) mod transactions;

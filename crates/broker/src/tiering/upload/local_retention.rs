@@ -18,6 +18,7 @@ use crate::bucket::OTHER_WRITER;
 use crate::log_start::{self, Start};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::term::LeaderTerm;
+use crate::replica::term::retention_timer::RetentionTimer;
 use crate::replica::{Replica, disk_read};
 use crate::tiering::upload::{plan, repair};
 
@@ -30,7 +31,7 @@ const VERIFIED_MAX: usize = 16_384;
 
 /// It is a task of its own, so that a slow bucket does not delay retention.
 pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, interval: Duration) {
-    let (state, mut tick) = (&term.local_retention, term.ticks(interval));
+    let (state, mut tick) = (&term.local_retention, RetentionTimer::new(&term.replica, "local-retention", interval));
     let mut task = Task { replicas: &replicas, term: &term, verified: BTreeSet::new() };
     loop {
         tokio::select! {
