@@ -9,18 +9,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::blocking;
+use duolog_scheduler::Work;
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::rows::ProducerRow;
 use duolog_state::{StateError, reader};
-use duolog_types::{Offset, ProducerId, TimestampMs, TopicPartition};
+use duolog_types::{Offset, ProducerId, TimestampMs, TopicPartition, millis};
 
-use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::term::LeaderTerm;
+use crate::replica::{Replica, disk_read};
 
 /// Maximum producers per command.
 const PRODUCERS_PER_COMMAND: usize = 1_000;
+const PARTITIONS_PER_STEP: usize = 64;
+/// A partition with more producers is read again only when its oldest one can have expired.
+const FEW_PRODUCERS_MAX: usize = 16;
+
+/// The time of the next scan of each partition with many producers.
+type NextScans = BTreeMap<TopicPartition, TimestampMs>;
 
 /// Idle producers by partition, with base offset and last sequence of their last batch (deferred batches have no
 /// offset).
@@ -29,13 +35,11 @@ type Idle = BTreeMap<TopicPartition, Vec<(ProducerId, (Offset, i32))>>;
 /// Runs until the term ends.
 pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, interval: Duration, age_max: Duration) {
     let mut tick = term.ticks(interval);
-    let mut before = Idle::new();
+    let (mut before, mut next_scans) = (Idle::new(), NextScans::new());
     loop {
         tick.tick().await;
         let Some(now) = replicas.expiry_time() else { continue };
-        let group = term.replica.clone();
-        let scan = move || Ok(idle(&group, now, age_max)?);
-        match blocking(scan).await {
+        match idle(&term.replica, now, age_max, &mut next_scans).await {
             Ok(idle) => {
                 propose(&term, commands(&idle, &before)).await;
                 before = idle;
@@ -47,15 +51,32 @@ pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, in
     }
 }
 
-fn idle(replica: &Replica, now: TimestampMs, age_max: Duration) -> Result<Idle, StateError> {
-    let tables = replica.tables();
+async fn idle(
+    replica: &Replica,
+    now: TimestampMs,
+    age_max: Duration,
+    next_scans: &mut NextScans,
+) -> Result<Idle, StateError> {
+    next_scans.retain(|_, time| *time > now);
+    let mut due = disk_read::cold(|| replica.hosted_partitions()).await;
+    due.retain(|partition| !next_scans.contains_key(partition));
     let mut idle = Idle::new();
-    for partition in replica.hosted_partitions() {
-        let producers = reader::producers(&*tables, partition)?;
-        let old: Vec<_> = producers.iter().filter_map(|(id, row)| expired(*id, row, now, age_max)).collect();
-        if !old.is_empty() {
-            idle.insert(partition, old);
-        }
+    for partitions in due.chunks(PARTITIONS_PER_STEP) {
+        let scan = || -> Result<(), StateError> {
+            for &partition in partitions {
+                let producers = reader::producers(&*replica.tables(), partition)?;
+                let old: Vec<_> = producers.iter().filter_map(|(id, row)| expired(*id, row, now, age_max)).collect();
+                if !old.is_empty() {
+                    idle.insert(partition, old);
+                } else if producers.len() > FEW_PRODUCERS_MAX {
+                    let writes = producers.iter().filter_map(|(_, row)| row.last_write());
+                    let oldest = writes.fold(now, |oldest, (_, time)| oldest.min(time));
+                    next_scans.insert(partition, TimestampMs(oldest.0.saturating_add(millis(age_max))));
+                }
+            }
+            Ok(())
+        };
+        replica.group().scheduler().step(Work::Expiry, disk_read::cold(scan)).await?;
     }
     Ok(idle)
 }
