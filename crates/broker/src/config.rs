@@ -35,6 +35,8 @@ pub struct Settings {
     pub compaction_check_interval: Duration,
     /// Bytes per second that compaction reads at most; at least 1.
     pub compaction_bytes_per_second: u64,
+    /// Bytes of all key maps of compaction.
+    pub key_maps_bytes: usize,
     /// How long committed offsets of empty groups are kept (`offsets.retention.minutes`).
     pub offsets_retention: Duration,
     /// Interval of the offset expiry check (`offsets.retention.check.interval.ms`).

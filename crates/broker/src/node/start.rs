@@ -188,12 +188,7 @@ impl Broker {
         tasks.spawn("liveness", None, liveness::watch(metadata.clone()));
         tasks.spawn("run-loader", None, cache::loader::run(tiered_cache, replicas.clone()));
         tasks.spawn("trace-writer", None, trace::run(pop.clone(), trace_events));
-        let interval = settings.compaction_check_interval;
-        tasks.spawn(
-            "compaction",
-            None,
-            compaction::run(replicas.clone(), interval, settings.compaction_bytes_per_second),
-        );
+        compaction::start(replicas, settings);
         if let Some(user) = settings.bootstrap_user.clone() {
             tasks.spawn("bootstrap-user", None, create_bootstrap_user(controller.clone(), user));
         }

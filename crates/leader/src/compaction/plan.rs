@@ -50,6 +50,31 @@ impl Plan {
             .or((expired > 0).then_some(progress.clean_end));
         Ok(end.map(|end| Self { partition, progress, end }))
     }
+
+    /// A time before which [`Self::of`] returns `None`, unless the partition or its configs change.
+    ///
+    /// # Errors
+    /// The tables cannot be read.
+    pub fn earliest(tables: &dyn TableReader, partition: TopicPartition) -> Result<TimestampMs, StateError> {
+        let never = TimestampMs(i64::MAX);
+        let Some(state) = reader::partition_state(tables, partition)? else { return Ok(never) };
+        let Some(config) = state.config.compaction() else { return Ok(never) };
+        let after = |time: TimestampMs, ms: i64| TimestampMs(time.0.saturating_add(ms));
+        let progress = reader::compaction(tables, partition)?;
+        let expiry = progress.horizons.first().map_or(never, |first| after(first.time, config.delete_retention_ms));
+        let first = reader::scan_batches(tables, partition, progress.clean_end.max(state.log_start), 1)?.pop();
+        let (Some(first), Some(tail)) = (first, reader::tail(tables, partition)?) else { return Ok(expiry) };
+        let unclean_bytes = tail.position_bytes.saturating_sub(first.row.position_bytes);
+        let size_bytes = reader::partition_size_bytes(tables, partition)?.unwrap_or(0).max(unclean_bytes);
+        let dirty_from = if unclean_bytes as f64 <= config.dirty_ratio_min * size_bytes as f64 {
+            after(first.row.arrival, config.lag_ms_max)
+        } else if unclean_bytes < config.segment_bytes {
+            after(first.row.arrival, config.segment_ms.min(config.lag_ms_max))
+        } else {
+            TimestampMs(i64::MIN)
+        };
+        Ok(expiry.min(dirty_from))
+    }
 }
 
 /// The end of the records from `clean_end` to `limit` that are due for compaction; `None` if none are.

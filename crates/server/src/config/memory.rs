@@ -43,6 +43,8 @@ pub struct MemoryPlan {
     pub block_cache_bytes: usize,
     pub log_tail_bytes: usize,
     pub bucket_cache_bytes: usize,
+    /// They exist only during a pass of compaction, and take from the unassigned fifth.
+    pub key_maps_bytes: usize,
     pub clients: Limits,
 }
 
@@ -75,6 +77,7 @@ impl NodeConfig {
             log_tail_bytes: self.memory.log_tail_bytes.unwrap_or(percent(12).min(1_024 * MIB)),
             block_cache_bytes: self.memory.block_cache_bytes.unwrap_or(percent(4)),
             bucket_cache_bytes: self.bucket.cache_bytes.unwrap_or(percent(12)),
+            key_maps_bytes: percent(8).max(32 * MIB),
             clients: Limits {
                 // A broker group queues at most this much.
                 request_bytes: percent(8).min(64 * MIB),
