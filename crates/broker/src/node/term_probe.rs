@@ -31,6 +31,12 @@ impl Broker {
         Some(TermProbe(Arc::downgrade(&self.0.replicas.local(group)?.term()?)))
     }
 
+    /// The rows that were read from the state of a broker group since it was opened.
+    #[must_use]
+    pub fn state_rows_read(&self, group: BrokerGroupId) -> Option<u64> {
+        Some(self.0.replicas.local(group)?.tables().rows_read())
+    }
+
     /// The names of the tasks that this node runs for a broker group.
     #[must_use]
     pub fn running_tasks(&self, group: BrokerGroupId) -> Vec<&'static str> {

@@ -1,5 +1,6 @@
 //! Integration tests of the broker API, without a front end.
 
+mod background;
 mod bucket;
 mod cold_reads;
 mod common;
