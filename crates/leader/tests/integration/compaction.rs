@@ -139,6 +139,7 @@ impl Log {
         self.now += wait_ms;
         let now = TimestampMs(self.now);
         let Some(plan) = Plan::of(self.machine.tables(), TP, self.stable_end(), now).unwrap() else { return 0 };
+        assert!(Plan::earliest(self.machine.tables(), TP).unwrap() <= now);
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let (mut compaction, mut passes) = (Compaction::new(plan, Term(1), self.key_map_bytes, hasher), 0);
         for _ in 0..steps_max {
