@@ -37,6 +37,8 @@ pub struct Settings {
     pub compaction_bytes_per_second: u64,
     /// Bytes of all key maps of compaction.
     pub key_maps_bytes: usize,
+    /// The pairs of producer and partition that a broker group caches.
+    pub cached_producers_max: usize,
     /// How long committed offsets of empty groups are kept (`offsets.retention.minutes`).
     pub offsets_retention: Duration,
     /// Interval of the offset expiry check (`offsets.retention.check.interval.ms`).

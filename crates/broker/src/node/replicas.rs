@@ -25,13 +25,18 @@ pub(super) fn prepare(
     node_id: NodeId,
     store: impl StateStore,
     lite: Arc<LiteSubscriptions>,
+    cached_producers_max: usize,
 ) -> (PrepareReplica, mpsc::UnboundedReceiver<OpenReplica>) {
     let (store, (sender, opened)) = (Arc::new(store), mpsc::unbounded_channel());
     let prepare: PrepareReplica = Box::new(move |id| {
         let (replica, sequencer_events) = Replica::new(id, node_id, lite.clone());
         let sender = sender.clone();
         ReplicaParts {
-            factory: Arc::new(Factory { store: store.clone(), replica: Arc::downgrade(&replica) }),
+            factory: Arc::new(Factory {
+                store: store.clone(),
+                cached_producers_max,
+                replica: Arc::downgrade(&replica),
+            }),
             append_hook: Arc::new(AppendHook(replica.clone())),
             on_open: Box::new(move |group| {
                 replica.attach(group);
@@ -48,12 +53,15 @@ impl OpenReplica {
     pub(super) fn start(self, broker: &Broker) {
         let Self { replica, sequencer_events } = self;
         broker.0.replicas.add(&replica);
+        let producers_max = broker.0.settings.cached_producers_max;
         let (broker, runtime) = (broker.clone(), tokio::runtime::Handle::current());
         let start_tasks: StartTasks = Box::new(move |term, receivers| {
             let _runtime = runtime.enter();
             leader_tasks::start(&broker.0, term, receivers);
         });
-        replica.group().spawn("sequencer", sequencer::run(replica.clone(), sequencer_events, start_tasks));
+        replica
+            .group()
+            .spawn("sequencer", sequencer::run(replica.clone(), sequencer_events, start_tasks, producers_max));
         let (tasks, id) = (replica.group().tasks(), Some(replica.id()));
         tasks.spawn("state-corruption", id, scrubber::watch(replica.clone()));
         tasks.spawn("state-scrubber", id, scrubber::verify(replica.clone()));

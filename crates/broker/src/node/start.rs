@@ -53,7 +53,7 @@ impl Parts {
     fn new(settings: &Settings, options: &ClusterOptions, store: impl StateStore) -> (Self, PrepareReplica) {
         let lite = Arc::new(LiteSubscriptions::default());
         let tiered_cache = Arc::new(TieredCache::new(settings.bucket_cache_bytes));
-        let (prepare, opened) = prepare(options.node_id, store, lite.clone());
+        let (prepare, opened) = prepare(options.node_id, store, lite.clone(), settings.cached_producers_max);
         (Self { data_dir: options.data_dir.clone(), lite, tiered_cache, opened }, prepare)
     }
 }

@@ -98,6 +98,7 @@ pub(crate) async fn run(
     replica: Arc<Replica>,
     mut events: mpsc::UnboundedReceiver<SequencerEvent>,
     start_tasks: StartTasks,
+    cached_producers_max: usize,
 ) {
     let group = replica.group();
     let (mut leadership, mut watermarks, mut applied) = (group.leadership(), group.watermarks(), group.applied());
@@ -105,7 +106,7 @@ pub(crate) async fn run(
     let mut task = Task {
         replica: replica.clone(),
         start_tasks,
-        sequencer: Sequencer::new(),
+        sequencer: Sequencer::with_cached_producers_max(cached_producers_max),
         leading: None,
         waiting: HashMap::new(),
         in_flight: [0; 4],

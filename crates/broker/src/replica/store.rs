@@ -77,6 +77,7 @@ pub trait StateReader: TableReader {
 /// Opens the states of one replica.
 pub(crate) struct Factory<S> {
     pub(crate) store: Arc<S>,
+    pub(crate) cached_producers_max: usize,
     /// Weak, because the replica owns its state.
     pub(crate) replica: Weak<Replica>,
 }
@@ -101,7 +102,8 @@ impl<S: StateStore> Factory<S> {
         if let Some(replica) = replica.as_ref().and_then(Weak::upgrade) {
             replica.opened(tables.reader());
         }
-        let machine = Machine::open(tables)?;
+        let mut machine = Machine::open(tables)?;
+        machine.set_cached_producers_max(self.cached_producers_max);
         let membership = machine.membership()?;
         Ok(Box::new(StoredState { machine, membership, replica, released: vec![LogIndex(0)..=LogIndex(u64::MAX)] }))
     }

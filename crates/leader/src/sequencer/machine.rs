@@ -26,7 +26,7 @@ use super::{DeferredEnd, EndItem, Item, MarkerItem, ProduceItem, WaiterId};
 
 /// Maximum queued bytes: two entries, so that the next one can always be filled.
 const QUEUE_BYTES_MAX: usize = 2 * limits::ENTRY_BYTES_TARGET;
-/// Maximum cached producer windows. Windows with nothing in flight are evicted and reloaded on demand.
+/// The default limit of cached producer windows. Windows with nothing in flight are evicted and reloaded on demand.
 const PRODUCER_WINDOWS_MAX: usize = 32_768;
 /// Maximum producers of `async` topics tracked per term. At the limit, no further producer may have a sequence gap.
 const SEEN_PRODUCERS_MAX: usize = 262_144;
@@ -37,6 +37,8 @@ type ProducerKey = (TopicPartition, ProducerId);
 #[derive(Debug, Default)]
 pub struct Sequencer {
     phase: Phase,
+    /// `None` for the default.
+    windows_max: Option<usize>,
     queue: VecDeque<Item>,
     queued_bytes: usize,
     in_flight: InFlight,
@@ -74,6 +76,12 @@ impl Sequencer {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// As [`Self::new`], with a limit for the cached pairs of producer and partition.
+    #[must_use]
+    pub fn with_cached_producers_max(count: usize) -> Self {
+        Self { windows_max: Some(count), ..Self::default() }
     }
 
     /// Starts as leader of `term` and opens run `run` (0 unless the state has an open run of this term).
@@ -657,7 +665,7 @@ impl Sequencer {
 
     /// Evicts windows that can be reloaded from the state.
     fn trim_windows(&mut self) {
-        if self.windows.len() > PRODUCER_WINDOWS_MAX {
+        if self.windows.len() > self.windows_max.unwrap_or(PRODUCER_WINDOWS_MAX) {
             let in_flight = &self.in_flight;
             self.windows.retain(|_, window| window.is_in_flight(|entry| in_flight.contains(entry)));
         }

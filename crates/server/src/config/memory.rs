@@ -45,6 +45,8 @@ pub struct MemoryPlan {
     pub bucket_cache_bytes: usize,
     /// They exist only during a pass of compaction, and take from the unassigned fifth.
     pub key_maps_bytes: usize,
+    /// The pairs of producer and partition that a broker group caches.
+    pub cached_producers_max: usize,
     pub clients: Limits,
 }
 
@@ -78,6 +80,8 @@ impl NodeConfig {
             block_cache_bytes: self.memory.block_cache_bytes.unwrap_or(percent(4)),
             bucket_cache_bytes: self.bucket.cache_bytes.unwrap_or(percent(12)),
             key_maps_bytes: percent(8).max(32 * MIB),
+            // A pair takes about 400 bytes on the leader.
+            cached_producers_max: (percent(1) / 2 / 400).clamp(32_768, 262_144),
             clients: Limits {
                 // A broker group queues at most this much.
                 request_bytes: percent(8).min(64 * MIB),

@@ -279,6 +279,7 @@ fn settings(config: &NodeConfig) -> Settings {
         retention_check_interval: Duration::from_millis(config.broker.retention_check_interval_ms),
         compaction_check_interval: Duration::from_millis(config.broker.compaction_check_interval_ms),
         compaction_bytes_per_second: config.broker.compaction_bytes_per_second,
+        cached_producers_max: memory.cached_producers_max,
         key_maps_bytes: memory.key_maps_bytes,
         offsets_retention: Duration::from_millis(config.broker.offsets_retention_ms),
         offsets_retention_check_interval: Duration::from_millis(config.broker.offsets_retention_check_interval_ms),

@@ -13,7 +13,7 @@ use crate::rows::{ProducerRow, Tail};
 use crate::tables::{Overlay, TableId, TableReader};
 use crate::{StateError, codec, keys, reader};
 
-/// Maximum cached producers; about 200 bytes each.
+/// The default limit of cached producers; about 200 bytes each.
 const PRODUCERS_MAX: usize = 32_768;
 /// Maximum cached partitions; about 100 bytes each.
 const PARTITIONS_MAX: usize = 65_536;
@@ -23,6 +23,8 @@ pub(super) struct Caches {
     partitions: BTreeMap<TopicPartition, PartitionEnd>,
     producers: BTreeMap<(TopicPartition, ProducerId), ProducerRow>,
     dirty_producers: BTreeSet<(TopicPartition, ProducerId)>,
+    /// `None` for the default.
+    pub(super) producers_max: Option<usize>,
     /// The last evicted producer.
     eviction_cursor: Option<(TopicPartition, ProducerId)>,
     pub(super) recent: RecentBatches,
@@ -123,7 +125,7 @@ impl Caches {
     pub(super) fn trim(&mut self) {
         // The cursor descends. Producers tend to visit partitions in ascending order, and an ascending cursor could stay just
         // ahead of them.
-        while self.producers.len() > PRODUCERS_MAX {
+        while self.producers.len() > self.producers_max.unwrap_or(PRODUCERS_MAX) {
             let below = self.eviction_cursor.and_then(|cursor| self.producers.range(..cursor).next_back());
             let key = *below.or_else(|| self.producers.last_key_value()).expect("the cache is not empty").0;
             self.producers.remove(&key);
@@ -154,5 +156,8 @@ mod tests {
         }
         assert_eq!(caches.producers.len(), PRODUCERS_MAX);
         assert!(hits > PRODUCERS_MAX - 1_000, "{hits}");
+        caches.producers_max = Some(10);
+        caches.trim();
+        assert_eq!(caches.producers.len(), 10);
     }
 }

@@ -78,6 +78,11 @@ impl<T: TableWriter> Machine<T> {
         Ok(Self { tables, applied, level, validator, caches, has_failed: false })
     }
 
+    /// Sets how many pairs of producer and partition are cached. It does not affect the state.
+    pub fn set_cached_producers_max(&mut self, count: usize) {
+        self.caches.producers_max = Some(count);
+    }
+
     /// The last applied entry; `None` when nothing was applied.
     #[must_use]
     pub fn applied(&self) -> Option<Applied> {

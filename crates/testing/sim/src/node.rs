@@ -605,6 +605,7 @@ fn settings(Setup { profile, bucket, limits, .. }: Setup) -> Settings {
         compaction_check_interval: Duration::from_millis(300),
         // Slow enough for faults to hit a pass between its steps.
         compaction_bytes_per_second: 64 << 10,
+        cached_producers_max: 32_768,
         key_maps_bytes: 32 << 20,
         offsets_retention: Duration::from_secs(604_800),
         offsets_retention_check_interval: Duration::from_secs(5),
