@@ -118,7 +118,11 @@ pub(super) async fn guard(
         event: None,
     };
     match permission {
-        Permission::Open | Permission::Authenticated | Permission::DeadLetters | Permission::InHandler(_) => {}
+        Permission::Open
+        | Permission::Authenticated
+        | Permission::DeadLetters
+        | Permission::InHandler(_)
+        | Permission::Records(_) => {}
         Permission::Metrics => caller.authorize(Action::on_cluster(AclOperation::Describe))?,
         Permission::Cluster(operation) => caller.authorize(Action::on_cluster(operation))?,
         Permission::Topic(operation) => {
@@ -137,7 +141,9 @@ pub(super) async fn guard(
     request.extensions_mut().insert(caller.clone());
     connection.eviction_guard.protect(true);
     let mut response = match permission {
-        Permission::Topic(AclOperation::Read | AclOperation::Write) | Permission::DeadLetters => {
+        Permission::Topic(AclOperation::Read | AclOperation::Write)
+        | Permission::DeadLetters
+        | Permission::Records(_) => {
             shares::run(node.broker.resources(), &caller.session, connection.connections_max, request, next).await
         }
         _ => next.run(request).await,

@@ -45,6 +45,8 @@ pub(super) enum Permission {
     DeadLetters,
     /// What this text says. The handler checks it, or omits what the client may not see.
     InHandler(&'static str),
+    /// As `InHandler`, for a route that reads records. It runs within its client's shares.
+    Records(&'static str),
 }
 
 impl fmt::Display for Permission {
@@ -54,7 +56,7 @@ impl fmt::Display for Permission {
             Self::Metrics => return f.write_str("DESCRIBE on the cluster; none with auth.public_metrics"),
             Self::Authenticated => return f.write_str("any user"),
             Self::DeadLetters => return f.write_str("READ on the dead-letter topic"),
-            Self::InHandler(text) => return f.write_str(text),
+            Self::InHandler(text) | Self::Records(text) => return f.write_str(text),
             Self::Cluster(operation) => (operation, "cluster"),
             Self::Topic(operation) => (operation, "topic"),
             Self::Group(operation) => (operation, "group"),

@@ -15,7 +15,7 @@ use super::configs::{self, Owner};
 use super::{Context, clients, groups, lite_topics, messages, now, produce, read, resend, reset, topics};
 use crate::error::ApiResult;
 use crate::extract::{Json, Name, Path, Query, RawBody};
-use crate::routes::Permission::{Cluster, DeadLetters, Group, InHandler, Topic};
+use crate::routes::Permission::{self, Cluster, DeadLetters, Group, InHandler, Topic};
 use crate::routes::{Routes, route};
 use crate::shares;
 
@@ -35,8 +35,11 @@ pub(in crate::api) fn add(routes: &mut Routes) {
     routes.api(Topic(Read), route!(read_records));
     routes.api(Topic(Read), route!(search_messages));
     routes.api(Topic(Read), route!(trace_message));
-    routes.api(InHandler("READ on the topic and WRITE on the target"), route!(resend_message));
-    routes.api(InHandler("READ on the topic and the group, and WRITE on the original topic"), route!(deliver_message));
+    routes.api(Permission::Records("READ on the topic and WRITE on the target"), route!(resend_message));
+    routes.api(
+        Permission::Records("READ on the topic and the group, and WRITE on the original topic"),
+        route!(deliver_message),
+    );
     routes.api(Cluster(Describe), route!(list_producers));
     routes.api(
         InHandler("any user; groups without DESCRIBE on the group or the cluster are omitted"),
