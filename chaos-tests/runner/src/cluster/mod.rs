@@ -16,6 +16,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use duolog_admin_api::Balance;
 use duolog_checker::history::Event;
 use duolog_checker::recorder::{Recorder, wait_until};
 use duolog_local_cluster::{self as local, PortBlock, SecurityFiles, address_list};
@@ -357,11 +358,9 @@ impl Cluster {
     /// Whether a data group is placed on the node; `None` unless the balancer is at rest.
     pub fn holds_data(&self, node: u32) -> Option<bool> {
         let page = self.staying().next()?.local.get("/api/v1/balancer", PAGE_LIMIT).ok()?;
-        let balance: serde_json::Value = serde_json::from_str(&page.body).ok()?;
-        let is_at_rest = balance["moves"].as_array()?.is_empty() && balance["planned"].as_array()?.is_empty();
-        let placements = balance["placements"].as_array()?.iter().filter(|placement| placement["broker_group"] != 0);
-        let mut holders = placements.filter_map(|placement| placement["nodes"].as_array()).flatten();
-        is_at_rest.then(|| holders.any(|holder| *holder == node))
+        let balance: Balance = serde_json::from_str(&page.body).ok()?;
+        let mut placements = balance.placements.iter().filter(|placement| placement.broker_group != 0);
+        balance.is_at_rest().then(|| placements.any(|placement| placement.nodes.contains(&u64::from(node))))
     }
 
     pub fn guest(&self) -> Option<&Guest> {
