@@ -203,6 +203,7 @@ impl Shared {
         let wire = |mark: Mark| proto::LogId { term: mark.term, index: mark.index };
         let last = group.log().last().or(group.log().purged());
         let cleaner = group.cleaner_status().borrow().clone();
+        let purge_limits = leadership.is_self.then(|| group.purge_limits());
         proto::ReplicaStatusReply {
             replica: group.replica_id().0,
             vote: Some(codec::vote_to_wire(&group.current_vote())),
@@ -219,7 +220,8 @@ impl Shared {
             disk: codec::disk_to_wire(self.disk_space().state).into(),
             flushes_slowly: false,
             recovering: !group.has_caught_up(),
-            purge_limit: leadership.is_self.then(|| group.purge_limit().0),
+            purge_limit: purge_limits.map(|limits| limits.with_room.0),
+            purge_limit_without_room: purge_limits.map(|limits| limits.without_room.0),
             live_bytes: cleaner.is_measured.then_some(cleaner.live_bytes),
             reclaimable_bytes: cleaner.is_measured.then_some(cleaner.reclaimable_bytes),
             log_corruption: group.log_corruption(),

@@ -8,6 +8,7 @@ use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
 
 use crate::common::nodes::{TIMEOUT, body};
 use crate::common::{Nodes, Settings};
+use crate::full_disk::{MARK_BYTES, leave_free, with_mark};
 
 const DATA: BrokerGroupId = BrokerGroupId(1);
 const LEADER: u64 = 2;
@@ -30,7 +31,7 @@ fn write(nodes: &Nodes, text: &str, bytes: u64) -> LogIndex {
 
 /// Four nodes, and the end of a backlog that is above the lag limit. Node 4 gets the system group despite the throttle.
 fn with_backlog() -> (Nodes, LogIndex) {
-    let mut nodes = Nodes::not_started(Settings { broker_groups: 2, ..Settings::small_segments() });
+    let mut nodes = Nodes::not_started(Settings { broker_groups: 2, ..with_mark(Settings::small_segments()) });
     nodes.hooks.behind_bytes_max = Some(BACKLOG_BYTES / 2);
     (1..=3).for_each(|id| nodes.start_node(id));
     nodes.until_formed();
@@ -80,4 +81,19 @@ fn a_throttled_snapshot_holds_the_purge_mark() {
     let later = (0..10).map(|_| write(&nodes, "meanwhile", 0)).min().unwrap();
     assert!((end..=later).contains(&leader.purge_limit()), "{} for {end} to {later}", leader.purge_limit());
     finish_move(&nodes, 1);
+}
+
+#[scenario]
+fn a_receiver_beyond_the_lag_limit_holds_the_purge_mark_while_the_disk_has_room() {
+    let (nodes, end) = with_backlog();
+    let leader = nodes.node(LEADER).group(DATA).unwrap();
+    nodes.until_true("the voters have the backlog", || leader.purge_limit() >= end);
+    nodes.runtime.block_on(leader.purge_below(end)).unwrap();
+    begin_move(&nodes);
+    nodes.until_true("a snapshot is sent", || nodes.recorder(LEADER).checkpoints(DATA) > 0);
+    let later: Vec<_> = (0..20).map(|_| write(&nodes, "meanwhile", BACKLOG_BYTES / 20)).collect();
+    assert!(leader.purge_limit() <= later[0], "{} for {}", leader.purge_limit(), later[0]);
+    leave_free(&nodes, &[LEADER], MARK_BYTES * 3 / 2);
+    nodes.until_true("the leader stops waiting", || leader.purge_limit() > later[19]);
+    assert!(leader.purge_limits().with_room <= later[0], "the followers still wait");
 }

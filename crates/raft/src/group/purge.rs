@@ -1,12 +1,14 @@
 //! The purge of the Raft log, and the replicas that hold it back.
 
 use std::io;
-use std::time::{Duration, Instant};
+use std::iter::successors;
+use std::time::Duration;
 
 use duolog_types::LogIndex;
 use openraft::async_runtime::watch::WatchReceiver;
+use tokio::time::Instant;
 
-use crate::group::followers::lagging_replicas::LEARNER_SILENCE_MAX;
+use crate::group::followers::lagging_replicas::{LEARNER_SILENCE_MAX, PurgeLimits, ReplicaProgress};
 use crate::group::{RaftGroup, error_text};
 use crate::types::type_config::term_of;
 
@@ -22,8 +24,8 @@ impl RaftGroup {
     /// The Raft core has stopped.
     pub async fn purge_below(&self, end: LogIndex) -> io::Result<()> {
         let Some(last) = end.min(self.applied_next()).0.checked_sub(1) else { return Ok(()) };
-        let deadline = tokio::time::Instant::now() + PURGE_TIMEOUT;
-        while self.log.purged().is_none_or(|(_, purged)| purged.0 < last) && tokio::time::Instant::now() < deadline {
+        let deadline = Instant::now() + PURGE_TIMEOUT;
+        while self.log.purged().is_none_or(|(_, purged)| purged.0 < last) && Instant::now() < deadline {
             // openraft purges only what its snapshot covers.
             let snapshot = self.cell.last_snapshot().and_then(|meta| meta.last_log_id).filter(|id| id.index >= last);
             if snapshot.is_some() {
@@ -47,35 +49,46 @@ impl RaftGroup {
     /// On the leader, the index below which every replica has all entries, except those that lag too far (see `lagging_replicas`).
     #[must_use]
     pub fn purge_limit(&self) -> LogIndex {
-        LogIndex(self.slowest_replica_index().map_or(u64::MAX, |index| index + 1))
+        let limits = self.purge_limits();
+        if self.cleaner.disk_monitor.has_room_for_receivers() { limits.with_room } else { limits.without_room }
     }
 
-    /// Whether another replica may hold back the purge mark.
-    fn is_awaited(&self, replica: u64) -> bool {
-        let responds = || self.lease.confirmed_at(replica).is_some_and(|at| at.elapsed() < LEARNER_SILENCE_MAX);
-        // A full follower may have no room for the log. A snapshot brings it the deletions, without the deleted records.
-        !self.lease.is_full(replica)
-            && !self.transfers.is_lost(replica)
-            && (self.transfers.is_voter(replica) || responds())
-    }
-
-    /// On the leader, the lowest index of the replicas that hold back the purge mark.
-    fn slowest_replica_index(&self) -> Option<u64> {
-        let replicas: Vec<u64> = {
-            let metrics = self.raft.data_metrics();
-            let metrics = metrics.borrow_watched();
-            let replication = metrics.replication.as_ref()?;
-            let awaited = replication.iter().filter(|(replica, _)| self.is_awaited(**replica));
-            let indexes = awaited
-                .map(|(replica, matched)| matched.map(|id| id.index).max(self.transfers.snapshot_index(*replica)));
-            indexes.map(Option::unwrap_or_default).collect()
-        };
+    /// On the leader, the limits from which each replica chooses by its own disk.
+    #[must_use]
+    pub fn purge_limits(&self) -> PurgeLimits {
+        let replicas = self.awaited_replicas();
         let last_index = self.log.last().map_or(0, |(_, index)| index.0);
-        let segments = self.log.segments();
-        let behind_bytes = |index: u64| {
-            let above = segments.iter().filter(|segment| segment.range.end.0 > index + 1);
-            above.map(|segment| segment.size_bytes).sum()
+        let log = &self.log;
+        let files_above = |index: u64| {
+            successors(log.next_file(LogIndex(index + 1)), move |file| log.next_file(file.range.end))
+                // The active segment may grow between two look-ups, and must count once.
+                .scan(None::<LogIndex>, |previous, file| {
+                    (previous.replace(file.range.start) != Some(file.range.start)).then_some(file.size_bytes)
+                })
         };
-        self.lagging_replicas.lock().slowest(replicas, last_index, Instant::now(), behind_bytes)
+        self.lagging_replicas.lock().limits(&replicas, last_index, Instant::now(), files_above)
+    }
+
+    /// On the leader, the replicas that may hold back the purge mark.
+    fn awaited_replicas(&self) -> Vec<ReplicaProgress> {
+        let metrics = self.raft.data_metrics();
+        let metrics = metrics.borrow_watched();
+        let mut replicas = Vec::new();
+        for (&id, matched) in metrics.replication.iter().flatten() {
+            let responds = self.lease.confirmed_at(id).is_some_and(|at| at.elapsed() < LEARNER_SILENCE_MAX);
+            let is_voter = self.transfers.is_voter(id);
+            // A full follower may have no room for the log. A snapshot brings it the deletions, without the deleted records.
+            if !self.lease.is_full(id) && !self.transfers.is_lost(id) && (is_voter || responds) {
+                let (matched, snapshot) = (matched.map(|last| last.index), self.transfers.snapshot_index(id));
+                let index = matched.max(snapshot).unwrap_or_default();
+                replicas.push(ReplicaProgress {
+                    id,
+                    index,
+                    is_voter,
+                    receives_snapshot: responds && matched < snapshot,
+                });
+            }
+        }
+        replicas
     }
 }

@@ -114,6 +114,16 @@ impl DiskMonitor {
         self.space().state == DiskState::Exhausted
     }
 
+    /// The bytes that can be written before the node becomes read-only.
+    pub(crate) fn writable_bytes(&self) -> u64 {
+        self.space().usage.free_bytes.saturating_sub(self.free_bytes_min)
+    }
+
+    /// Whether the log may grow for a replica that is far behind. The margin gives the cleaner time to free it again.
+    pub(crate) fn has_room_for_receivers(&self) -> bool {
+        self.writable_bytes() > self.free_bytes_min.max(self.space().usage.total_bytes / 20)
+    }
+
     /// The free bytes at this moment.
     pub(crate) fn free_bytes_now(&self) -> io::Result<u64> {
         Ok(self.disk.usage(&self.data_dir)?.free_bytes)
