@@ -8,13 +8,13 @@ use duolog_raft::group::RaftGroup;
 use duolog_raft::group::proposals::ProposeError;
 use duolog_raft::group::shards::Shards;
 use duolog_raft::local::identity::Caller;
-use duolog_raft::storage::snapshot::{self, Scratch, SnapshotHandle};
+use duolog_raft::storage::kept_files::KeptFiles;
+use duolog_raft::storage::snapshot::{self, Scratch, SnapshotHandle, SnapshotSource};
 use duolog_raft::transport::codec::{self, proto};
 use duolog_raft::transport::connector::{self, Incoming};
 use duolog_raft::transport::hooks::Hooks;
 use duolog_raft::transport::tls;
 use duolog_raft::types::type_config::TypeConfig;
-use duolog_raft::types::watermarks::Mark;
 use duolog_raft::util::blocking::blocking;
 use duolog_types::{LogIndex, NodeId};
 use futures_util::future::BoxFuture;
@@ -174,7 +174,8 @@ impl proto::cluster_server::Cluster for ClusterService {
         let group = checks::find_replica(&self.0, request.get_ref().group, request.get_ref().replica)?;
         let applied_next = group.applied_next().0;
         let entries = snapshot::needed_entries(group.log(), applied_next);
-        Ok(Response::new(proto::SnapshotNeeds { applied_next, entries, room_bytes: self.0.disk_monitor.room_bytes() }))
+        let (room_bytes, kept) = (self.0.disk_monitor.room_bytes(), KeptFiles::new(&group.cell.scratch_dir()).list());
+        Ok(Response::new(proto::SnapshotNeeds { applied_next, entries, room_bytes, kept }))
     }
 
     async fn install_snapshot(
@@ -207,21 +208,11 @@ impl proto::cluster_server::Cluster for ClusterService {
         request: Request<proto::FetchStateRequest>,
     ) -> Result<Response<Self::FetchStateStream>, Status> {
         self.verify(&request)?;
-        let proto::FetchStateRequest { group, entries_from, committed, room_bytes } = request.into_inner();
-        let group = self.group(group)?;
-        let vote = group.current_vote();
-        let committed = committed.map(|id| Mark { term: id.term, index: id.index });
-        let chunks = snapshot::serve(
-            group.cell.clone(),
-            group.sources.clone(),
-            group.id().0,
-            vote,
-            entries_from,
-            committed,
-            room_bytes,
-        )
-        .await
-        .map_err(|error| Status::unavailable(error.to_string()))?;
+        let group = self.group(request.get_ref().group)?;
+        let chunks =
+            snapshot::serve(group.cell.clone(), group.sources.clone(), group.current_vote(), request.into_inner())
+                .await
+                .map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(Box::pin(ReceiverStream::new(chunks))))
     }
 

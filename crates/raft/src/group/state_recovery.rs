@@ -23,6 +23,7 @@ use duolog_types::{LogIndex, NodeId, Term};
 
 use crate::group::open::GroupOptions;
 use crate::group::repair_source::{Peer, Sources};
+use crate::storage::kept_files::KeptFiles;
 use crate::storage::log_store::flushed;
 use crate::storage::snapshot;
 use crate::storage::state_dir::{Received, StateDir};
@@ -126,6 +127,7 @@ impl Rebuild<'_> {
             entries_from: next,
             committed: purged,
             room_bytes,
+            kept: KeptFiles::new(self.scratch_dir).list(),
         });
         let mut stream = peer.client.fetch_state(request).await.map_err(status_message)?.into_inner();
         let header = snapshot::receive_header(&mut stream).await.map_err(status_message)?;

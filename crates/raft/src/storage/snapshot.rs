@@ -2,6 +2,7 @@
 //!
 //! The batches go into packs of the receiver's log. Files, packs and directories are durable before openraft installs the snapshot.
 //! The receiver keeps each complete pack, because it holds only committed batches. The next transfer, from any leader, omits its entries.
+//! It also keeps complete files of the state: see `kept_files`.
 //!
 //! The sender's *current* state selects the batches, so its cleaner need not pause. The checkpoint may point to batches that have died
 //! since. The receiver never serves those: a leader first applies everything that is committed.
@@ -30,6 +31,7 @@ use tonic::{Request, Status, Streaming};
 
 use crate::local::identity::Identity;
 use crate::storage::copy::{BatchSources, LiveBatches, finish_pack, page_bytes, write_page};
+use crate::storage::kept_files::KeptFiles;
 use crate::storage::state_dir::StateFiles;
 use crate::storage::transfers::Pacer;
 use crate::transport::codec::proto::snapshot_chunk::Kind;
@@ -43,6 +45,8 @@ use crate::util::files;
 const CHUNK_BYTES: usize = 1 << 20;
 /// A transfer fails if its receiver takes no chunk, or does not respond, for this long.
 const STALL_LIMIT: Duration = Duration::from_secs(60);
+/// The receiver gets a further second to install this much state, because it also deletes its old one.
+const INSTALL_BYTES_PER_SECOND: u64 = 128 << 20;
 /// The longest pause after a snapshot did not fit the receiver's disk.
 const NO_ROOM_BACKOFF_MAX: Duration = Duration::from_secs(10);
 
@@ -116,26 +120,27 @@ pub async fn send(transfer: Transfer) -> Result<RaftVote, String> {
     let mut request = Request::new(proto::SnapshotOffer { group, replica: target.0 });
     identity.sign(&mut request, target.node(), &target_incarnation);
     let needs = timeout(STALL_LIMIT, client.offer_snapshot(request)).await.map_err(|_| stalled().to_string())?;
-    let proto::SnapshotNeeds { applied_next, entries, room_bytes } = needs.map_err(message)?.into_inner();
+    let proto::SnapshotNeeds { applied_next, entries, room_bytes, kept } = needs.map_err(message)?.into_inner();
     let entries: Vec<_> = entries.iter().map(|range| LogIndex(range.first)..LogIndex(range.end)).collect();
 
-    let prepared = prepare(source.clone(), &sources, &entries, None, room_bytes).await;
-    let (scratch, point) = prepared.map_err(|error| error.to_string())?;
+    let prepared = prepare(source.clone(), &sources, &entries, None, room_bytes, kept).await;
+    let Prepared { scratch, point, state_bytes, kept } = prepared.map_err(|error| error.to_string())?;
     tracing::info!(broker_group = group, to = %target.node(), log_index = point.last.index, "sending a snapshot");
 
     let (sender, receiver) = mpsc::channel(4);
     // A request stream cannot carry an error, so it just ends.
     let mut request = Request::new(tokio_stream::StreamExt::map_while(ReceiverStream::new(receiver), Result::ok));
     identity.sign(&mut request, target.node(), &target_incarnation);
-    let header = proto::SnapshotHeader { replica: target.0, ..header(group, &vote, point, applied_next) };
+    let header = proto::SnapshotHeader { replica: target.0, ..header(group, &vote, point, applied_next, kept) };
     let (feed, live) = (Feed { sender, pacer }, LiveBatches { state: source.files(), sources });
+    let install_time = Duration::from_secs(state_bytes / INSTALL_BYTES_PER_SECOND);
     let failure = async move {
         let fed = feed.snapshot(header, &entries, &scratch.0, &live).await;
         drop((feed, scratch));
         match fed {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => return error,
             // The response follows. If the receiver aborted the transfer, it has the cause.
-            Ok(()) | Err(_) => tokio::time::sleep(STALL_LIMIT).await,
+            Ok(()) | Err(_) => tokio::time::sleep(STALL_LIMIT + install_time).await,
         }
         stalled()
     };
@@ -165,6 +170,15 @@ pub fn needed_entries(log: &CommitLog, applied_next: u64) -> Vec<proto::PackRang
     needed
 }
 
+/// A checkpoint that is ready to be sent.
+struct Prepared {
+    scratch: Scratch,
+    point: SnapshotPoint,
+    state_bytes: u64,
+    /// The receiver's files that match one of the checkpoint in name and size.
+    kept: Vec<proto::KeptFile>,
+}
+
 /// Writes the checkpoint of a snapshot, if the receiver has room for it and for the live batches of `entries`.
 async fn prepare(
     source: Arc<dyn SnapshotSource>,
@@ -172,14 +186,20 @@ async fn prepare(
     entries: &[Range<LogIndex>],
     committed: Option<Mark>,
     room_bytes: u64,
-) -> io::Result<(Scratch, SnapshotPoint)> {
+    mut kept: Vec<proto::KeptFile>,
+) -> io::Result<Prepared> {
+    // Each kept file is either used or deleted.
+    let room_bytes = kept.iter().map(|file| file.size_bytes).fold(room_bytes, u64::saturating_add);
     let started = tokio::time::Instant::now();
     let live = LiveBatches { state: source.files(), sources: sources.clone() };
     let batch_bytes = live.copy_bytes(entries, room_bytes).await?;
     if batch_bytes < room_bytes {
         let (scratch, point) = materialize(source, committed).await?;
-        if batch_bytes + files::dir_bytes(&scratch.0)? <= room_bytes {
-            return Ok((scratch, point));
+        let state_bytes = files::dir_bytes(&scratch.0)?;
+        if batch_bytes + state_bytes <= room_bytes {
+            kept.retain(|file| check_name(&file.name).is_ok());
+            kept.retain(|file| scratch.0.join(&file.name).metadata().is_ok_and(|own| own.len() == file.size_bytes));
+            return Ok(Prepared { scratch, point, state_bytes, kept });
         }
     }
     // The caller retries at once, and this check must not keep the node busy.
@@ -207,22 +227,21 @@ async fn materialize(source: Arc<dyn SnapshotSource>, committed: Option<Mark>) -
     blocking(write).await
 }
 
-/// Streams the state to a replica whose own state is corrupt. The state covers `committed`, and the batches start at
-/// `entries_from`. An interrupted stream ends with an error.
+/// Streams the state to a replica whose own state is corrupt. An interrupted stream ends with an error.
 pub async fn serve(
     source: Arc<dyn SnapshotSource>,
     sources: BatchSources,
-    group: u32,
     vote: RaftVote,
-    entries_from: u64,
-    committed: Option<Mark>,
-    room_bytes: u64,
+    request: proto::FetchStateRequest,
 ) -> io::Result<mpsc::Receiver<Result<proto::SnapshotChunk, Status>>> {
+    let proto::FetchStateRequest { group, entries_from, committed, room_bytes, kept } = request;
+    let committed = committed.map(|id| Mark { term: id.term, index: id.index });
     let entries = [LogIndex(entries_from)..LogIndex(u64::MAX)];
-    let (scratch, point) = prepare(source.clone(), &sources, &entries, committed, room_bytes).await?;
+    let Prepared { scratch, point, kept, .. } =
+        prepare(source.clone(), &sources, &entries, committed, room_bytes, kept).await?;
     let (sender, receiver) = mpsc::channel(4);
     let live = LiveBatches { state: source.files(), sources };
-    let header = header(group, &vote, point, entries_from);
+    let header = header(group, &vote, point, entries_from, kept);
     tokio::spawn(async move {
         let fed = Feed { sender: sender.clone(), pacer: None }.snapshot(header, &entries, &scratch.0, &live).await;
         drop((scratch, live));
@@ -235,10 +254,24 @@ pub async fn serve(
     Ok(receiver)
 }
 
-fn header(group: u32, vote: &RaftVote, point: SnapshotPoint, first_index: u64) -> proto::SnapshotHeader {
+fn header(
+    group: u32,
+    vote: &RaftVote,
+    point: SnapshotPoint,
+    first_index: u64,
+    kept: Vec<proto::KeptFile>,
+) -> proto::SnapshotHeader {
     let SnapshotPoint { last, membership } = point;
     let last = Some(proto::LogId { term: last.term, index: last.index });
-    proto::SnapshotHeader { group, vote: Some(codec::vote_to_wire(vote)), last, membership, first_index, replica: 0 }
+    proto::SnapshotHeader {
+        group,
+        vote: Some(codec::vote_to_wire(vote)),
+        last,
+        membership,
+        first_index,
+        replica: 0,
+        kept,
+    }
 }
 
 /// The sending end of a snapshot. [`io::ErrorKind::BrokenPipe`] means that the receiver aborted.
@@ -262,11 +295,12 @@ impl Feed {
         live: &LiveBatches,
     ) -> io::Result<()> {
         let Range { start, end } = entries_of(&header);
+        let kept = header.kept.clone();
         self.put(Kind::Header(header)).await?;
         for range in entries {
             self.packs(live, range.start..range.end.min(end)).await?;
         }
-        self.finish(dir, start.0).await
+        self.finish(dir, start.0, &kept).await
     }
 
     /// Sends the live batches of `entries`.
@@ -289,17 +323,20 @@ impl Feed {
     }
 
     /// Sends the files of a checkpoint, and the end marker. The files are throttled like the entry at `first_index`.
-    async fn finish(&self, dir: &Path, first_index: u64) -> io::Result<()> {
+    async fn finish(&self, dir: &Path, first_index: u64, kept: &[proto::KeptFile]) -> io::Result<()> {
         for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
             let name = entry
                 .file_name()
                 .into_string()
                 .map_err(|name| io::Error::other(format!("invalid file name {name:?}")))?;
+            if let Some(file) = find_kept(kept, &name, &entry.path()).await? {
+                self.put(Kind::Kept(file)).await?;
+                continue;
+            }
             let (file, mut last) = (Arc::new(File::open(entry.path())?), false);
             while !last {
-                let (file, mut data) = (file.clone(), Vec::with_capacity(CHUNK_BYTES));
-                let data = blocking(move || file.take(CHUNK_BYTES as u64).read_to_end(&mut data).map(|_| data)).await?;
+                let data = read_chunk(file.clone()).await?;
                 last = data.len() < CHUNK_BYTES;
                 if let Some(pacer) = &self.pacer {
                     pacer.wait(vec![(first_index, data.len())]).await;
@@ -309,6 +346,36 @@ impl Feed {
         }
         self.put(Kind::End(proto::SnapshotEnd {})).await
     }
+}
+
+/// The next bytes of a file. Only the last chunk is shorter than [`CHUNK_BYTES`].
+async fn read_chunk(file: Arc<File>) -> io::Result<Vec<u8>> {
+    let mut data = Vec::with_capacity(CHUNK_BYTES);
+    blocking(move || file.take(CHUNK_BYTES as u64).read_to_end(&mut data).map(|_| data)).await
+}
+
+/// The receiver's copy of the file at `path`. Replicas use the same names for different files, so the checksum decides.
+async fn find_kept(kept: &[proto::KeptFile], name: &str, path: &Path) -> io::Result<Option<proto::KeptFile>> {
+    if kept.iter().all(|file| file.name != name) {
+        return Ok(None);
+    }
+    let file = Arc::new(File::open(path)?);
+    let mut own = proto::KeptFile { name: name.to_owned(), size_bytes: 0, crc: 0 };
+    loop {
+        let data = read_chunk(file.clone()).await?;
+        extend(&mut own, &data);
+        if data.len() < CHUNK_BYTES {
+            return Ok(kept.contains(&own).then_some(own));
+        }
+    }
+}
+
+/// Adds the next bytes of a file to its size and checksum.
+fn extend(file: &mut proto::KeptFile, data: &[u8]) {
+    let mut hasher = crc32fast::Hasher::new_with_initial(file.crc);
+    hasher.update(data);
+    file.crc = hasher.finalize();
+    file.size_bytes += data.len() as u64;
 }
 
 /// The entries whose live batches a snapshot has.
@@ -350,7 +417,7 @@ fn internal(error: impl std::fmt::Display) -> Status {
     Status::internal(format!("failed to store the received files: {error}"))
 }
 
-/// Receives a snapshot after its header. See [`receive_files`]; after an error, only complete packs are kept.
+/// Receives a snapshot after its header. See [`receive_files`]; after an error, only complete packs and files are kept.
 pub async fn receive(
     header: proto::SnapshotHeader,
     stream: impl Stream<Item = Result<proto::SnapshotChunk, Status>> + Unpin,
@@ -362,7 +429,11 @@ pub async fn receive(
     std::fs::create_dir_all(&dir).map_err(internal)?;
     let scratch = Scratch(dir);
     let last = header.last.ok_or_else(|| Status::invalid_argument("snapshot header has no last log id"))?;
-    receive_files(stream, &scratch.0, entries_of(&header), log.clone(), staged_bytes).await?;
+    let kept = KeptFiles::new(scratch_dir);
+    let (earlier, wanted) = (kept.clone(), header.kept.clone());
+    blocking(move || earlier.retain(&wanted)).await.map_err(internal)?;
+    receive_files(stream, &scratch.0, &kept, entries_of(&header), log.clone(), staged_bytes).await?;
+    blocking(move || kept.retain(&[])).await.map_err(internal)?;
     let last_membership = codec::stored_membership_from_bytes(&header.membership).map_err(Status::invalid_argument)?;
     let arrived = Arrived {
         vote: codec::vote_from_wire(header.vote.as_ref())?,
@@ -382,6 +453,7 @@ pub async fn receive(
 async fn receive_files(
     mut stream: impl Stream<Item = Result<proto::SnapshotChunk, Status>> + Unpin,
     state_dir: &Path,
+    kept: &KeptFiles,
     entries: Range<LogIndex>,
     log: CommitLog,
     staged_bytes: Option<&AtomicU64>,
@@ -399,9 +471,14 @@ async fn receive_files(
             Some(Kind::Batches(batches)) => packs.append(batches).await.map_err(internal)?,
             Some(Kind::File(chunk)) => {
                 packs.complete_pack().await.map_err(internal)?;
-                if let Some(file) = write_chunk(state_dir, &mut open, &chunk).map_err(internal)? {
+                if let Some((complete, file)) = write_chunk(state_dir, &mut open, &chunk).map_err(internal)? {
                     blocking(move || file.sync_all()).await.map_err(internal)?;
+                    kept.add(&complete, state_dir);
                 }
+            }
+            Some(Kind::Kept(file)) => {
+                packs.complete_pack().await.map_err(internal)?;
+                check_name(&file.name).and_then(|()| kept.link(&file, state_dir)).map_err(internal)?;
             }
             Some(Kind::End(_)) => break,
             Some(Kind::Header(_)) | None => {
@@ -409,7 +486,7 @@ async fn receive_files(
             }
         }
     }
-    if let Some((name, _)) = open {
+    if let Some((proto::KeptFile { name, .. }, _)) = open {
         return Err(Status::data_loss(format!("the snapshot ended within file {name}")));
     }
     packs.complete_pack().await.map_err(internal)?;
@@ -463,33 +540,51 @@ impl Packs<'_> {
     }
 }
 
-/// Writes a chunk. After the last chunk, returns the file, which the caller must sync.
-fn write_chunk(dir: &Path, open: &mut Option<(String, File)>, chunk: &proto::FileChunk) -> io::Result<Option<File>> {
-    let plain = !chunk.name.is_empty() && !chunk.name.contains(['/', '\\']) && chunk.name != "." && chunk.name != "..";
-    if !plain {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("invalid file name {:?} in a snapshot", chunk.name),
-        ));
+/// Rejects a name that leads out of its directory.
+fn check_name(name: &str) -> io::Result<()> {
+    if name.is_empty() || name.contains(['/', '\\']) || name == "." || name == ".." {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("invalid file name {name:?} in a snapshot")));
     }
-    let (name, file) = match open {
-        Some(pair) => pair,
-        None => open.insert((chunk.name.clone(), File::create(dir.join(&chunk.name))?)),
-    };
-    if *name != chunk.name {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("file {name} is incomplete")));
-    }
-    file.write_all(&chunk.data)?;
-    Ok(if chunk.last { open.take().map(|(_, file)| file) } else { None })
+    Ok(())
 }
 
-/// Removes the leftovers of interrupted transfers. Called before Raft starts.
-pub(crate) fn clean_scratch(scratch_dir: &Path) -> io::Result<()> {
-    match std::fs::remove_dir_all(scratch_dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        Ok(()) | Err(_) => {}
+/// A file that is being received, with its size and checksum so far.
+type OpenFile = (proto::KeptFile, File);
+
+/// Writes a chunk. After the last chunk, returns the file, which the caller must sync.
+fn write_chunk(dir: &Path, open: &mut Option<OpenFile>, chunk: &proto::FileChunk) -> io::Result<Option<OpenFile>> {
+    check_name(&chunk.name)?;
+    let (written, file) = match open {
+        Some(pair) => pair,
+        None => {
+            let empty = proto::KeptFile { name: chunk.name.clone(), size_bytes: 0, crc: 0 };
+            open.insert((empty, File::create_new(dir.join(&chunk.name))?))
+        }
+    };
+    if written.name != chunk.name {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("file {} is incomplete", written.name)));
     }
-    std::fs::create_dir_all(scratch_dir)
+    file.write_all(&chunk.data)?;
+    extend(written, &chunk.data);
+    Ok(if chunk.last { open.take() } else { None })
+}
+
+/// Removes the leftovers of interrupted transfers, except the kept files. Called before Raft starts.
+pub(crate) fn clean_scratch(scratch_dir: &Path) -> io::Result<()> {
+    std::fs::create_dir_all(scratch_dir)?;
+    let kept = KeptFiles::new(scratch_dir);
+    for entry in std::fs::read_dir(scratch_dir)? {
+        let path = entry?.path();
+        if path == kept.dir {
+            continue;
+        }
+        let removed = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
+        match removed {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -498,6 +593,7 @@ mod tests {
     use duolog_types::{BatchLocation, TopicId, TopicPartition};
 
     use super::*;
+    use crate::storage::kept_files::KEPT_BYTES_MIN;
     use crate::storage::log_store::ProgressObserver;
     use crate::types::type_config::StoredMembership;
 
@@ -523,21 +619,28 @@ mod tests {
         Kind::End(proto::SnapshotEnd {})
     }
 
-    /// Receives a snapshot of the entries 4 to 7. Also returns the number of readable batches, and of files that it left behind,
-    /// and the entries that the next transfer needs.
-    async fn received(chunks: Vec<Kind>) -> (Result<(), Status>, usize, usize, Vec<u64>) {
-        let (dir, disk) = (tempfile::tempdir().unwrap(), SimDisk::new());
+    fn open_log(disk: &SimDisk) -> CommitLog {
         let (observer, _) = ProgressObserver::new();
-        let (log, _) =
-            CommitLog::open(Arc::new(disk.process()), Path::new("/log"), LogOptions::default(), observer).unwrap();
-        let header = proto::SnapshotHeader {
+        CommitLog::open(Arc::new(disk.process()), Path::new("/log"), LogOptions::default(), observer).unwrap().0
+    }
+
+    fn header_with(kept: Vec<proto::KeptFile>) -> proto::SnapshotHeader {
+        proto::SnapshotHeader {
             group: 0,
             vote: Some(proto::Vote { term: 3, node_id: 1, committed: true }),
             last: Some(proto::LogId { term: 3, index: 7 }),
             membership: codec::stored_membership_to_bytes(&StoredMembership::default()),
             first_index: 4,
             replica: 0,
-        };
+            kept,
+        }
+    }
+
+    /// Receives a snapshot of the entries 4 to 7. Also returns the number of readable batches, and of files that it left behind,
+    /// and the entries that the next transfer needs.
+    async fn received(chunks: Vec<Kind>) -> (Result<(), Status>, usize, usize, Vec<u64>) {
+        let (dir, disk) = (tempfile::tempdir().unwrap(), SimDisk::new());
+        let (log, header) = (open_log(&disk), header_with(Vec::new()));
         let (files_before, chunks) =
             (disk.paths().len(), chunks.into_iter().map(|kind| Ok(proto::SnapshotChunk { kind: Some(kind) })));
         let arrived = receive(header, futures_util::stream::iter(chunks), dir.path(), &log, None).await;
@@ -559,6 +662,49 @@ mod tests {
             assert!(arrived.unwrap_err().message().contains("ended prematurely"));
             assert_eq!((readable, left, needed), kept, "{count} chunks");
         }
+    }
+
+    fn content(byte: u8) -> Vec<u8> {
+        vec![byte; KEPT_BYTES_MIN as usize + 1]
+    }
+
+    /// The chunks of a checkpoint whose files are filled with these bytes.
+    async fn sent(files: &[(&str, u8)], kept: &[proto::KeptFile]) -> Vec<proto::SnapshotChunk> {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, byte) in files {
+            std::fs::write(dir.path().join(name), content(*byte)).unwrap();
+        }
+        let (sender, receiver) = mpsc::channel(16);
+        Feed { sender, pacer: None }.finish(dir.path(), 0, kept).await.unwrap();
+        ReceiverStream::new(receiver).try_collect().await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn unchanged_state_files_are_not_sent_again_after_a_restart() {
+        let (dir, disk) = (tempfile::tempdir().unwrap(), SimDisk::new());
+        let (log, kept) = (open_log(&disk), KeptFiles::new(dir.path()));
+        let stream =
+            |chunks: Vec<proto::SnapshotChunk>| futures_util::stream::iter(chunks.into_iter().map(Ok::<_, Status>));
+        let mut chunks = sent(&[("changed", 1), ("same", 2), ("stale", 3)], &[]).await;
+        chunks.pop();
+        chunks.push(sent(&[("torn", 4)], &[]).await.remove(0));
+        assert!(receive(header_with(Vec::new()), stream(chunks), dir.path(), &log, None).await.is_err());
+        clean_scratch(dir.path()).unwrap();
+        let mut wanted = kept.list();
+        assert_eq!(wanted.iter().map(|file| file.name.as_str()).collect::<Vec<_>>(), ["changed", "same", "stale"]);
+
+        wanted.pop();
+        assert!(receive(header_with(wanted.clone()), stream(Vec::new()), dir.path(), &log, None).await.is_err());
+        assert_eq!(kept.list(), wanted);
+
+        let files = [("changed", 5), ("same", 2), ("torn", 4)];
+        let chunks = sent(&files, &wanted).await;
+        assert!(!chunks.iter().any(|chunk| matches!(&chunk.kind, Some(Kind::File(file)) if file.name == "same")));
+        let arrived = receive(header_with(wanted), stream(chunks), dir.path(), &log, None).await.unwrap();
+        for (name, byte) in files {
+            assert!(std::fs::read(arrived.dir.join(name)).unwrap() == content(byte), "{name}");
+        }
+        assert!(kept.list().is_empty());
     }
 
     #[tokio::test]

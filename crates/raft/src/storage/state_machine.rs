@@ -21,6 +21,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, Snapshot, SnapshotMeta};
 use tokio::sync::Notify;
 
+use crate::storage::kept_files::KeptFiles;
 use crate::storage::log_store::LogProgress;
 use crate::storage::page_eviction::PageEviction;
 use crate::storage::snapshot::{SnapshotHandle, SnapshotSource};
@@ -82,7 +83,12 @@ impl StateMachine {
             loop {
                 request.notified().await;
                 let cell = cell.clone();
-                if let Err(error) = blocking(move || cell.make_durable()).await {
+                let flush = move || {
+                    cell.make_durable()?;
+                    // A replica that advances by the log does not resume its snapshot.
+                    KeptFiles::new(&cell.scratch_dir()).retain(&[])
+                };
+                if let Err(error) = blocking(flush).await {
                     tracing::warn!(%error, "failed to flush the state");
                 }
             }
