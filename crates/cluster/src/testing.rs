@@ -177,6 +177,7 @@ pub async fn send_snapshot(from: &Cluster, group: BrokerGroupId, to: NodeId) -> 
         target_incarnation: view.member.incarnation.clone(),
         source: replica.cell.clone(),
         sources: replica.sources.clone(),
+        disk_monitor: shared.disk_monitor.clone(),
         pacer: None,
     };
     snapshot::send(transfer).await.map(drop)

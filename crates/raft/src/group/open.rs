@@ -144,6 +144,7 @@ impl RaftGroup {
             snapshots: cell.clone(),
             transfers: transfers.clone(),
             sources: sources.clone(),
+            disk_monitor: options.cleaner.disk_monitor.clone(),
             dialer: options.dialer.clone(),
             heartbeat_lanes: options.shard.heartbeat_lanes.clone(),
             tasks: options.tasks.of_node(),

@@ -5,6 +5,7 @@ pub mod copy;
 pub mod kept_files;
 pub mod log_store;
 pub(crate) mod page_eviction;
+pub(crate) mod pinned_files;
 pub(crate) mod repair_queue;
 pub mod scrub;
 pub mod scrub_schedule;

@@ -29,9 +29,11 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
+use crate::local::disk_space::DiskMonitor;
 use crate::local::identity::Identity;
 use crate::storage::copy::{BatchSources, LiveBatches, finish_pack, page_bytes, write_page};
 use crate::storage::kept_files::KeptFiles;
+use crate::storage::pinned_files;
 use crate::storage::state_dir::StateFiles;
 use crate::storage::transfers::Pacer;
 use crate::transport::codec::proto::snapshot_chunk::Kind;
@@ -95,6 +97,8 @@ pub struct Transfer {
     pub source: Arc<dyn SnapshotSource>,
     /// Where the live batches are read.
     pub sources: BatchSources,
+    /// The sender's disk.
+    pub disk_monitor: Arc<DiskMonitor>,
     /// `None` sends at full speed.
     pub pacer: Option<Pacer>,
 }
@@ -115,7 +119,18 @@ impl Drop for Scratch {
 
 /// Sends a snapshot and waits until it is installed. Returns the receiver's vote.
 pub async fn send(transfer: Transfer) -> Result<RaftVote, String> {
-    let Transfer { mut client, group, vote, identity, target, target_incarnation, source, sources, pacer } = transfer;
+    let Transfer {
+        mut client,
+        group,
+        vote,
+        identity,
+        target,
+        target_incarnation,
+        source,
+        sources,
+        disk_monitor,
+        pacer,
+    } = transfer;
     let message = |status: Status| status.message().to_owned();
     let mut request = Request::new(proto::SnapshotOffer { group, replica: target.0 });
     identity.sign(&mut request, target.node(), &target_incarnation);
@@ -135,7 +150,11 @@ pub async fn send(transfer: Transfer) -> Result<RaftVote, String> {
     let (feed, live) = (Feed { sender, pacer }, LiveBatches { state: source.files(), sources });
     let install_time = Duration::from_secs(state_bytes / INSTALL_BYTES_PER_SECOND);
     let failure = async move {
-        let fed = feed.snapshot(header, &entries, &scratch.0, &live).await;
+        let fed = tokio::select! {
+            biased;
+            fed = feed.snapshot(header, &entries, &scratch.0, &live) => fed,
+            exceeded = pinned_files::enforce_limit(&scratch.0, || disk_monitor.writable_bytes()) => exceeded,
+        };
         drop((feed, scratch));
         match fed {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => return error,

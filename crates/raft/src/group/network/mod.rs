@@ -34,6 +34,7 @@ use crate::group::followers::in_sync::InSyncTracker;
 use crate::group::followers::lease::{Lease, Support};
 use crate::group::followers::received_marks::ReceivedMarks;
 use crate::local::clock::{ClusterClock, monotonic_us};
+use crate::local::disk_space::DiskMonitor;
 use crate::local::identity::Identity;
 use crate::storage::copy::BatchSources;
 use crate::storage::log_store::ProgressObserver;
@@ -65,6 +66,7 @@ pub(crate) struct GroupNetwork {
     pub(crate) snapshots: Arc<dyn SnapshotSource>,
     pub(crate) transfers: Arc<Transfers>,
     pub(crate) sources: BatchSources,
+    pub(crate) disk_monitor: Arc<DiskMonitor>,
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) heartbeat_lanes: Arc<HeartbeatLanes>,
     /// Those of the node, because a heartbeat lane outlives the replica that opened it.
@@ -319,6 +321,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             target_incarnation: self.member.incarnation.clone(),
             source: self.shared.snapshots.clone(),
             sources: self.shared.sources.clone(),
+            disk_monitor: self.shared.disk_monitor.clone(),
             pacer: self.shared.transfers.pacer(self.target),
         };
         // A transfer takes much CPU, which the shard cannot spare.
