@@ -63,7 +63,7 @@ impl RaftGroup {
             successors(log.next_file(LogIndex(index + 1)), move |file| log.next_file(file.range.end))
                 // The active segment may grow between two look-ups, and must count once.
                 .scan(None::<LogIndex>, |previous, file| {
-                    (previous.replace(file.range.start) != Some(file.range.start)).then_some(file.size_bytes)
+                    Some(if previous.replace(file.range.start) == Some(file.range.start) { 0 } else { file.size_bytes })
                 })
         };
         self.lagging_replicas.lock().limits(&replicas, last_index, Instant::now(), files_above)
