@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use duolog_commit_log::{CommitLog, PackSize, PackWriter, WrittenPack};
+use duolog_commit_log::{CommitLog, PackSize, PackWriter, SegmentRole, WrittenPack};
 use duolog_state::reader::StoredBatch;
 use duolog_types::{BatchLocation, LogIndex};
 use futures_util::StreamExt;
@@ -69,13 +69,20 @@ impl LiveBatches {
         }
     }
 
-    /// The space to plan for a copy of the live batches of `entries`. The rows are read only if the files that hold them would take
-    /// over half of `room_bytes`, and only until the result exceeds it.
+    /// The space to plan for a copy of the live batches of `entries`. The rows are read only if the files that hold them might not
+    /// fit `room_bytes`, and only until the result exceeds it. `entries` ascend.
     pub(crate) async fn copy_bytes(&self, entries: &[Range<LogIndex>], room_bytes: u64) -> io::Result<u64> {
         let mut files = self.sources.log.segments();
-        files.retain(|file| entries.iter().any(|range| file.range.start < range.end && range.start < file.range.end));
+        files.retain(|file| {
+            let next = entries.partition_point(|range| range.end <= file.range.start);
+            entries.get(next).is_some_and(|range| range.start < file.range.end)
+        });
         let file_bytes: u64 = files.iter().map(|file| file.size_bytes).sum();
-        if file_bytes <= room_bytes / 2 {
+        // Only the batches of a segment can take more space in a pack.
+        let growth_bytes: u64 =
+            files.iter().filter(|file| file.role != SegmentRole::Pack).map(|file| file.size_bytes).sum();
+        // The margin is for the state.
+        if file_bytes + growth_bytes.max(file_bytes / 4) <= room_bytes {
             return Ok(file_bytes);
         }
         let end = files.iter().map(|file| file.range.end).fold(LogIndex(0), Ord::max);
@@ -113,7 +120,13 @@ impl LiveBatches {
 
     /// Splits `range` at the ends of this replica's files, so that most parts fit one pack.
     pub(crate) fn split_by_files(&self, range: Range<LogIndex>) -> Vec<Range<LogIndex>> {
-        let ends = self.sources.log.segments().into_iter().map(|file| file.range.end).filter(|end| range.contains(end));
+        let ends = self
+            .sources
+            .log
+            .files_in(range.clone())
+            .into_iter()
+            .map(|file| file.range.end)
+            .filter(|end| range.contains(end));
         let mut bounds: Vec<LogIndex> = ends.chain([range.start, range.end.max(range.start)]).collect();
         bounds.sort_unstable();
         bounds.dedup();
