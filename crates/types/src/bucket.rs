@@ -114,6 +114,18 @@ pub struct BucketState {
     pub policy: BackupPolicy,
     /// The retained backups, oldest first.
     pub backups: Vec<BackupSummary>,
+    /// What interrupted backups have uploaded. Since level 2. The row and its command encode it separately.
+    #[serde(skip)]
+    pub draft: Option<DraftRef>,
+}
+
+/// The list of the uploads since the last complete backup. The next backup reuses them, so the collector keeps them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DraftRef {
+    /// The object with the list.
+    pub object: ObjectRef,
+    /// When its first version was saved.
+    pub started_at: TimestampMs,
 }
 
 impl BucketState {

@@ -49,6 +49,7 @@ impl BucketService {
                     // A running backup may count on lost objects.
                     state.epoch = stop_epoch.unwrap_or(state.epoch + 1);
                     state.marker = Some(marker);
+                    state.draft = None;
                     state.backups.retain(|backup| !forgotten.contains(&backup.id));
                     found.iter().for_each(|backup| insert_by_time(&mut state.backups, backup));
                 }

@@ -15,6 +15,7 @@ use duolog_cluster::backup::{self, BackupRequest, Progress, WrittenBackup};
 use duolog_types::bucket::{BackupSummary, BucketState};
 use futures_util::future::BoxFuture;
 
+use super::draft::DraftSaver;
 use super::epoch::{Turn, check_epoch, fenced};
 use super::service::BucketService;
 use crate::bucket::BackupError;
@@ -115,13 +116,20 @@ impl BucketService {
             )));
         }
         let epoch = state.epoch;
-        let request = BackupRequest { epoch, bases: newest(&state), with_uncommitted: false };
+        let draft = self.read_draft(&state).await?.unwrap_or_default();
+        let mut saver = DraftSaver::new(self, draft.clone(), epoch);
+        let request = BackupRequest { epoch, bases: newest(&state), draft, with_uncommitted: false };
         let checks_epoch = !self.replicas.cluster.system().injected_bugs().deposed_backup();
-        let WrittenBackup { summary, bases_before_rebuild } = tokio::select! {
+        let written = tokio::select! {
             biased;
-            written = self.replicas.cluster.write_backup(request, progress) => written?,
+            written = self.replicas.cluster.write_backup(request, progress) => written,
             () = self.wait_fenced(epoch), if checks_epoch => return Err(fenced()),
+            never = saver.run() => match never {},
         };
+        if written.is_err() {
+            saver.finish().await;
+        }
+        let WrittenBackup { summary, bases_before_rebuild } = written?;
         let add = |state: &mut BucketState| {
             if !state.backups.contains(&summary) {
                 if checks_epoch {
@@ -132,6 +140,8 @@ impl BucketService {
                     base.is_adopted |= bases_before_rebuild.contains(&base.id);
                 }
                 state.backups.push(summary.clone());
+                // The missing groups of a partial backup may have uploads in the draft.
+                state.draft = state.draft.filter(|_| summary.is_partial());
             }
             Ok(())
         };
@@ -148,7 +158,7 @@ impl BucketService {
 
     /// Writes and publishes a backup without the catalog.
     pub(super) async fn write_uncommitted(&self, progress: Arc<Progress>) -> Result<BackupSummary, BackupError> {
-        let request = BackupRequest { epoch: self.state()?.epoch, bases: Vec::new(), with_uncommitted: true };
+        let request = BackupRequest { epoch: self.state()?.epoch, with_uncommitted: true, ..BackupRequest::default() };
         let summary = self.replicas.cluster.write_backup(request, progress).await?.summary;
         backup::publish(self.bucket()?, &summary).await?;
         Ok(summary)

@@ -1,7 +1,7 @@
 //! The garbage collector. It deletes the objects under the cluster's prefix that nothing names or can name later.
 //!
 //! An object gets a name in two ways. A broker group commits its upload, which it refuses once the object is fenced. Or a backup
-//! takes it from a group or an earlier backup, which starts a new epoch. So an object that is fenced and has no name throughout
+//! takes it from a group, a draft or an earlier backup, which starts a new epoch. So an object that is fenced and has no name throughout
 //! one epoch is garbage for good, however late its deletion arrives. This holds only for one writer, which [`super::writers`] checks.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +57,11 @@ impl BucketService {
             traces.check_deletion()?;
             let state = self.raise_epoch(&traces).await?;
             let mut named = self.retained_objects(&state).await?;
+            let draft = self.retained_draft(&state).await?;
+            // A lost one among these is no problem, because the next backup uploads it again.
+            let mut drafted: BTreeSet<_> =
+                draft.iter().flat_map(backup::Draft::objects).map(|object| object.id).collect();
+            drafted.extend(state.draft.filter(|_| draft.is_some()).map(|saved| saved.object.id));
             let tiered = self.tiered_objects(state.epoch).await?;
             named.extend(tiered.values().flatten());
             let stored = objects.list().await?;
@@ -65,8 +70,10 @@ impl BucketService {
             self.check_stamps().await?.check_deletion()?;
             let epoch = state.epoch;
             let bugs = self.replicas.cluster.system().injected_bugs();
-            let commit =
-                |state: &mut BucketState| if bugs.deposed_collector() { Ok(()) } else { check_epoch(state, epoch) };
+            let commit = |state: &mut BucketState| {
+                state.draft = state.draft.filter(|_| draft.is_some());
+                if bugs.deposed_collector() { Ok(()) } else { check_epoch(state, epoch) }
+            };
             let state = self.replicas.update_bucket_state(&commit).await?;
             self.correct_published(&published, &state).await?;
             drop(turn);
@@ -76,7 +83,7 @@ impl BucketService {
                 false => id.is_fenced(epoch) || bugs.early_collection(),
             };
             let (kept, garbage): (Vec<_>, Vec<_>) =
-                stored.into_iter().partition(|(id, _)| named.remove(id) || !is_fenced(*id));
+                stored.into_iter().partition(|(id, _)| named.remove(id) || drafted.contains(id) || !is_fenced(*id));
             if let Some(first) = named.first() {
                 tracing::error!(
                     count = named.len(),

@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_broker::api::bucket::{BackupError, Collection, JobRequest};
 use duolog_bucket::{Bucket, BucketError, ErrorKind, Store};
-use duolog_simulator::{Executor, scenario};
+use duolog_cluster::backup::read_manifest;
+use duolog_simulator::{Executor, pass, scenario};
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, eventually, tier, topic_ref, until};
 use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState, ObjectId};
@@ -24,7 +25,7 @@ type Contents = Arc<Mutex<BTreeMap<String, Bytes>>>;
 #[derive(Debug, Default)]
 pub struct MemoryStore {
     contents: Mutex<Contents>,
-    refused: Mutex<Option<&'static str>>,
+    pub refused: Mutex<Option<&'static str>>,
     /// Also whether a request has arrived.
     held: Mutex<Option<(&'static str, bool)>>,
 }
@@ -216,6 +217,52 @@ fn a_deposed_collector_deletes_nothing_and_late_deletions_hit_only_garbage() {
         .unwrap();
     assert!(store.keys().is_disjoint(&garbage));
     verify(&node, &published(&node)[0]);
+}
+
+#[scenario]
+fn a_backup_reuses_the_uploads_of_an_interrupted_one_after_collections() {
+    let store: Arc<MemoryStore> = Arc::default();
+    let node = start(&store);
+    let (list, bucket) = (request(&node, "list", "data"), node.replication().bucket().unwrap());
+    // This writes the marker.
+    collect(&node).unwrap();
+    // A backup lists the objects again after its last state file.
+    let refuse = || *store.refused.lock() = Some(list);
+    assert_fails(store.interrupt(request(&node, "put", "data"), node.bucket().run_job(BACKUP), refuse), "refused");
+    *store.refused.lock() = None;
+    let uploaded = store.keys();
+    collect_twice(&node);
+    assert_eq!(store.keys(), uploaded);
+
+    let backup = back_up(&node);
+    let pack = node.run(read_manifest(bucket, &backup)).unwrap().group(DATA_GROUP).unwrap().packs[0].object;
+    assert!(uploaded.contains(&bucket.objects(&backup.prefix).key(pack.id)));
+    verify(&node, &backup);
+    delete(&node, &backup).unwrap();
+    collect_twice(&node);
+    assert_eq!(store.keys(), [marker_key(&node)].into());
+}
+
+#[scenario]
+fn a_running_backup_saves_its_draft_and_a_corrupt_draft_is_collected() {
+    let store: Arc<MemoryStore> = Arc::default();
+    let node = start(&store);
+    let (put, list) = (request(&node, "put", "data"), request(&node, "list", "data"));
+    collect(&node).unwrap();
+    *store.held.lock() = Some((put, false));
+    let job = node.run(node.bucket().start_job(BACKUP)).unwrap();
+    until("the uploads begin", || *store.held.lock() == Some((put, true)));
+    *store.held.lock() = Some((list, false));
+    pass(Duration::from_secs(11));
+    let draft = node.bucket().state().unwrap().draft.unwrap();
+
+    (*store.refused.lock(), *store.held.lock()) = (Some(list), None);
+    until("the backup fails", || node.run(node.bucket().job(&job.id)).unwrap().result.is_some());
+    *store.refused.lock() = None;
+    store.contents().lock().insert(node.replication().objects().unwrap().key(draft.object.id), "torn".into());
+    collect_twice(&node);
+    assert_eq!(node.bucket().state().unwrap().draft, None);
+    assert_eq!(store.keys(), [marker_key(&node)].into());
 }
 
 #[scenario]

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use duolog_bucket::{Bucket, Objects};
 use duolog_raft::transport::codec::proto::BackupMessage;
-use duolog_types::bucket::{BackupSummary, ObjectRef};
+use duolog_types::bucket::{BackupSummary, ObjectId, ObjectRef};
 use duolog_types::topology::{BROKER_GROUPS_MAX, Member};
 use duolog_types::{BrokerGroupId, LogIndex, NodeId, Term, TimestampMs};
 use futures_util::StreamExt;
@@ -18,8 +18,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Request, Status};
 
+use super::draft::{Base, Draft};
 use super::published::{STANDALONE_PREFIX, delete_all};
-use super::source::{self, Base, Begin, Messages, Reply, Step, Uploaded};
+use super::source::{self, Begin, Messages, Reply, Step, Uploaded};
 use super::upload::Work;
 use super::{
     BackupRequest, GroupManifest, Manifest, NO_BUCKET, Progress, WrittenBackup, copy_tiered, cut, describe_lost_tiered,
@@ -37,7 +38,7 @@ pub(crate) async fn write(
     request: BackupRequest,
     progress: &Progress,
 ) -> io::Result<WrittenBackup> {
-    let BackupRequest { epoch, bases, with_uncommitted } = request;
+    let BackupRequest { epoch, bases, draft, with_uncommitted } = request;
     let bucket = shared.options.bucket.as_ref().ok_or_else(|| io::Error::other(NO_BUCKET))?;
     let cluster_id =
         shared.identity.get().cluster_id.ok_or_else(|| io::Error::other("this node has not joined a cluster yet"))?;
@@ -59,6 +60,7 @@ pub(crate) async fn write(
         prefix,
         epoch,
         bases: manifests,
+        draft,
         omitted,
         with_uncommitted,
         progress,
@@ -71,22 +73,15 @@ pub(crate) async fn write(
     written
 }
 
-/// The manifest of the previous backup, without the objects that the bucket has lost.
+/// The manifest of the previous backup, unless the bucket has lost it.
 async fn read_base(bucket: &Bucket, base: &BackupSummary) -> io::Result<Option<Manifest>> {
-    let mut manifest = match read_manifest(bucket, base).await {
+    match read_manifest(bucket, base).await {
         Err(error) if error.is_lost() => {
             tracing::warn!(backup = base.id, %error, "the previous backup is unreadable; uploading everything");
-            return Ok(None);
+            Ok(None)
         }
-        manifest => manifest?,
-    };
-    let listed: BTreeMap<_, _> = bucket.objects(&base.prefix).list().await?.into_iter().collect();
-    let exists = |object: ObjectRef| listed.get(&object.id) == Some(&object.size_bytes);
-    for group in &mut manifest.groups {
-        group.packs.retain(|pack| exists(pack.object));
-        group.state.iter_mut().for_each(|file| file.parts.retain(|part| exists(part.object)));
+        manifest => Ok(Some(manifest?)),
     }
-    Ok(Some(manifest))
 }
 
 struct Backup<'a> {
@@ -99,6 +94,7 @@ struct Backup<'a> {
     epoch: u64,
     /// With their ids, newest first.
     bases: Vec<(String, Manifest)>,
+    draft: Draft,
     /// The data groups without a quorum.
     omitted: Vec<BrokerGroupId>,
     with_uncommitted: bool,
@@ -145,6 +141,7 @@ impl Backup<'_> {
     /// Begins with a replica of each broker group that has one, ascending.
     async fn begin(&self) -> io::Result<Vec<Part>> {
         let Self { shared, epoch, with_uncommitted, .. } = *self;
+        let listed: BTreeMap<_, _> = self.objects.list().await?.into_iter().collect();
         // A node that has restarted without a quorum may not know all groups.
         let count = if with_uncommitted { BROKER_GROUPS_MAX } else { shared.topology().groups.len().max(1) as u32 };
         let groups = (0..count).map(BrokerGroupId).filter(|group| !self.omitted.contains(group));
@@ -152,10 +149,17 @@ impl Backup<'_> {
         let sources = join_all(groups.clone().map(|group| self.choose_source(group))).await;
         let mut parts = Vec::new();
         for (group, source) in groups.zip(sources) {
-            let begin =
-                Begin { group, prefix: self.prefix.clone(), epoch, with_uncommitted, base: self.base_of(group) };
+            let begin = Begin {
+                group,
+                prefix: self.prefix.clone(),
+                epoch,
+                with_uncommitted,
+                base: self.base_of(group, &listed),
+            };
             match source {
-                Some((node, member)) => parts.push(Part::begin(shared, node, &member, begin).await?),
+                Some((node, member)) => {
+                    parts.push(Part::begin(shared, node, &member, begin, self.draft.clone()).await?)
+                }
                 None if with_uncommitted && !group.is_system() => {}
                 None => return Err(no_replica(group)),
             }
@@ -168,10 +172,16 @@ impl Backup<'_> {
         self.bases.iter().find_map(|(_, base)| base.group(group))
     }
 
-    fn base_of(&self, group: BrokerGroupId) -> Base {
-        let Some(base) = self.previous(group) else { return Base::default() };
-        let parts = base.state.iter().flat_map(|file| &file.parts).copied().collect();
-        Base { term: Term(base.term), applied_next: base.index + 1, packs: base.packs.clone(), parts }
+    fn base_of(&self, group: BrokerGroupId, listed: &BTreeMap<ObjectId, u64>) -> Base {
+        let previous = self.previous(group).map(|base| {
+            let parts = base.state.iter().flat_map(|file| &file.parts).copied().collect();
+            Base { term: Term(base.term), applied_next: base.index + 1, packs: base.packs.clone(), parts }
+        });
+        let mut bases = previous.into_iter().chain(self.draft.of(group));
+        let mut base = bases.next().unwrap_or_default();
+        bases.for_each(|drafted| base.merge(drafted));
+        base.retain_listed(listed);
+        base
     }
 
     /// Prefers a replica that is in sync and does not move away. Among those it prefers the previous one, whose state files the bucket
@@ -295,6 +305,7 @@ struct Part {
     node: NodeId,
     steps: mpsc::UnboundedSender<BackupMessage>,
     replies: Messages,
+    draft: Draft,
 }
 
 fn failed(group: BrokerGroupId, node: NodeId) -> impl Fn(Status) -> io::Error {
@@ -302,7 +313,7 @@ fn failed(group: BrokerGroupId, node: NodeId) -> impl Fn(Status) -> io::Error {
 }
 
 impl Part {
-    async fn begin(shared: &Shared, node: NodeId, member: &Member, begin: Begin) -> io::Result<Self> {
+    async fn begin(shared: &Shared, node: NodeId, member: &Member, begin: Begin, draft: Draft) -> io::Result<Self> {
         let (group, (steps, later)) = (begin.group, mpsc::unbounded_channel());
         let messages = futures_util::stream::iter([source::encode(&begin)]).chain(UnboundedReceiverStream::new(later));
         let replies = if node == shared.node_id() {
@@ -314,7 +325,7 @@ impl Part {
             let mut client = shared.dialer.open(shared.dialer.address(node, member));
             client.back_up(request).await.map(|response| response.into_inner().boxed())
         };
-        Ok(Self { group, node, steps, replies: replies.map_err(failed(group, node))? })
+        Ok(Self { group, node, steps, replies: replies.map_err(failed(group, node))?, draft })
     }
 
     async fn step(&mut self, step: Step, progress: &Progress) -> io::Result<Option<Uploaded>> {
@@ -324,6 +335,7 @@ impl Part {
             match source::receive(&mut self.replies).await.map_err(failed(self.group, self.node))? {
                 Reply::Progress(Work::Found(bytes)) => progress.expect(bytes),
                 Reply::Progress(Work::Done(bytes)) => progress.advance(bytes),
+                Reply::Progress(Work::Stored(uploaded)) => self.draft.record(self.group, uploaded),
                 Reply::Done(uploaded) => return Ok(uploaded.map(|uploaded| *uploaded)),
             }
         }

@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -19,6 +20,7 @@ use futures_util::future::BoxFuture;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
+use super::upload::read_part;
 use super::{from_json, size_bytes, undecodable};
 
 /// Lists all objects of a backup, those that earlier backups have uploaded included.
@@ -71,6 +73,10 @@ pub struct FilePart {
     pub hash: [u8; 32],
     /// Its bytes.
     pub object: ObjectRef,
+    /// For an immutable file: a hash of its node, name, inode, size and modification time, and of the part's position. The next
+    /// backup does not read a part with the same origin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<[u8; 32]>,
 }
 
 /// The batches of a range of entries that were live at its upload.
@@ -178,7 +184,7 @@ impl GroupManifest {
         self.packs.get(at).filter(|pack| pack.entries.contains(&index))
     }
 
-    /// Durably writes the checkpoint into a directory, which is created if it is missing.
+    /// Durably writes the checkpoint into a directory, which is created if it is missing. A part that is there with the right hash stays.
     ///
     /// # Errors
     /// The bucket or the disk fails, or an object is missing or corrupt.
@@ -191,12 +197,19 @@ impl GroupManifest {
                     return Err(io::Error::other(format!("the backup is corrupt: {name:?} is not a file name")));
                 }
                 let path = dir.join(name);
-                let mut file = blocking(move || File::create(path)).await?;
-                for part in parts {
-                    let bytes = objects.download(part.object).await?;
-                    file = blocking(move || file.write_all(&bytes).map(|()| file)).await?;
+                let (opened, mut end) = (path.clone(), 0_u64);
+                let mut file =
+                    blocking(move || File::options().write(true).create(true).truncate(false).open(opened)).await?;
+                for &FilePart { hash, object, .. } in parts {
+                    let (path, start) = (path.clone(), end);
+                    end += object.size_bytes;
+                    let is_present = move || Ok(read_part(&path, start..end).is_ok_and(|(found, _)| found == hash));
+                    if !blocking(is_present).await? {
+                        let bytes = objects.download(object).await?;
+                        file = blocking(move || file.write_all_at(&bytes, start).map(|()| file)).await?;
+                    }
                 }
-                blocking(move || file.sync_all()).await?;
+                blocking(move || file.set_len(end).and_then(|()| file.sync_all())).await?;
             }
             let dir = dir.to_owned();
             blocking(move || files::sync_dir(&dir)).await

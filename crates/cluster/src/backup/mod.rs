@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! backups/<backup id>.json          the summary; published last, so it marks the backup as complete
-//! <prefix>/data/<object id>         manifests, packs, parts of state files, objects of tiered storage
+//! <prefix>/data/<object id>         manifests, drafts, packs, parts of state files, objects of tiered storage
 //! <cluster id>/restore/plan.json    what the empty nodes of a restored cluster download
 //! <cluster id>/restore/node-<id>    exists once that node has done so
 //! ```
@@ -12,6 +12,7 @@
 
 mod collect;
 pub(crate) mod cut;
+mod draft;
 mod manifest;
 pub(crate) mod plan;
 mod published;
@@ -31,6 +32,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::collect::write;
+pub use self::draft::Draft;
 pub use self::manifest::{FilePart, GroupManifest, Manifest, Pack, StateFile, read_manifest};
 pub use self::plan::{PlannedRestore, RestoreOptions, plan_restore};
 pub use self::published::{find, list, list_except, publish, remove_standalone, unpublish, verify};
@@ -46,6 +48,8 @@ pub struct BackupRequest {
     pub epoch: u64,
     /// Earlier backups, newest first. A broker group reuses the objects of the first that has it, so they must not be collected meanwhile.
     pub bases: Vec<BackupSummary>,
+    /// The uploads of interrupted backups, which must not be collected either. This backup reuses them, and adds its own.
+    pub draft: Draft,
     /// Whether to work without a quorum, and include unapplied entries as if they were committed. Such a backup has its own prefix.
     pub with_uncommitted: bool,
 }

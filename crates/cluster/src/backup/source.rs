@@ -26,8 +26,9 @@ use tokio::sync::{MutexGuard, mpsc};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 
+use super::draft::Base;
 use super::upload::{Uploader, Work, file_sizes};
-use super::{FilePart, GroupManifest, Pack, to_json};
+use super::{FilePart, GroupManifest, to_json};
 use crate::admin::rebuild::rules;
 use crate::control::Shared;
 
@@ -44,17 +45,6 @@ pub(super) struct Begin {
     pub(super) epoch: u64,
     pub(super) with_uncommitted: bool,
     pub(super) base: Base,
-}
-
-/// What the bucket still has of the group's previous backup.
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct Base {
-    /// The term of its last entry.
-    pub(super) term: Term,
-    /// It covers the entries below this index.
-    pub(super) applied_next: u64,
-    pub(super) packs: Vec<Pack>,
-    pub(super) parts: Vec<FilePart>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -103,7 +93,10 @@ pub(crate) async fn serve(shared: &Shared, mut steps: Messages) -> Result<Messag
     // The collecting node reads all the time, and there is one reply per object.
     let (sender, receiver) = mpsc::unbounded_channel();
     let reports = sender.clone();
+    let applied = *group.applied().borrow();
     let uploader = Uploader {
+        node: group.node_id(),
+        term: Term(applied.map_or(0, |mark| mark.term)),
         objects: bucket.objects(&prefix),
         epoch,
         turns: shared.backup_turns.clone(),
@@ -153,7 +146,7 @@ impl Source {
         }
         // An older state may point to batches that the reused packs lack.
         self.until_applied(base.applied_next).await?;
-        self.uploader.reuse(&group.live_batches(), base.packs).await?;
+        self.uploader.reuse(&group.live_batches(), &group.live_sizes(), base.packs).await?;
         let (mut paused, mut checkpoint) = (None, None);
         let last = loop {
             match receive(&mut steps).await.map_err(io::Error::other)? {
@@ -219,9 +212,9 @@ impl Source {
             if !is_at_end {
                 state.files().checkpoint(&unopened.0)?;
             }
-            Ok((dir, unopened, state.tiered_objects()?, state))
+            Ok((dir, unopened, state))
         };
-        let (dir, unopened, tiered, state) = blocking(open).await?;
+        let (dir, unopened, state) = blocking(open).await?;
         let last = state.applied().ok_or_else(|| io::Error::other("the replica has applied nothing yet"))?;
         let broker_groups = state.topology().groups.len() as u32;
         let live = LiveBatches { state: state.files(), sources: self.group.sources.clone() };
@@ -231,10 +224,12 @@ impl Source {
         let warnings = self.warnings(applied, last)?;
         drop(paused);
         let close = move || {
+            // This reads a row per tiered run, so the cleaner must not wait for it.
+            let tiered = state.tiered_objects();
             drop((live, state, dir));
-            Ok(unopened)
+            Ok((unopened, tiered?))
         };
-        let dir = blocking(close).await?;
+        let (dir, tiered) = blocking(close).await?;
         let state = self.uploader.state(&dir.0, known).await?;
         let (broker_group, node_id, Mark { term, index }) = (self.group.id(), self.group.node_id(), last);
         let manifest = GroupManifest { broker_group, node_id, term, index, state, packs: self.uploader.packs, tiered };

@@ -1,4 +1,4 @@
-//! Uploads the packs and state files of one replica, except those that the previous backup has.
+//! Uploads the packs and state files of one replica, except those that an earlier backup has uploaded.
 //!
 //! A pack holds every batch of its entries that was live, and a dead batch stays dead. A pack is therefore valid for every later
 //! state, on any replica. Nothing is written to the local disk.
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -15,26 +15,34 @@ use bytes::Bytes;
 use duolog_bucket::Objects;
 use duolog_raft::storage::copy::{LiveBatches, page_bytes};
 use duolog_raft::util::blocking::blocking;
-use duolog_types::LogIndex;
 use duolog_types::bucket::ObjectRef;
+use duolog_types::{LogIndex, NodeId, Term};
 use ring::digest::{SHA256, digest};
 use tokio::sync::Semaphore;
 
+use super::draft::Base;
 use super::{FilePart, Pack, StateFile};
 
 /// The size limit of a pack, and of a part of a state file.
 const OBJECT_BYTES_MAX: u64 = 32 << 20;
 /// This many adjacent packs are merged if each has less than this fraction of the size limit.
 const MERGED_PACKS_MIN: usize = 8;
+/// Up to the size of this many full packs, a broker group is measured without regard to estimates.
+const MEASURED_PACKS_MAX: u64 = 8;
 
 /// A change of the progress, in bytes.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(super) enum Work {
     Found(u64),
     Done(u64),
+    /// A new object, for the draft.
+    Stored(Base),
 }
 
 pub(super) struct Uploader {
+    pub(super) node: NodeId,
+    /// The term of an entry that was applied before the first upload.
+    pub(super) term: Term,
     pub(super) objects: Objects,
     pub(super) epoch: u64,
     /// A permit of the node for each object in memory.
@@ -54,11 +62,21 @@ fn pack_bytes_max(live: &LiveBatches) -> u64 {
 
 impl Uploader {
     /// Takes over the packs that are more than half live, and need no merge. `live` must be at least as new as their backup.
-    pub(super) async fn reuse(&mut self, live: &LiveBatches, packs: Vec<Pack>) -> io::Result<()> {
+    /// `estimates` are the live bytes by log file. They select the packs whose rows are read, so a wrong one costs only space or time.
+    pub(super) async fn reuse(
+        &mut self,
+        live: &LiveBatches,
+        estimates: &[(Range<LogIndex>, u64)],
+        packs: Vec<Pack>,
+    ) -> io::Result<()> {
+        let is_large =
+            packs.iter().map(|pack| pack.batch_bytes).sum::<u64>() > MEASURED_PACKS_MAX * pack_bytes_max(live);
         let mut useful = Vec::new();
-        for pack in packs {
-            if live.measure(pack.entries.clone(), u64::MAX).await?.batch_bytes > pack.batch_bytes / 2 {
-                useful.push(pack);
+        for pack in &packs {
+            if (is_large && seems_live(pack, &packs, estimates))
+                || live.measure(pack.entries.clone(), u64::MAX).await?.batch_bytes > pack.batch_bytes / 2
+            {
+                useful.push(pack.clone());
             }
         }
         let is_small = |pack: &Pack| pack.object.size_bytes < pack_bytes_max(live) / MERGED_PACKS_MIN as u64;
@@ -84,6 +102,11 @@ impl Uploader {
             self.pack_range(live, gap).await?;
         }
         self.packs.sort_by_key(|pack| pack.entries.start);
+        // The entries between two packs are dead. A pack covers them, so that no later backup searches them again.
+        let starts: Vec<_> = self.packs.iter().skip(1).map(|pack| pack.entries.start).collect();
+        for (pack, next_start) in self.packs.iter_mut().zip(starts) {
+            pack.entries.end = next_start;
+        }
         self.packed_next = end;
         Ok(())
     }
@@ -118,7 +141,10 @@ impl Uploader {
         }
         if !pages.is_empty() {
             let object = self.objects.upload(self.epoch, pages).await?;
-            self.packs.push(Pack { entries, batch_bytes, object });
+            let (term, applied_next) = (self.term, entries.end.0);
+            let pack = Pack { entries, batch_bytes, object };
+            (self.report)(Work::Stored(Base { term, applied_next, packs: vec![pack.clone()], parts: Vec::new() }));
+            self.packs.push(pack);
         }
         (self.report)(Work::Done(batch_bytes));
         Ok(())
@@ -126,6 +152,7 @@ impl Uploader {
 
     /// Uploads the files of a closed checkpoint, except the parts that are `known`.
     pub(super) async fn state(&self, dir: &Path, known: Vec<FilePart>) -> io::Result<Vec<StateFile>> {
+        let unchanged: BTreeMap<_, _> = known.iter().filter_map(|part| Some((part.origin?, *part))).collect();
         let mut known: BTreeMap<_, ObjectRef> = known.into_iter().map(|part| (part.hash, part.object)).collect();
         let listed = dir.to_owned();
         let sizes = blocking(move || file_sizes(&listed)).await?;
@@ -134,22 +161,62 @@ impl Uploader {
         for (name, size_bytes) in sizes {
             let mut parts = Vec::new();
             for start in (0..size_bytes).step_by(OBJECT_BYTES_MAX as usize) {
+                let (node, path) = (self.node, dir.join(&name));
+                let (origin, path) = blocking(move || Ok((origin_of(node, &path, start)?, path))).await?;
+                if let Some(part) = origin.and_then(|origin| unchanged.get(&origin)) {
+                    parts.push(*part);
+                    (self.report)(Work::Done(part.object.size_bytes));
+                    continue;
+                }
                 let _turn = self.turns.acquire().await.map_err(io::Error::other)?;
-                let path = dir.join(&name);
                 let (hash, bytes) =
                     blocking(move || read_part(&path, start..size_bytes.min(start + OBJECT_BYTES_MAX))).await?;
                 let object = match known.get(&hash) {
                     Some(object) => *object,
                     None => self.objects.upload(self.epoch, vec![bytes]).await?,
                 };
-                known.insert(hash, object);
-                parts.push(FilePart { hash, object });
+                let part = FilePart { hash, object, origin };
+                if known.insert(hash, object).is_none() {
+                    (self.report)(Work::Stored(Base { term: self.term, parts: vec![part], ..Base::default() }));
+                }
+                parts.push(part);
                 (self.report)(Work::Done(object.size_bytes));
             }
             files.push(StateFile { name, parts });
         }
         Ok(files)
     }
+}
+
+/// Whether the log files of a pack's entries have more than half as many live bytes as `packs` have for those files.
+fn seems_live(pack: &Pack, packs: &[Pack], estimates: &[(Range<LogIndex>, u64)]) -> bool {
+    let (mut span, mut live_bytes) = (pack.entries.clone(), 0);
+    let first = estimates.partition_point(|(file, _)| file.end <= pack.entries.start);
+    for (file, bytes) in estimates[first..].iter().take_while(|(file, _)| file.start < pack.entries.end) {
+        span = span.start.min(file.start)..span.end.max(file.end);
+        live_bytes += u128::from(*bytes);
+    }
+    let bytes_in_span = |Pack { entries, batch_bytes, .. }: &Pack| {
+        let shared = entries.end.min(span.end).0 - entries.start.max(span.start).0;
+        u128::from(*batch_bytes) * u128::from(shared) / u128::from(entries.end.0 - entries.start.0)
+    };
+    let later = &packs[packs.partition_point(|other| other.entries.end <= span.start)..];
+    live_bytes > later.iter().take_while(|other| other.entries.start < span.end).map(bytes_in_span).sum::<u128>() / 2
+}
+
+/// See [`FilePart::origin`]. A checkpoint has hard links to RocksDB's table files, which never change. Blocks.
+fn origin_of(node: NodeId, path: &Path, start: u64) -> io::Result<Option<[u8; 32]>> {
+    if path.extension().is_none_or(|extension| extension != "sst") {
+        return Ok(None);
+    }
+    let (name, file) = (path.file_name().unwrap_or_default().to_string_lossy(), fs::metadata(path)?);
+    let identity =
+        format!("{node} {name} {start} {} {} {} {}", file.len(), file.ino(), file.mtime(), file.mtime_nsec());
+    Ok(Some(sha256(identity.as_bytes())))
+}
+
+fn sha256(bytes: &[u8]) -> [u8; 32] {
+    digest(&SHA256, bytes).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
 /// The files of a directory, by name. Blocks.
@@ -159,8 +226,9 @@ pub(super) fn file_sizes(dir: &Path) -> io::Result<BTreeMap<String, u64>> {
     fs::read_dir(dir)?.map(|entry| entry.and_then(describe)).collect()
 }
 
-fn read_part(path: &Path, range: Range<u64>) -> io::Result<([u8; 32], Bytes)> {
+/// The hash and the bytes of a part of a file. Blocks.
+pub(super) fn read_part(path: &Path, range: Range<u64>) -> io::Result<([u8; 32], Bytes)> {
     let mut bytes = vec![0; (range.end - range.start) as usize];
     File::open(path)?.read_exact_at(&mut bytes, range.start)?;
-    Ok((digest(&SHA256, &bytes).as_ref().try_into().expect("SHA-256 has 32 bytes"), bytes.into()))
+    Ok((sha256(&bytes), bytes.into()))
 }

@@ -70,6 +70,21 @@ fn packs_are_reused_by_any_replica_unless_they_are_missing_or_half_dead() {
 }
 
 #[scenario]
+fn an_incremental_backup_reads_few_of_the_stored_rows() {
+    const STORED: u64 = 200;
+    let (nodes, mut series) = (Nodes::led_by(1, Settings::small_segments()), Series::default());
+    load(&nodes, 1, "stored", STORED);
+    let source = series.back_up(&nodes).node_id.0;
+    // The cleaner provides the estimates.
+    nodes.clean(source);
+    load(&nodes, 1, "new", 1);
+    let before = nodes.recorder(source).listed_batches(GROUP);
+    assert_eq!(series.back_up(&nodes).node_id.0, source);
+    let rows = nodes.recorder(source).listed_batches(GROUP) - before;
+    assert!((1..STORED / 4).contains(&rows), "{rows} rows");
+}
+
+#[scenario]
 fn frequent_backups_merge_their_small_packs() {
     let (nodes, mut series) = (Nodes::led_by(1, Settings::default()), Series::default());
     for round in 0..12 {

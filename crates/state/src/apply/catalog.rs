@@ -50,6 +50,10 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
         CatalogCommand::PutTopology(topology) => put_topology(context, &topology),
         CatalogCommand::PutBucketStateV1(state) => put_bucket_state(context, &(*state).into()),
         CatalogCommand::PutBucketState(state) => put_bucket_state(context, &state),
+        CatalogCommand::PutBucketStateWithDraft(both) => {
+            let (state, draft) = *both;
+            put_bucket_state(context, &BucketState { draft: Some(draft), ..state })
+        }
         CatalogCommand::SkipProducerIds { next } => {
             let next = reader::next_producer_id(&context.tables)?.max(u64::try_from(next.0).unwrap_or(0));
             context.put(TableId::Catalog, keys::NEXT_PRODUCER_ID.to_vec(), &Counter(next));

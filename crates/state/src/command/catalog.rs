@@ -1,7 +1,7 @@
 //! Catalog commands: cluster, topics, producer id blocks, group configs, users and ACLs.
 
 use duolog_record::group::GroupId;
-use duolog_types::bucket::BucketState;
+use duolog_types::bucket::{BucketState, DraftRef};
 use duolog_types::topology::Topology;
 use duolog_types::{
     Acl, BrokerGroupId, FeatureLevel, GroupConfig, NodeId, ProducerId, QuotaChange, QuotaEntity, TimestampMs,
@@ -137,6 +137,8 @@ pub enum CatalogCommand {
         /// Whether nothing expires.
         is_paused: bool,
     },
+    /// [`Self::PutBucketState`] with [`BucketState::draft`]. It needs feature level 2.
+    PutBucketStateWithDraft(Box<(BucketState, DraftRef)>),
 }
 
 impl CatalogCommand {
@@ -145,7 +147,10 @@ impl CatalogCommand {
     pub fn put_bucket_state(state: BucketState, level: FeatureLevel) -> Self {
         match level {
             FeatureLevel::FIRST => Self::PutBucketStateV1(Box::new(state.into())),
-            _ => Self::PutBucketState(Box::new(state)),
+            _ => match state.draft {
+                Some(draft) => Self::PutBucketStateWithDraft(Box::new((BucketState { draft: None, ..state }, draft))),
+                None => Self::PutBucketState(Box::new(state)),
+            },
         }
     }
 }

@@ -1,6 +1,6 @@
-//! The encoding of the catalog's row about the bucket. Level 2 has added two fields to each backup.
+//! The encoding of the catalog's row about the bucket. Level 2 has added the draft, and two fields to each backup.
 
-use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState, ObjectRef};
+use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState, DraftRef, ObjectRef};
 use duolog_types::{FeatureLevel, TimestampMs};
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,11 @@ struct BackupSummaryV1 {
 #[derive(Serialize, Deserialize)]
 struct BucketStateV2(BucketState);
 
-versioned!(BucketStateV1, BucketStateV2);
+/// Only its length distinguishes it from a row without a draft.
+#[derive(Serialize, Deserialize)]
+struct BucketStateWithDraft(BucketState, DraftRef);
+
+versioned!(BucketStateV1, BucketStateV2, BucketStateWithDraft);
 
 impl Versioned for BucketState {
     const NAME: &'static str = "BucketState";
@@ -43,20 +47,29 @@ impl Versioned for BucketState {
     fn write(&self, level: FeatureLevel, bytes: &mut Vec<u8>) {
         match level {
             FeatureLevel::FIRST => BucketStateV1::from(self.clone()).write(level, bytes),
-            _ => BucketStateV2(self.clone()).write(level, bytes),
+            _ => match self.draft {
+                Some(draft) => BucketStateWithDraft(self.clone(), draft).write(level, bytes),
+                None => BucketStateV2(self.clone()).write(level, bytes),
+            },
         }
     }
 
     fn read(level: FeatureLevel, body: &[u8]) -> Result<Self, StateError> {
         Ok(match level {
             FeatureLevel::FIRST => BucketStateV1::read(level, body)?.into(),
-            _ => BucketStateV2::read(level, body)?.0,
+            _ => match BucketStateV2::read(level, body) {
+                Ok(BucketStateV2(state)) => state,
+                Err(error) => {
+                    let BucketStateWithDraft(state, draft) = BucketStateWithDraft::read(level, body).or(Err(error))?;
+                    Self { draft: Some(draft), ..state }
+                }
+            },
         })
     }
 }
 
 impl From<BucketState> for BucketStateV1 {
-    fn from(BucketState { version, epoch, marker, policy, backups }: BucketState) -> Self {
+    fn from(BucketState { version, epoch, marker, policy, backups, .. }: BucketState) -> Self {
         let backups = backups.into_iter().map(|backup| BackupSummaryV1 {
             id: backup.id,
             cluster_name: backup.cluster_name,
@@ -91,6 +104,6 @@ impl From<BucketStateV1> for BucketState {
             missing_groups: Vec::new(),
             is_adopted: false,
         });
-        Self { version, epoch, marker, policy, backups: backups.collect() }
+        Self { version, epoch, marker, policy, backups: backups.collect(), draft: None }
     }
 }

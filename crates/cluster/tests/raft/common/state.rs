@@ -69,6 +69,7 @@ struct Recorded {
     path: Option<PathBuf>,
     /// Number of checkpoints since then.
     checkpoints: u64,
+    listed_batches: u64,
 }
 
 /// Number of body bytes recorded.
@@ -81,6 +82,11 @@ pub fn text_of(body: &[u8]) -> String {
 }
 
 impl Recorder {
+    /// The number of rows that searches for live batches have returned.
+    pub fn listed_batches(&self, group: BrokerGroupId) -> u64 {
+        self.0.lock()[&group].listed_batches
+    }
+
     /// From now on, the batches of the entries whose text has this prefix are dead.
     pub fn release(&self, prefix: &'static str) {
         self.2.lock().push(prefix);
@@ -138,7 +144,14 @@ impl StateFactory for Recorder {
         let opened_with = file.seen.len();
         self.0.lock().insert(
             group,
-            Recorded { file, opened_with, durable_entries: opened_with, path: Some(path), checkpoints: 0 },
+            Recorded {
+                file,
+                opened_with,
+                durable_entries: opened_with,
+                path: Some(path),
+                checkpoints: 0,
+                listed_batches: 0,
+            },
         );
         Ok(Box::new(State { group, recorder: self.clone() }))
     }
@@ -244,6 +257,7 @@ impl StateFiles for State {
         let mut live: Vec<_> = self.recorder.live(self.group).iter().map(Seen::location).collect();
         live.retain(|location| range.contains(&location.index) && Some(*location) > after);
         live.sort();
+        self.recorder.0.lock().entry(self.group).or_default().listed_batches += live.len().min(limit) as u64;
         let stored = |location| StoredBatch { location, base_offset: Offset(0), leader_epoch: None };
         Ok(live.into_iter().take(limit).map(stored).collect())
     }

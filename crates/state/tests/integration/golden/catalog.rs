@@ -3,7 +3,7 @@
 use duolog_record::group::GroupId;
 use duolog_state::command::CatalogCommand as Catalog;
 use duolog_state::{Command, reader};
-use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState};
+use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState, DraftRef};
 use duolog_types::topology::{
     BalancerSettings, Departure, Member, Move, MoveReason, NodeRecord, Placement, ReplicaId, Topology,
 };
@@ -174,10 +174,18 @@ pub fn bucket(script: &mut Script) {
         is_adopted: true,
     };
     let policy = BackupPolicy { interval_ms: Some(25), keep_count: Some(26), keep_ms: Some(27) };
-    let state = BucketState { version: 1, epoch: 2, marker: Some(OBJECT), policy, backups: vec![backup] };
+    let state = BucketState { version: 1, epoch: 2, marker: Some(OBJECT), policy, backups: vec![backup], draft: None };
     script.command(Command::Catalog(Catalog::put_bucket_state(state.clone(), FeatureLevel::FIRST)));
     if script.level >= FeatureLevel::SECOND {
-        script.command(Command::Catalog(Catalog::put_bucket_state(BucketState { version: 2, ..state }, script.level)));
+        script.command(Command::Catalog(Catalog::put_bucket_state(
+            BucketState { version: 2, ..state.clone() },
+            script.level,
+        )));
+        let draft = Some(DraftRef { object: OBJECT, started_at: state.backups[0].taken_at });
+        script.command(Command::Catalog(Catalog::put_bucket_state(
+            BucketState { version: 3, draft, ..state },
+            script.level,
+        )));
     }
 }
 

@@ -1,13 +1,13 @@
 //! Checks the objects of the bucket, without the help of the collector:
 //!
-//! - Whatever a broker group or a retained backup names exists, at all times, unless the store has lost it.
+//! - Whatever a broker group, a retained backup or the draft names exists, at all times, unless the store has lost it.
 //! - No node reports another writer.
 //! - After the faults, nothing else remains, and no broker group names a lost object.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use duolog_cluster::backup::Manifest;
+use duolog_cluster::backup::{Draft, Manifest};
 use duolog_state::reader;
 use duolog_state::tables::MemoryTables;
 use duolog_types::BrokerGroupId;
@@ -106,6 +106,13 @@ impl World {
             let listed = serde_json::from_slice::<Manifest>(&bytes).into_iter().flat_map(|manifest| manifest.objects());
             for object in listed.chain([backup.manifest]) {
                 objects.insert(key(object), (object.size_bytes, format!("backup {}", backup.id)));
+            }
+        }
+        if let Some(saved) = state.draft {
+            let bytes = self.clients.cluster.bucket().objects.get(&key(saved.object)).cloned().unwrap_or_default();
+            let listed = Draft::decode(&bytes).map(|draft| draft.objects()).unwrap_or_default();
+            for object in listed.into_iter().chain([saved.object]) {
+                objects.insert(key(object), (object.size_bytes, "the draft".to_owned()));
             }
         }
         Some(Named { objects, tiered: tiered.into_iter().map(key).collect(), backups: state.backups })
