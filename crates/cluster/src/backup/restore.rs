@@ -11,9 +11,11 @@
 //! entry follows that aborts ongoing Kafka transactions and fences their producers. These entries depend only on the plan and the backup,
 //! so all replicas get the same. The restore applies them, so no node ever sees the old topology.
 //!
+//! An interrupted restore of the same plan keeps its published packs and the intact parts of its state files. It repeats all else.
+//!
 //! A group that the backup lacks starts empty, like one that was rebuilt without a survivor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -38,6 +40,7 @@ use openraft::EntryPayload;
 use tokio::time::{Instant, sleep};
 
 use crate::backup::plan::Plan;
+use crate::backup::upload::file_sizes;
 use crate::backup::{GroupManifest, Manifest, NO_BUCKET, Pack, TRANSFERS_MAX, read_manifest};
 use crate::control::peers::discovery::probe_members;
 use crate::options::{ClusterOptions, PrepareReplica};
@@ -45,7 +48,8 @@ use crate::replica_list::{self, ReplicaList, remove_files};
 
 /// The future `node.json`.
 const PENDING: &str = NodeFile::RESTORING;
-/// How long the download of a pack waits for an unavailable bucket. The next start begins from the beginning.
+const FIRST_STATE: &str = "db-1";
+/// How long the download of a pack waits for an unavailable bucket. The next start continues.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -83,12 +87,14 @@ pub(crate) async fn run(options: &ClusterOptions, prepare: &PrepareReplica, dial
     let used = Plan::node_key(cluster_id, options.node_id);
     let is_same = interrupted.is_some_and(|file| file.cluster_id == options.restore && file.node_id == options.node_id);
     if !(is_same && list.exists()) {
-        discard(options)?;
+        if !is_same {
+            discard(options)?;
+        }
         let plan = match Plan::read(bucket, cluster_id).await {
             // Not every member remembers this node. A group without a leader may still need its restored replica.
             Err(error) if members().await.any(|member| member.knows_all_leaders) => {
                 tracing::warn!(%error, "the plan of the restore is unreadable; this node refills from the running cluster");
-                return Ok(());
+                return discard(options);
             }
             plan => plan?,
         };
@@ -100,7 +106,7 @@ pub(crate) async fn run(options: &ClusterOptions, prepare: &PrepareReplica, dial
             tracing::info!(
                 "this node was restored before, or is not in the plan of the restore; it joins as an empty node"
             );
-            return Ok(());
+            return discard(options);
         };
         let manifest = read_manifest(bucket, &plan.backup).await?;
         let file = NodeFile {
@@ -157,29 +163,71 @@ impl Restore<'_> {
         let ClusterOptions { data_dir, disk, node_id, .. } = self.options;
         let replica_of = |id| Some((id, self.plan.topology.replica_on(id, *node_id)?));
         let replicas: BTreeMap<_, _> = self.plan.topology.groups.keys().copied().filter_map(replica_of).collect();
-        let groups: Vec<_> = replicas.keys().filter_map(|id| manifest.group(*id)).collect();
-        let (bytes, free_bytes) =
-            (groups.iter().map(|group| group.size_bytes()).sum::<u64>(), disk.usage(data_dir)?.free_bytes);
+        let (mut missing, mut bytes) = (BTreeMap::new(), 0_u64);
+        for &id in replicas.keys() {
+            let Some(group) = manifest.group(id) else {
+                remove_files(self.options, id)?;
+                continue;
+            };
+            let packs = self.reset_log(group)?;
+            bytes += packs.iter().map(|pack| pack.object.size_bytes).sum::<u64>() + self.reset_state(group)?;
+            missing.insert(id, packs);
+        }
+        let free_bytes = disk.usage(data_dir)?.free_bytes;
         if bytes > free_bytes {
             let reason = format!(
                 "data_dir has too little free space: {bytes} bytes are needed, and {free_bytes} are free; use a larger disk or more nodes"
             );
             return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
         }
-        tracing::info!(backup = self.plan.backup.id, replicas = groups.len(), bytes, "restoring from the bucket");
+        tracing::info!(backup = self.plan.backup.id, replicas = missing.len(), bytes, "restoring from the bucket");
         for id in replicas.keys() {
-            self.write_replica(*id, manifest.group(*id)).await?;
+            self.write_replica(*id, manifest.group(*id), missing.remove(id).unwrap_or_default()).await?;
         }
         ReplicaList::create(data_dir, &replicas).map(drop)
     }
 
-    async fn write_replica(&self, id: BrokerGroupId, saved: Option<&GroupManifest>) -> io::Result<()> {
+    /// Deletes the log files of an interrupted restore, except its complete packs. Returns the packs to download.
+    fn reset_log(&self, group: &GroupManifest) -> io::Result<Vec<Pack>> {
+        let (disk, dir) = (&self.options.disk, self.options.group_dir(group.broker_group).join("log"));
+        let names = match disk.list(&dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            names => names?,
+        };
+        let mut others: BTreeSet<_> = names.iter().map(|name| dir.join(name)).collect();
+        let mut packs = group.packs.clone();
+        // A pack gets its name only after its sync.
+        packs.retain(|pack| !others.remove(&PackWriter::path(&dir, &pack.entries)));
+        others.iter().try_for_each(|path| disk.remove(path))?;
+        Ok(packs)
+    }
+
+    /// Deletes the state files that the backup lacks, because an interrupted restore may have opened the state. Returns the bytes
+    /// by which the others will grow.
+    fn reset_state(&self, group: &GroupManifest) -> io::Result<u64> {
+        let dir = self.options.group_dir(group.broker_group).join("state").join(FIRST_STATE);
+        let mut others = if dir.try_exists()? { file_sizes(&dir)? } else { BTreeMap::new() };
+        let mut bytes = 0;
+        for file in &group.state {
+            let size_bytes: u64 = file.parts.iter().map(|part| part.object.size_bytes).sum();
+            bytes += size_bytes.saturating_sub(others.remove(&file.name).unwrap_or(0));
+        }
+        others.keys().try_for_each(|name| fs::remove_file(dir.join(name)))?;
+        Ok(bytes)
+    }
+
+    async fn write_replica(
+        &self,
+        id: BrokerGroupId,
+        saved: Option<&GroupManifest>,
+        packs: Vec<Pack>,
+    ) -> io::Result<()> {
         let dir = self.options.group_dir(id);
         let state_dir = dir.join("state");
-        let first = state_dir.join("db-1");
+        let first = state_dir.join(FIRST_STATE);
         if let Some(group) = saved {
             group.download_state(&self.objects, &first).await?;
-            self.write_packs(group).await?;
+            self.write_packs(group, packs).await?;
         } else {
             fs::create_dir_all(&first)?;
         }
@@ -216,7 +264,7 @@ impl Restore<'_> {
         files::sync_dir(&dir)
     }
 
-    async fn write_packs(&self, group: &GroupManifest) -> io::Result<()> {
+    async fn write_packs(&self, group: &GroupManifest, packs: Vec<Pack>) -> io::Result<()> {
         let (disk, dir) = (&self.options.disk, &self.options.group_dir(group.broker_group).join("log"));
         disk.create_dir_all(dir)?;
         let write = |pack: Pack| async move {
@@ -224,8 +272,8 @@ impl Restore<'_> {
             let writer = write_page(PackWriter::new(disk.clone(), dir, pack.entries), batches).await?;
             finish_pack(writer).await?.map_or(Ok(()), |written| written.publish()).map_err(io::Error::other)
         };
-        let mut writes = stream::iter(group.packs.clone()).map(write).buffered(TRANSFERS_MAX);
-        let (mut done, mut logged_at) = (0_usize, Instant::now());
+        let (mut done, mut logged_at) = (group.packs.len() - packs.len(), Instant::now());
+        let mut writes = stream::iter(packs).map(write).buffered(TRANSFERS_MAX);
         while writes.try_next().await?.is_some() {
             done += 1;
             if logged_at.elapsed() >= LOG_INTERVAL {

@@ -121,6 +121,12 @@ pub struct WrittenPack {
 }
 
 impl PackWriter {
+    /// The path of the published pack of the entries in `range`.
+    #[must_use]
+    pub fn path(dir: &Path, range: &Range<LogIndex>) -> PathBuf {
+        range_path(dir, range, SUFFIX)
+    }
+
     /// Starts the pack of the entries in `range`. The first batches create its file in `dir`.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, range: Range<LogIndex>) -> Self {

@@ -321,6 +321,28 @@ fn a_backup_uploads_what_is_new_and_a_damaged_object_is_named() {
 }
 
 #[test]
+fn an_interrupted_node_keeps_the_packs_that_it_has_restored() {
+    const ONE: Layout = Layout { nodes: 1, ..LAYOUT };
+    let mut old = Cluster::with_records(ONE, TOPIC, (0..1).map(large_value));
+    old.node(0).back_up(&[]);
+    assert_eq!(old.produce(TOPIC, &large_value(1)).error_code, 0);
+    let backup = old.node(0).back_up(&[]);
+    old.node_mut(0).kill();
+    let [first, second] =
+        [0, 1].map(|number| old.node(0).object_with(&backup.prefix, &large_value(number)).expect("a pack"));
+    let mut new = Cluster::plan_restore(ONE, &old.node(0).bucket_dir(), &[&backup.id]).unwrap();
+    let hidden = second.with_extension("hidden");
+    fs::rename(&second, &hidden).expect("the pack");
+    fails_to_start(new.node_mut(0), &second.file_name().expect("a name").to_string_lossy());
+
+    fs::rename(hidden, second).expect("the pack");
+    fs::remove_file(first).expect("the pack");
+    new.node_mut(0).start();
+    new.wait_ready();
+    assert!(new.fetch_all(TOPIC).into_iter().eq((0..2).map(large_value)));
+}
+
+#[test]
 fn a_restored_cluster_shares_no_tiered_object_with_its_source() {
     const TIERED: Layout =
         Layout { nodes: 1, broker_groups: 2, tables: "[broker]\nretention_check_interval_ms = 100\n" };
