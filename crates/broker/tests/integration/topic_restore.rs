@@ -278,3 +278,44 @@ fn a_batch_whose_leader_dies_before_the_response_is_restored_once_in_another_clu
         followers.iter().any(|node| node.run(read(node, "new", 0)).is_ok_and(|found| found == expected))
     });
 }
+
+#[scenario]
+fn an_interrupted_restore_continues_also_from_an_older_position() {
+    let data_dir = std::cell::OnceCell::new();
+    let store = Arc::new(MemoryStore::default());
+    let node = TestNode::start_with(&|settings, options| {
+        settings.retention_check_interval = Duration::from_millis(100);
+        options.bucket = store.bucket();
+        data_dir.set(options.data_dir.clone()).unwrap();
+    });
+    node.create_topic("t", 1, &[("retention.ms", "-1")]);
+    node.produce("t", 0, batch("tiered"));
+    node.produce("t", 0, batch("in both"));
+    node.run(tier(&node, "t", 1, 1));
+    node.produce("t", 0, batch("local"));
+    let backup = node.run(back_up(&node));
+    let manifest = node.run(backup::read_manifest(node.replication().bucket().unwrap(), &backup)).unwrap();
+    let run = node.replication().objects().unwrap().key(manifest.group(DATA_GROUP).unwrap().tiered[0].id);
+    let [get_run, get_pack] = [run, key_of_pack(&node, &backup)].map(|key| &*format!("get {key}").leak());
+    let restore = |topic, name| node.bucket().run_job(request(&backup, topic, name));
+
+    for (name, is_older) in [("a", false), ("b", true)] {
+        *store.refused.lock() = Some(get_pack);
+        let mut first_version = None;
+        let failed = store.interrupt(get_run, restore("t", name), || {
+            let mut files = std::fs::read_dir(data_dir.get().unwrap().join("topic-restore-progress")).unwrap();
+            let path = files.next().unwrap().unwrap().path();
+            first_version = Some((std::fs::read(&path).unwrap(), path));
+        });
+        assert!(failed.unwrap_err().to_string().contains("to continue"));
+        let other = node.run(restore("other", name)).unwrap_err();
+        assert_eq!(other, BackupError::Broker(BrokerError::TopicExists(name.to_owned())));
+
+        if let Some((bytes, path)) = first_version.filter(|_| is_older) {
+            std::fs::write(path, bytes).unwrap();
+        }
+        *store.refused.lock() = (!is_older).then_some(get_run);
+        node.run(restore("t", name)).unwrap();
+        assert_eq!(values(&node.run(read(&node, name, 0)).unwrap()), ["tiered", "in both", "local"]);
+    }
+}

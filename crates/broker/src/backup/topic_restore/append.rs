@@ -5,26 +5,47 @@
 
 use duolog_cluster::Backoff;
 use duolog_record::RecordBatch;
+use duolog_state::reader;
 use duolog_types::{Offset, ProducerIdentity, TopicId, TopicPartition};
+use serde::{Deserialize, Serialize};
 
 use super::RETRY_TIME;
 use crate::bucket::BackupError;
 use crate::clock::deadline;
-use crate::error::BrokerError;
+use crate::error::{BrokerError, ItemResult};
 use crate::partition::PartitionService;
 use crate::partition::append::append;
+use crate::partition::leader_query::{self, Leader, LeaderQuery};
 
 /// The new topic.
 pub(super) struct Target {
     pub(super) partitions: PartitionService,
     pub(super) topic: TopicId,
     pub(super) producer: ProducerIdentity,
+    /// The end offsets that an interrupted job has left, by partition number. Empty for a new topic.
+    pub(super) ends: Vec<Offset>,
 }
 
 impl Target {
+    /// Reads how far an interrupted job has written. A batch that arrives later is a duplicate of the same producer.
+    pub(super) async fn find_ends(&mut self, partitions: usize) -> ItemResult<()> {
+        for number in 0..partitions as u32 {
+            let partition = TopicPartition { topic: self.topic, partition: number };
+            let group = self.partitions.metadata.locate_by_id(partition)?.group;
+            let end =
+                leader_query::ask(&self.partitions.replicas, group, FindEnd(partition), deadline(RETRY_TIME)).await?;
+            self.ends.push(end);
+        }
+        Ok(())
+    }
+
     /// Appends a batch, and checks that it gets the offset `expected`.
     pub(super) async fn append(&self, number: u32, expected: Offset, batch: &RecordBatch) -> Result<(), BackupError> {
         let partition = TopicPartition { topic: self.topic, partition: number };
+        let batch_end = expected.plus(i64::from(batch.view().record_count()));
+        if self.ends.get(number as usize).is_some_and(|end| batch_end <= *end) {
+            return Ok(());
+        }
         let mut backoff = Backoff::until(deadline(RETRY_TIME));
         loop {
             if self.partitions.metadata.catalog().by_id(self.topic).is_none() {
@@ -45,5 +66,19 @@ impl Target {
                 }
             }
         }
+    }
+}
+
+/// Returns the end offset of a partition, with every acknowledged batch.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct FindEnd(TopicPartition);
+
+impl LeaderQuery for FindEnd {
+    const NAME: &'static str = "bucket.find_restored_end";
+    type Response = Offset;
+
+    async fn read(self, leader: &Leader<'_>) -> ItemResult<Offset> {
+        leader.apply_log().await?;
+        Ok(reader::log_end(&*leader.replica.tables(), self.0)?.unwrap_or(Offset(0)))
     }
 }

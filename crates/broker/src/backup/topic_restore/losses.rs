@@ -20,12 +20,12 @@ impl Losses {
 
     /// Fails unless the request accepts a loss.
     pub(super) fn accept(&self, cause: String) -> Result<(), BackupError> {
+        self.first_cause.lock().get_or_insert_with(|| cause.clone());
         if !self.is_accepted {
             return Err(BackupError::Failed(format!(
                 "{cause}. Use another backup, or add --accept-loss to restore the rest"
             )));
         }
-        self.first_cause.lock().get_or_insert(cause);
         Ok(())
     }
 
@@ -40,6 +40,7 @@ impl Losses {
         }
     }
 
+    /// `None` if no loss was found, whether accepted or not.
     pub(super) fn note(&self) -> Option<String> {
         self.first_cause.lock().as_ref().map(|cause| format!("the first loss: {cause}"))
     }

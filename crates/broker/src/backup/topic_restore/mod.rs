@@ -4,19 +4,22 @@
 //!  catalog of the backup ─▶ create the topic, closed ─▶ per broker group: state, tiered runs, packs ─▶ open the topic
 //! ```
 //!
-//! Invariant: clients can use the new topic only once it is complete. A failed job deletes it. A node that stops leaves it closed.
-//! Deliberately absent: the old offsets, committed offsets, pending deferred messages, and resuming a job.
+//! Invariant: clients can use the new topic only once it is complete. A job that cannot be continued deletes it. Any other
+//! failure leaves it closed, and the same request continues from the [`journal`].
+//! Deliberately absent: the old offsets, committed offsets, and pending deferred messages.
 
 mod append;
 mod checkpoint;
 mod configs;
+mod journal;
 mod losses;
 mod packs;
 mod partition;
 mod report;
 mod restorer;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_bucket::Bucket;
@@ -26,35 +29,41 @@ use duolog_state::reader;
 use duolog_types::bucket::BackupSummary;
 use duolog_types::{BrokerGroupId, TopicId};
 
-use self::append::Target;
+use self::append::{FindEnd, Target};
 use self::checkpoint::Checkpoint;
 use self::configs::{Configs, kept_group_hash};
+use self::journal::{Journal, Saved};
 use self::losses::Losses;
 use self::report::Report;
 use self::restorer::Restorer;
 use super::service::BucketService;
-use crate::backup::service::RestoreTopic;
+use crate::backup::service::{JobRequest, RestoreTopic};
 use crate::bucket::BackupError;
 use crate::clock::deadline;
 use crate::controller::topics::{NewTopic, check_name};
 use crate::error::BrokerError;
+use crate::partition::leader_query;
 
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a step is retried. A job may have worked for hours, so it outlasts a restart of a leader or of the store.
 const RETRY_TIME: Duration = Duration::from_secs(120);
 
-/// Deletes the files of jobs that the last stop has ended.
+/// Registers the query, and deletes the checkpoints of jobs that the last stop has ended.
 pub(super) fn start(service: &BucketService) {
+    leader_query::register::<FindEnd>(&Arc::new(service.partitions.clone()));
     checkpoint::remove_leftovers(&service.replicas.data_dir);
 }
 
 /// Rejects a new name before the job starts.
 pub(super) fn check(service: &BucketService, request: &RestoreTopic) -> Result<(), BrokerError> {
     check_name(&request.new_name, true)?;
-    match service.metadata.catalog().by_name(&request.new_name) {
-        Ok(_) => Err(BrokerError::TopicExists(request.new_name.clone())),
-        Err(_) => Ok(()),
+    let same = JobRequest::RestoreTopic(request.clone());
+    let is_running = service.local_jobs().iter().any(|job| job.result.is_none() && job.request == same);
+    let exists = service.metadata.catalog().by_name(&request.new_name).is_ok();
+    if exists && (is_running || Saved::find(service, request).is_none()) {
+        return Err(BrokerError::TopicExists(request.new_name.clone()));
     }
+    Ok(())
 }
 
 /// Returns what was copied and what was left out, one sentence each.
@@ -80,20 +89,30 @@ pub(super) async fn run(
     let defaults = service.metadata.catalog().topic_defaults.config.clone();
     let hash = kept_group_hash(&source, service.replicas.cluster.feature_level(BrokerGroupId::SYSTEM));
     let configs = Configs::new(&source.config, hash, &defaults, service.replicas.topic_environment())?;
-    let producer = service.controller.init_producer_id().await?;
-    let topic = NewTopic {
-        name: request.new_name.clone(),
-        partitions: i32::try_from(source.partitions.len()).ok(),
-        configs: configs.closed.explicit().map(|(key, value)| (key.to_owned(), Some(value.to_owned()))).collect(),
-        ..NewTopic::default()
+    let (saved, is_resumed) = match Saved::find(service, request) {
+        Some(saved) => (saved, true),
+        None => (create(service, request, source.partitions.len(), &configs).await?, false),
     };
-    let id = service.controller.create_topics(vec![topic], CATALOG_TIMEOUT, false).await.swap_remove(0)?.id;
-
-    let target = Target { partitions: service.partitions.clone(), topic: id, producer };
-    let restorer =
-        Restorer { manifest, objects, source: source_id, target, progress, losses, commits: Default::default() };
+    let id = saved.topic;
+    let mut target =
+        Target { partitions: service.partitions.clone(), topic: id, producer: saved.producer, ends: Vec::new() };
+    if is_resumed {
+        target.find_ends(source.partitions.len()).await?;
+    }
+    let journal = Journal::new(service, saved);
+    let restorer = Restorer {
+        manifest,
+        objects,
+        source: source_id,
+        target,
+        progress,
+        losses,
+        journal,
+        commits: Default::default(),
+    };
     let groups: BTreeSet<BrokerGroupId> = source.partitions.iter().copied().collect();
     let restored = async {
+        restorer.journal.save().await?;
         let mut report = Report::default();
         for &group in &groups {
             let partitions: Vec<u32> =
@@ -106,12 +125,42 @@ pub(super) async fn run(
         Backoff::until(deadline(RETRY_TIME)).retry(open, is_transient).await?;
         Ok::<_, BackupError>(report)
     };
-    match restored.await {
+    let result = restored.await;
+    let can_continue =
+        !request.accept_loss && restorer.losses.note().is_none() && Saved::find(service, request).is_some();
+    if can_continue && let Err(error) = &result {
+        // An older position is valid too.
+        let _ = restorer.journal.save().await;
+        let (node, name) = (service.replicas.node_id, &request.new_name);
+        return Err(BackupError::Failed(format!(
+            "{error}; repeat the restore on node {node} to continue, or delete the incomplete topic {name}"
+        )));
+    }
+    restorer.journal.remove().await;
+    match result {
         Ok(report) => {
             Ok([report.into_notes(&request.new_name), Vec::from_iter(restorer.losses.note()), configs.notes].concat())
         }
         Err(error) => Err(abandon(service, &request.new_name, id, error).await),
     }
+}
+
+/// Creates the closed topic.
+async fn create(
+    service: &BucketService,
+    request: &RestoreTopic,
+    partitions: usize,
+    configs: &Configs,
+) -> Result<Saved, BackupError> {
+    let producer = service.controller.init_producer_id().await?;
+    let topic = NewTopic {
+        name: request.new_name.clone(),
+        partitions: i32::try_from(partitions).ok(),
+        configs: configs.closed.explicit().map(|(key, value)| (key.to_owned(), Some(value.to_owned()))).collect(),
+        ..NewTopic::default()
+    };
+    let topic = service.controller.create_topics(vec![topic], CATALOG_TIMEOUT, false).await.swap_remove(0)?.id;
+    Ok(Saved { request: request.clone(), topic, producer, copies: BTreeMap::new() })
 }
 
 /// Deletes the incomplete topic, and adds the outcome to the error.

@@ -8,6 +8,7 @@ use duolog_record::{BatchBuilder, Compression, Record, RecordBatch};
 use duolog_state::rows::OpenTransaction;
 use duolog_state::{TableReader, reader};
 use duolog_types::{Offset, ProducerIdentity, TopicPartition, limits};
+use serde::{Deserialize, Serialize};
 
 use crate::partition::read::records::size_bytes;
 
@@ -24,7 +25,7 @@ pub(super) struct SourceBatch {
 }
 
 /// The progress of a partition.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct PartitionCopy {
     pub(super) source: TopicPartition,
     /// The old offsets below this one are done or deleted.

@@ -2,7 +2,7 @@
 //!
 //! Memory: a window, a pack, and their new batches. Disk: this group's state, and one more while [`Restorer::find_commits`] runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::Ordering;
 
@@ -18,6 +18,7 @@ use tokio::sync::OnceCell;
 
 use super::append::Target;
 use super::checkpoint::Checkpoint;
+use super::journal::Journal;
 use super::losses::Losses;
 use super::packs::{self, MergedRows, retrying};
 use super::partition::{PartitionCopy, SourceBatch};
@@ -42,6 +43,7 @@ pub(super) struct Restorer<'a> {
     pub(super) target: Target,
     pub(super) progress: &'a Progress,
     pub(super) losses: Losses,
+    pub(super) journal: Journal,
     pub(super) commits: OnceCell<Commits>,
 }
 
@@ -65,6 +67,7 @@ impl Restorer<'_> {
             self.progress.total_bytes.store(total_bytes, Ordering::Relaxed);
         }
         for copy in &mut copies {
+            self.journal.resume(copy).await;
             if !copy.undecided.is_empty() {
                 let commits = self.commits.get_or_try_init(|| self.find_commits()).await?;
                 copy.undecided.retain(|open| !commits.contains(&(copy.source, open.producer_id)));
@@ -174,12 +177,15 @@ impl Restorer<'_> {
         copies: &mut [PartitionCopy],
     ) -> Result<(), BackupError> {
         loop {
-            let window;
+            let mut window;
             (window, rows) =
                 state.clone().read(move |tables| Ok((rows.next_window(tables, WINDOW_BYTES)?, rows))).await?;
             if window.is_empty() {
                 return Ok(());
             }
+            // A resumed job keeps the bounds of the windows, because new batches end there.
+            let next: BTreeMap<_, _> = copies.iter().map(|copy| (copy.source, copy.next)).collect();
+            window.retain(|(partition, batch)| batch.end_offset() > next[partition]);
             let (mut loaded, mut steps) = (packs::load(&self.objects, group, window, &self.losses).await?, Vec::new());
             for copy in copies.iter_mut() {
                 if let Some(mut batches) = loaded.remove(&copy.source) {
@@ -212,7 +218,7 @@ impl Restorer<'_> {
             self.target.append(copy.source.partition, offset, &batch).await?;
             self.progress.done_bytes.fetch_add(share_bytes, Ordering::Relaxed);
         }
-        Ok(())
+        Ok(self.journal.record(copy).await?)
     }
 }
 
