@@ -72,11 +72,8 @@ impl Duolog {
             if let Some(count) = self.setup.data_groups {
                 config.merge(serde_json::json!({ "broker_groups": count + 1 }));
             }
-            if let Some(keys) = &self.setup.config {
-                config.merge(keys.clone());
-            }
             self.write_config(config, &node)?;
-            self.start_node(&mut node)?;
+            self.start_node(&mut node, &[])?;
             self.nodes.lock().push(node);
         }
         self.wait_ready()?;
@@ -99,7 +96,7 @@ impl Duolog {
         ports.check_free()?;
         let mut node = Node::create(&self.binary, &self.dir, members.len() as u64, ports)?;
         self.write_config(Config::joining("local", &node, ports, &members), &node)?;
-        self.start_node(&mut node)?;
+        self.start_node(&mut node, &[])?;
         self.nodes.lock().push(node);
         self.wait_ready()
     }
@@ -200,17 +197,30 @@ impl Duolog {
         &self.dir
     }
 
+    pub fn data_dir(&self, node: u32) -> PathBuf {
+        self.nodes.lock()[node as usize].data()
+    }
+
     /// Starts a node that has exited, and does not wait until it is ready.
     pub fn launch(&self, node: u32) -> Result<()> {
         let node = &mut self.nodes.lock()[node as usize];
         // The exit may not have been noticed yet.
         node.kill();
-        self.start_node(node)
+        self.start_node(node, &[])
     }
 
     pub fn restart(&self, node: u32) -> Result<()> {
         self.launch(node)?;
         self.wait_ready()
+    }
+
+    /// Kills all nodes, and starts them with these environment variables. Returns the time from the start until all are ready.
+    pub fn restart_all(&self, variables: &[(&str, &str)]) -> Result<Duration> {
+        self.nodes.lock().iter_mut().for_each(Node::kill);
+        let begin = Instant::now();
+        self.nodes.lock().iter_mut().try_for_each(|node| self.start_node(node, variables))?;
+        self.wait_ready()?;
+        Ok(begin.elapsed())
     }
 
     /// Seals and packs the logs of all nodes, and waits until that is done.
@@ -231,8 +241,11 @@ impl Duolog {
         bytes.context("the metrics have no repacked bytes")
     }
 
-    /// Omits the memory limit for a binary that does not know the key.
+    /// Adds the keys of the setup. Omits the memory limit for a binary that does not know the key.
     fn write_config(&self, mut config: Config, node: &Node) -> Result<()> {
+        if let Some(keys) = &self.setup.config {
+            config.merge(keys.clone());
+        }
         config.write(node)?;
         let check = client_command(&self.binary).args(["config", "check"]).arg(node.config()).output();
         let check = check.with_context(|| format!("cannot run {}", self.binary.display()))?;
@@ -244,9 +257,10 @@ impl Duolog {
         Ok(())
     }
 
-    fn start_node(&self, node: &mut Node) -> Result<()> {
+    fn start_node(&self, node: &mut Node, variables: &[(&str, &str)]) -> Result<()> {
         node.start_with(|command| {
             command.envs(self.setup.preload.iter().map(|library| ("LD_PRELOAD", library)));
+            command.envs(variables.iter().copied());
         })
     }
 
@@ -254,7 +268,7 @@ impl Duolog {
         self.port_ids.clone().map(Ports::default_of)
     }
 
-    fn wait_ready(&self) -> Result<()> {
+    pub fn wait_ready(&self) -> Result<()> {
         wait_ready(READY_LIMIT, || Ok(self.nodes.lock().iter_mut().map(Node::status).collect()))
     }
 
@@ -289,7 +303,7 @@ impl Metrics {
         self.0.iter().flat_map(|text| values(text, name)).reduce(|sum, value| sum + value)
     }
 
-    fn is_positive_on_every_node(&self, name: &str) -> bool {
+    pub fn is_positive_on_every_node(&self, name: &str) -> bool {
         self.0.iter().all(|text| values(text, name).any(|value| value > 0.0))
     }
 

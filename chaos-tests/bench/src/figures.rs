@@ -46,6 +46,16 @@ impl Figures {
         self.get(name).with_context(|| format!("no {name} in: {self}"))
     }
 
+    /// Adds the named figures of another run as `NAME_LABEL`, and the ratios to them as `NAME_to_LABEL`.
+    pub fn relative_to(mut self, other: &Figures, label: &str, names: &[&str]) -> Result<Figures> {
+        for name in names {
+            let (value, base) = (self.require(name)?, other.require(name)?);
+            self.insert(&format!("{name}_{label}"), base);
+            self.insert(&format!("{name}_to_{label}"), value / base);
+        }
+        Ok(self)
+    }
+
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }

@@ -39,6 +39,7 @@ struct Options {
     peer: Option<Peer>,
     /// Run the case of this name, or else the cases whose name contains this text. Takes a comma-separated list.
     /// `table` selects the first table of docs/internals/benchmarks.md, and `modes` its durability modes.
+    /// The cases `long-…` are selected only by a text that begins with `long`.
     #[arg(long = "case", value_name = "NAME", default_value = "table", value_delimiter = ',')]
     cases: Vec<String>,
     /// The Duolog binary to measure. Default: build one.
@@ -47,8 +48,8 @@ struct Options {
     /// A second Duolog binary to compare with, such as that of an earlier commit.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
-    /// Compare only with --baseline, and start no peer. The first rounds also warm up the Java load tools.
-    #[arg(long, requires = "baseline")]
+    /// Start no peer, and compare only with --baseline, if any. The first rounds also warm up the Java load tools.
+    #[arg(long)]
     no_peer: bool,
     /// The JSON file of the results. Its cases are kept unless they are measured again. Default: a new file in the cache.
     #[arg(long, value_name = "FILE")]
@@ -78,6 +79,9 @@ struct Options {
     /// What the node of the case `restart` retains, in GiB.
     #[arg(long, default_value_t = 20)]
     retained_gib: u64,
+    /// Divide the sizes and the durations of the cases `long-…` by this number, for a trial run.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..=100))]
+    shrink: u32,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -100,11 +104,16 @@ struct Lab {
     minutes: u32,
     load_bytes: u64,
     retained_bytes: u64,
+    shrink: u32,
     /// The names of the selected cases.
     cases: Vec<String>,
 }
 
 impl Lab {
+    fn has_case(&self, case: &str) -> bool {
+        self.cases.iter().any(|name| name == case)
+    }
+
     /// Keeps the selected ones among named cases.
     fn selected<C>(&self, mut cases: Vec<(String, C)>) -> Vec<(String, C)> {
         cases.retain(|(name, _)| self.cases.contains(name));
@@ -120,6 +129,9 @@ fn select(names: Vec<String>, selectors: &[String]) -> Result<Vec<String>> {
         let is_selected = |name: &&String| match selector.as_str() {
             "table" => table::ROWS.iter().any(|row| row.case == name.as_str()),
             _ if is_name => *name == selector,
+            text if name.starts_with(kafka::long::PREFIX) => {
+                text.starts_with(kafka::long::PREFIX) && name.contains(text)
+            }
             text => name.contains(text),
         };
         let before = selected.len();
@@ -179,6 +191,7 @@ fn measure(options: &Options, dir: PathBuf, report: &mut Report) -> Result<()> {
         minutes: options.minutes,
         load_bytes: options.load_mib << 20,
         retained_bytes: options.retained_gib << 30,
+        shrink: options.shrink,
         cases,
     };
     for binary in lab.baseline.iter().chain([&lab.server]) {
@@ -241,6 +254,8 @@ mod tests {
         let default: BTreeSet<String> =
             select(names.clone(), &Options::parse_from(["bench"]).cases)?.into_iter().collect();
         assert_eq!(default, table::ROWS.iter().map(|row| row.case.to_owned()).collect());
+        assert_eq!(select(names.clone(), &["long".into()])?, kafka::long::NAMES);
+        assert!(select(names.clone(), &["calls".into()])?.iter().all(|name| !name.starts_with("long")));
         assert_eq!(select(names, &["idle".into(), "counts".into()])?, ["idle", "counts-calls-1", "counts-calls-64"]);
         Ok(())
     }

@@ -6,6 +6,7 @@ mod cases;
 mod catch_up;
 mod go;
 mod hot_path;
+pub mod long;
 pub mod nats;
 mod neighbours;
 mod payload;
@@ -51,6 +52,7 @@ pub fn case_names() -> Vec<String> {
         .chain([catch_up::NAME.to_owned()])
         .chain(storage::case_names())
         .chain(scale::NAMES.map(str::to_owned))
+        .chain(long::NAMES.map(str::to_owned))
         .collect()
 }
 
@@ -80,10 +82,11 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
         let prepare = |side| Ok(KafkaBench { side, lab, tools: &tools, program: &program });
         round::compare(lab, against, &sides, &cases, report, prepare)?;
     }
-    if lab.cases.iter().any(|name| name == catch_up::NAME) {
+    if lab.has_case(catch_up::NAME) {
         catch_up::run(script, lab, &program, report).context("case catch-up")?;
     }
     scale::run(script, lab, &program, report)?;
+    long::run(script, lab, &program, report)?;
     storage::run(script, lab, &program, report)
 }
 

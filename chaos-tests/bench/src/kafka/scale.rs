@@ -30,7 +30,7 @@ const REPORT_DELAY: Duration = Duration::from_secs(2);
 pub fn run(script: &Script, lab: &Lab, program: &Path, report: &mut Report) -> Result<()> {
     let setup = Setup { data_groups: Some(DATA_GROUPS), ..Setup::default() };
     let sides = |against, nodes| round::sides(lab, against, script, nodes, setup.clone());
-    for case in NAMES.into_iter().filter(|case| lab.cases.iter().any(|name| name == case)) {
+    for case in NAMES.into_iter().filter(|case| lab.has_case(case)) {
         let on = |side: &Side, measure: fn(&HotPath) -> Result<Figures>| {
             round::while_running(side, || measure(&HotPath { side, lab, program }))
                 .with_context(|| format!("case {case}"))
@@ -84,8 +84,8 @@ fn relate(three: &Figures, mut six: Figures) -> Result<Figures> {
     Ok(six)
 }
 
-/// Adds a fourth node, to which nothing moves yet.
-fn add_paused(cluster: &Duolog, throttle: &str) -> Result<()> {
+/// Adds a node, to which nothing moves yet.
+pub fn add_paused(cluster: &Duolog, throttle: &str) -> Result<()> {
     cluster.balancer(&["pause"])?;
     cluster.balancer(&["set", "--throttle", throttle])?;
     cluster.add_node()?;

@@ -29,7 +29,7 @@ const RECORD_BYTES: u64 = 1_024;
 const PARTITIONS: u32 = 8;
 /// How long the latency is measured without a disturbance.
 const UNDISTURBED: Duration = Duration::from_secs(10);
-const RESTART_LIMIT: Duration = Duration::from_secs(600);
+const WAIT_LIMIT: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Case {
@@ -183,10 +183,10 @@ fn figure(line: &str, name: &str) -> Result<f64> {
     value.with_context(|| format!("no {name} in {line}"))
 }
 
-fn wait_until(what: &str, condition: impl Fn() -> Result<bool>) -> Result<()> {
+pub fn wait_until(what: &str, condition: impl Fn() -> Result<bool>) -> Result<()> {
     let begin = Instant::now();
     while !condition()? {
-        ensure!(begin.elapsed() < RESTART_LIMIT, "timed out after {} s waiting for {what}", RESTART_LIMIT.as_secs());
+        ensure!(begin.elapsed() < WAIT_LIMIT, "timed out after {} s waiting for {what}", WAIT_LIMIT.as_secs());
         sleep(Duration::from_millis(20));
     }
     Ok(())
