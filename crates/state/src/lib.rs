@@ -31,7 +31,7 @@ pub mod tables;
 pub mod tiered_run;
 pub mod transaction;
 
-pub use apply::{ApplyOutcome, Machine};
+pub use apply::{ApplyOutcome, Machine, RecentBatch};
 pub use command::{BatchesOutcome, Command, Response};
 pub use error::StateError;
 pub use event::{CatalogChange, StateEvent};

@@ -9,17 +9,17 @@ use std::sync::{Arc, Weak};
 use duolog_cluster::{CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
 use duolog_record::entry::EntryView;
 use duolog_state::command::Command;
-use duolog_state::reader::{self, StoredBatch};
+use duolog_state::reader;
 use duolog_state::rows::{Applied, MembershipRow};
-use duolog_state::{AppliedEntry, EntryKind, Machine, StateError, TableId, TableReader, TableWriter};
+use duolog_state::{AppliedEntry, EntryKind, Machine, RecentBatch, StateError, TableId, TableReader, TableWriter};
 use duolog_state_store::{RocksFiles, RocksReader, RocksTables, StoreBudget};
 use duolog_types::bucket::{BucketState, ObjectRef};
 use duolog_types::topology::Topology;
-use duolog_types::{BatchLocation, BrokerGroupId, FeatureLevel, LogIndex};
+use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex};
 
 use crate::replica::Replica;
 
-/// More released ranges than this are merged into one.
+/// More released ranges than this are merged.
 const RELEASED_RANGES_MAX: usize = 4_096;
 /// The most batches that are applied at once on a shard. Each takes tens of microseconds, so thousands would delay the
 /// heartbeats until the leader's lease expires.
@@ -130,6 +130,22 @@ fn is_slow(chunk: &[AppliedEntry]) -> bool {
     batches > SHARD_BATCHES_MAX || bodies(EntryKind::Command).any(Command::may_be_slow)
 }
 
+/// Merges the ranges with the smallest gaps between them, until at most `count_max` remain.
+fn merge_closest(ranges: &mut Vec<RangeInclusive<LogIndex>>, count_max: usize) {
+    ranges.sort_unstable_by_key(|range| *range.start());
+    let mut gap_max = 1_u64;
+    while ranges.len() > count_max {
+        ranges.dedup_by(|next, kept| {
+            let is_close = next.start().0.saturating_sub(kept.end().0) <= gap_max;
+            if is_close {
+                *kept = *kept.start()..=*kept.end().max(next.end());
+            }
+            is_close
+        });
+        gap_max = gap_max.saturating_mul(4);
+    }
+}
+
 impl<T: StoredTables> ReplicatedState for StoredState<T> {
     fn applied(&self) -> Option<Mark> {
         self.machine.applied().map(mark)
@@ -167,8 +183,7 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
         }
         self.released.extend(applied.released);
         if self.released.len() > RELEASED_RANGES_MAX {
-            let hull = self.released.drain(..).reduce(|a, b| *a.start().min(b.start())..=*a.end().max(b.end()));
-            self.released.extend(hull);
+            merge_closest(&mut self.released, RELEASED_RANGES_MAX / 2);
         }
         Ok(applied.responses.into_iter().map(CommandResponse).collect())
     }
@@ -181,7 +196,7 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
         std::mem::take(&mut self.released)
     }
 
-    fn take_recent_batches(&mut self, range: Range<LogIndex>) -> Option<Vec<BatchLocation>> {
+    fn take_recent_batches(&mut self, range: Range<LogIndex>) -> Option<Vec<RecentBatch>> {
         self.machine.take_recent_batches(range)
     }
 
@@ -227,17 +242,8 @@ impl StateFiles for Files {
         Ok(self.0.checkpoint(dir)?.map(mark))
     }
 
-    fn live_batches(
-        &self,
-        range: Range<LogIndex>,
-        after: Option<BatchLocation>,
-        limit: usize,
-    ) -> io::Result<Vec<StoredBatch>> {
-        Ok(reader::live_batches(&self.1, range, after, limit)?)
-    }
-
-    fn short_lived_bytes(&self, range: Range<LogIndex>, lifetime_ms: u64) -> io::Result<u64> {
-        Ok(reader::short_lived_bytes(&self.1, range, lifetime_ms)?)
+    fn tables(&self) -> &dyn TableReader {
+        &self.1
     }
 }
 
@@ -261,6 +267,14 @@ mod tests {
     use duolog_types::Term;
 
     use super::*;
+
+    #[test]
+    fn merged_releases_skip_the_files_between_distant_ranges() {
+        let range = |(first, last)| LogIndex(first)..=LogIndex(last);
+        let mut ranges = [(9_000, 9_001), (0, 50), (7, 8), (60, 61), (9_003, 9_003)].map(range).to_vec();
+        merge_closest(&mut ranges, 2);
+        assert_eq!(ranges, [(0, 61), (9_000, 9_003)].map(range));
+    }
 
     #[test]
     fn many_batches_are_not_applied_on_the_shard() {

@@ -60,13 +60,8 @@ impl StateFiles for Tables {
     fn checkpoint(&self, _: &Path) -> io::Result<Option<Mark>> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    fn live_batches(
-        &self,
-        range: Range<LogIndex>,
-        after: Option<BatchLocation>,
-        limit: usize,
-    ) -> io::Result<Vec<StoredBatch>> {
-        Ok(reader::live_batches(self, range, after, limit)?)
+    fn tables(&self) -> &dyn TableReader {
+        self
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) mod repair_source;
 pub mod shards;
 pub(crate) mod state_recovery;
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -267,8 +268,14 @@ impl RaftGroup {
     }
 
     /// The batches that the current state points to.
-    pub fn live_batches(&self) -> LiveBatches {
-        LiveBatches { state: self.cell.files(), sources: self.sources.clone() }
+    pub fn live_batches(&self, work: Work) -> LiveBatches {
+        LiveBatches::new(self.cell.files(), self.sources.clone(), work)
+    }
+
+    /// The measured files by first index, each with the bytes of a pack of its live batches. It does no I/O. The result may be
+    /// stale or incomplete, so it MUST NOT decide which batches are kept.
+    pub fn live_sizes(&self) -> Vec<(Range<LogIndex>, u64)> {
+        self.cleaner.live_sizes.lock().clone()
     }
 
     /// The index of the next entry to apply.

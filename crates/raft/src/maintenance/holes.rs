@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_commit_log::Hole;
+use duolog_scheduler::Work;
 use tokio::time::sleep;
 
 use crate::group::RaftGroup;
@@ -65,15 +66,11 @@ pub(crate) async fn fill(group: Arc<RaftGroup>) {
 
 /// The holes with a live batch. The cleaner leaves the others.
 async fn needed_holes(group: &RaftGroup) -> io::Result<Vec<Hole>> {
-    let (log, state) = (group.log().clone(), group.live_batches().state);
-    blocking(move || {
-        let mut needed = Vec::new();
-        for hole in log.holes().map_err(io::Error::other)? {
-            if !state.live_batches(hole.range.clone(), None, 1)?.is_empty() {
-                needed.push(hole);
-            }
+    let (live, mut needed) = (group.live_batches(Work::Cleaning), Vec::new());
+    for hole in live.step(|live| live.sources.log.holes().map_err(io::Error::other)).await? {
+        if live.measure(hole.range.clone(), 0).await?.batches > 0 {
+            needed.push(hole);
         }
-        Ok(needed)
-    })
-    .await
+    }
+    Ok(needed)
 }

@@ -4,15 +4,17 @@
 //! against its row. A live batch that no replica can provide is an error. Memory: one page of rows and batches.
 
 use std::io;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use duolog_commit_log::{CommitLog, PackSize, PackWriter, SegmentRole, WrittenPack};
-use duolog_state::reader::StoredBatch;
-use duolog_types::{BatchLocation, LogIndex};
+use duolog_scheduler::{Scheduler, Work};
+use duolog_state::reader::{Cursors, LiveBatch, LiveQuery, StoredBatch};
+use duolog_types::{BatchLocation, LogIndex, TopicPartition};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use parking_lot::Mutex;
 
 use crate::storage::scrub::Scrub;
 use crate::storage::state_dir::StateFiles;
@@ -41,6 +43,7 @@ pub struct BatchSources {
     pub(crate) peers: Arc<dyn BatchPeers>,
     /// Is told about local corruption, unless the copy itself is the repair.
     pub(crate) scrub: Option<Arc<Scrub>>,
+    pub(crate) scheduler: Arc<Scheduler>,
 }
 
 /// The live batches of one state.
@@ -50,23 +53,61 @@ pub struct LiveBatches {
     pub state: Arc<dyn StateFiles>,
     /// Where their bytes are read.
     pub sources: BatchSources,
+    /// What the scheduler takes its reads for.
+    pub(crate) work: Work,
+    /// Shared by clones. They make the search for the same or the next range cheap.
+    pub(crate) cursors: Arc<Mutex<Cursors>>,
 }
 
 impl LiveBatches {
+    /// Keep the result while going through a log: its first search costs more than those of the following ranges.
+    pub fn new(state: Arc<dyn StateFiles>, sources: BatchSources, work: Work) -> Self {
+        Self { state, sources, work, cursors: Arc::default() }
+    }
+
+    /// Runs a short piece of blocking work when the scheduler allows it.
+    pub(crate) async fn step<T: Send + 'static>(
+        &self,
+        run: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let live = self.clone();
+        self.sources.scheduler.step(self.work, blocking(move || run(&live))).await
+    }
+
+    /// Blocks.
+    fn rows(&self, query: &LiveQuery) -> io::Result<Vec<LiveBatch>> {
+        self.state.live_batches(query, &mut self.cursors.lock())
+    }
+
+    /// Passes the live batches of `range` to `each`, page by page, until it breaks. `None` means all partitions.
+    pub(crate) async fn list(
+        &self,
+        range: Range<LogIndex>,
+        partition: Option<TopicPartition>,
+        mut each: impl FnMut(&[LiveBatch]) -> ControlFlow<()>,
+    ) -> io::Result<()> {
+        let mut after = None;
+        loop {
+            let query = LiveQuery { range: range.clone(), partition, after, limit: MEASURED_ROWS };
+            let rows = self.step(move |live| live.rows(&query)).await?;
+            if each(&rows).is_break() || rows.len() < MEASURED_ROWS {
+                return Ok(());
+            }
+            after = rows.last().map(|row| row.stored.location);
+        }
+    }
+
     /// The size of a pack of `range`. Stops early once it exceeds `bytes_max`.
     pub async fn measure(&self, range: Range<LogIndex>, bytes_max: u64) -> io::Result<PackSize> {
-        let (mut size, mut after) = (PackSize::default(), None);
-        loop {
-            let (state, range) = (self.state.clone(), range.clone());
-            let rows = blocking(move || state.live_batches(range, after, MEASURED_ROWS)).await?;
-            for row in &rows {
-                size.add(&row.location);
+        let mut size = PackSize::default();
+        let add = |rows: &[LiveBatch]| {
+            for row in rows {
+                size.add(&row.stored.location);
             }
-            if rows.len() < MEASURED_ROWS || size.file_bytes() > bytes_max {
-                return Ok(size);
-            }
-            after = rows.last().map(|row| row.location);
-        }
+            if size.file_bytes() > bytes_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        self.list(range, None, add).await?;
+        Ok(size)
     }
 
     /// The space to plan for a copy of the live batches of `entries`. The rows are read only if the files that hold them might not
@@ -191,9 +232,9 @@ impl BatchReader<'_> {
     }
 
     async fn read_locally(&mut self) -> io::Result<Option<Vec<LocalRead>>> {
-        let (live, range, after, rows_max) = (self.live.clone(), self.range.clone(), self.after, self.rows_max);
-        let read = move || {
-            let mut rows = live.state.live_batches(range.clone(), after, rows_max)?;
+        let query = LiveQuery { range: self.range.clone(), partition: None, after: self.after, limit: self.rows_max };
+        let read = move |live: &LiveBatches| {
+            let mut rows: Vec<_> = live.rows(&query)?.into_iter().map(|row| row.stored).collect();
             let mut bytes = 0;
             rows.retain(|row| {
                 let before = bytes;
@@ -209,12 +250,14 @@ impl BatchReader<'_> {
             }
             if reads.iter().any(|(_, read)| read.is_err()) {
                 // The cleaner may have deleted batches that died after their rows were read.
-                let still_live = live.state.live_batches(range, after, reads.len())?;
-                reads.retain(|(row, _)| still_live.binary_search_by_key(&row.location, |row| row.location).is_ok());
+                let still_live = live.rows(&LiveQuery { limit: reads.len(), ..query })?;
+                reads.retain(|(row, _)| {
+                    still_live.binary_search_by_key(&row.location, |row| row.stored.location).is_ok()
+                });
             }
             Ok((locations.last().copied(), reads))
         };
-        let (last, reads) = blocking(read).await?;
+        let (last, reads) = self.live.step(read).await?;
         self.after = last.or(self.after);
         self.rows_max = (2 * reads.len()).clamp(16, PAGE_ROWS);
         Ok(last.map(|_| reads))

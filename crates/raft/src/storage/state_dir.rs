@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use duolog_commit_log::{CommitLog, LogEntry};
-use duolog_state::reader::StoredBatch;
-use duolog_state::{AppliedEntry, EntryKind};
+use duolog_state::reader::{self, Cursors, Deletions, LiveBatch, LiveQuery, StoredBatch};
+use duolog_state::{AppliedEntry, EntryKind, RecentBatch, TableReader};
 use duolog_types::bucket::{BucketState, ObjectRef};
 use duolog_types::topology::Topology;
-use duolog_types::{BatchLocation, BrokerGroupId, FeatureLevel, LogIndex, Term};
+use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, Term, TopicPartition};
 use openraft::SnapshotMeta;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -75,7 +75,7 @@ pub trait ReplicatedState: Send + 'static {
     fn take_released(&mut self) -> Vec<RangeInclusive<LogIndex>>;
     /// The live batches of recently applied entries, in any order, if they are known without reading the tables. Later
     /// calls get only later entries.
-    fn take_recent_batches(&mut self, _: Range<LogIndex>) -> Option<Vec<BatchLocation>> {
+    fn take_recent_batches(&mut self, _: Range<LogIndex>) -> Option<Vec<RecentBatch>> {
         None
     }
     /// A handle for writing the state to disk.
@@ -95,22 +95,21 @@ pub trait StateFiles: Send + Sync {
     /// # Errors
     /// It cannot be written.
     fn checkpoint(&self, dir: &Path) -> io::Result<Option<Mark>>;
-    /// The batches that the applied state points to; see [`duolog_state::reader::live_batches`]. The log MUST hold them.
+    /// The applied state.
+    fn tables(&self) -> &dyn TableReader;
+    /// The batches that the applied state points to; see [`reader::search_live`]. The log MUST hold them.
     ///
     /// # Errors
     /// It cannot be read.
-    fn live_batches(
-        &self,
-        range: Range<LogIndex>,
-        after: Option<BatchLocation>,
-        limit: usize,
-    ) -> io::Result<Vec<StoredBatch>>;
-    /// An estimate of the live bytes of `range` that may die within `lifetime_ms`; see [`duolog_state::reader::short_lived_bytes`].
+    fn live_batches(&self, query: &LiveQuery, cursors: &mut Cursors) -> io::Result<Vec<LiveBatch>> {
+        Ok(reader::search_live(self.tables(), query, cursors)?)
+    }
+    /// See [`reader::deletions`].
     ///
     /// # Errors
     /// It cannot be read.
-    fn short_lived_bytes(&self, _range: Range<LogIndex>, _lifetime_ms: u64) -> io::Result<u64> {
-        Ok(0)
+    fn deletions(&self, partition: TopicPartition) -> io::Result<Option<Deletions>> {
+        Ok(reader::deletions(self.tables(), partition)?)
     }
     /// Checks the bytes of a live batch.
     ///
@@ -306,7 +305,7 @@ impl StateDir {
     }
 
     /// See [`ReplicatedState::take_recent_batches`].
-    pub(crate) fn take_recent_batches(&self, range: Range<LogIndex>) -> Option<Vec<BatchLocation>> {
+    pub(crate) fn take_recent_batches(&self, range: Range<LogIndex>) -> Option<Vec<RecentBatch>> {
         self.inner.lock().state.take_recent_batches(range)
     }
 
@@ -596,8 +595,8 @@ pub(crate) mod tests {
         fn checkpoint(&self, _: &Path) -> io::Result<Option<Mark>> {
             Ok(self.write())
         }
-        fn live_batches(&self, _: Range<LogIndex>, _: Option<BatchLocation>, _: usize) -> io::Result<Vec<StoredBatch>> {
-            Ok(Vec::new())
+        fn tables(&self) -> &dyn TableReader {
+            unreachable!("no row is read in these tests")
         }
     }
 

@@ -74,7 +74,8 @@ fn apply_slot(
     }
     if matches!(slot.kind, SlotKind::Batch | SlotKind::Marker(_) | SlotKind::Deferred(_)) {
         let (partition, start, size_bytes) = (slot.partition, slot.start, slot.size_bytes());
-        context.caches.recent.push(BatchLocation { partition, index, start, size_bytes });
+        let offset = (!matches!(slot.kind, SlotKind::Deferred(_))).then_some(slot.base_offset);
+        context.caches.recent.push(BatchLocation { partition, index, start, size_bytes }, offset);
     }
     match slot.kind {
         SlotKind::Batch | SlotKind::Marker(_) => {

@@ -124,7 +124,7 @@ fn replace(context: &mut Context<'_>, tp: TopicPartition, base_offset: Offset, r
     let rewritten = RewrittenRow { base_offset, term: row.term, start: row.start, size_bytes: row.size_bytes };
     context.put(TableId::Compaction, keys::rewritten(tp, Address { index: row.index, slot: row.slot }), &rewritten);
     let BatchRow { index, start, size_bytes, .. } = *row;
-    context.caches.recent.push(BatchLocation { partition: tp, index, start, size_bytes });
+    context.caches.recent.push(BatchLocation { partition: tp, index, start, size_bytes }, Some(base_offset));
 }
 
 /// Deletes a batch's row, its time index row and, for an abort marker, its aborted transaction.

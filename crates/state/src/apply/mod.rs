@@ -29,7 +29,7 @@ mod transactions;
 
 use std::ops::{Range, RangeInclusive};
 
-use duolog_types::{BatchLocation, FeatureLevel, LogIndex};
+use duolog_types::{FeatureLevel, LogIndex};
 
 use crate::codec;
 use crate::command::{Command, Response};
@@ -41,6 +41,7 @@ use crate::tables::{Overlay, TableId, TableWriter};
 use crate::{StateError, keys, reader};
 use cache::Caches;
 use context::Context;
+pub use recent::RecentBatch;
 
 /// The result of applying a chunk of entries.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -119,7 +120,7 @@ impl<T: TableWriter> Machine<T> {
     ///
     /// `None` unless the entries were applied recently and neither they nor later ones have lost a batch. Later calls
     /// get only later entries.
-    pub fn take_recent_batches(&mut self, range: Range<LogIndex>) -> Option<Vec<BatchLocation>> {
+    pub fn take_recent_batches(&mut self, range: Range<LogIndex>) -> Option<Vec<RecentBatch>> {
         if range.is_empty() || range.end > next_index(self.applied) {
             return None;
         }

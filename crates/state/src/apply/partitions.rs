@@ -83,6 +83,7 @@ fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64)
         Some(TopicRow::Live { partitions, .. }) => partitions,
         None => Vec::new(),
     };
+    release_topic(context, topic, &partitions)?;
     for table in [
         TableId::ConsumeQueue,
         TableId::TimeIndex,
@@ -103,17 +104,31 @@ fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64)
         context.delete_rows(TableId::LightQueues, keys.start, keys.end)?;
     }
     deferred::delete_topic(context, topic)?;
-    let mut created = Vec::new();
     for partition in partitions {
         let partition = TopicPartition { topic, partition };
-        created.extend(reader::partition_row(&context.tables, partition)?.map(|row| row.created_at));
         context.tables.delete(TableId::Topics, keys::topic_partition(partition));
         context.emit(StateEvent::PartitionDeleted { partition });
     }
     context.put(TableId::Topics, keys::topic(topic), &TopicRow::Deleted { catalog_version });
-    context.released.extend(created.into_iter().min().map(|first| first..=LogIndex(u64::MAX)));
     context.caches.evict_topic(topic);
     Ok(Response::Ok)
+}
+
+/// Releases the entries that hold the batches of a topic.
+fn release_topic(context: &mut Context<'_>, topic: TopicId, partitions: &[u32]) -> Result<(), StateError> {
+    let tables = &context.tables;
+    let has_rows = |table| tables.scan(table, &topic.0, Some(&keys::topic_end(topic)), 1).map(|rows| !rows.is_empty());
+    // Deferred and rewritten batches are not in the entries that assigned their offsets.
+    let is_displaced = has_rows(TableId::DeferredMessages)? || has_rows(TableId::Compaction)?;
+    for tp in partitions.iter().map(|&partition| TopicPartition { topic, partition }) {
+        let Some(row) = reader::partition_row(tables, tp)? else { continue };
+        if is_displaced {
+            context.released.push(row.created_at..=LogIndex(u64::MAX));
+        } else if let Some(first) = reader::scan_batches(tables, tp, row.local_start, 1)?.pop() {
+            context.released.extend(reader::last_batch(tables, tp)?.map(|last| first.row.index..=last.row.index));
+        }
+    }
+    Ok(())
 }
 
 /// ```text
@@ -156,9 +171,8 @@ pub(super) fn delete_local_batches(
         Ok::<_, StateError>(batch.map_or(start, |batch| batch.base_offset))
     };
     let (first_before, first_kept) = (first_kept(row.local_start)?, first_kept(local_start)?);
-    if let Some(first) = reader::scan_batches(&context.tables, tp, row.local_start, 1)?.first() {
-        let kept = reader::scan_batches(&context.tables, tp, first_kept, 1)?.pop();
-        let last = if kept.is_some() { kept } else { reader::last_batch(&context.tables, tp)? };
+    if let Some(first) = reader::batches_in(&context.tables, tp, first_before..first_kept, 1)?.first() {
+        let last = reader::batch_before(&context.tables, tp, &keys::batch(tp, first_kept))?;
         context.released.extend(last.map(|last| first.row.sequenced_at()..=last.row.sequenced_at()));
     }
     // Positions determine the sizes only of batches that compaction has not reached.

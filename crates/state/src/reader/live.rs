@@ -2,17 +2,20 @@
 //!
 //! A consume queue row without an origin points into the entry that assigned its offsets. These rows rise in log index within a
 //! partition, so a binary search finds them. Every other batch has a row that is keyed by its address.
+//! A caller that goes from range to range needs that search only once per partition ([`Cursors`]).
 
+use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use duolog_record::RecordBatch;
 use duolog_record::entry::{Address, NO_OFFSET};
 use duolog_types::{BatchLocation, LeaderEpoch, LogIndex, Offset, TopicPartition};
+use serde::{Deserialize, Serialize};
 
 use super::PAGE_ROWS;
-use super::partitions::{Batch, decode_batch, last_batch};
-use crate::rows::{DeferredRow, PartitionRow, RewrittenRow};
+use super::partitions::{Batch, decode_batch, find_batch, last_batch, partition_row};
+use crate::rows::{DeferredRow, DeferredState, PartitionRow, RewrittenRow};
 use crate::tables::{Row, TableId, TableReader};
 use crate::{StateError, codec, keys};
 
@@ -69,6 +72,80 @@ impl StoredBatch {
     }
 }
 
+/// A live batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LiveBatch {
+    /// Where it is stored.
+    pub stored: StoredBatch,
+    /// The base offset of the consume queue row with which it dies; `None` for a deferred message that is not visible.
+    pub offset: Option<Offset>,
+}
+
+/// The arguments of [`live_batches`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LiveQuery {
+    /// The entries.
+    pub range: Range<LogIndex>,
+    /// The only partition to search; `None` for all.
+    pub partition: Option<TopicPartition>,
+    /// Only greater locations are returned.
+    pub after: Option<BatchLocation>,
+    /// The most batches.
+    pub limit: usize,
+}
+
+/// Where the last search of each partition began and ended.
+///
+/// A cursor is a fact about the committed log. It holds for every state of the broker group, whatever was deleted since.
+#[derive(Debug, Default)]
+pub struct Cursors(BTreeMap<TopicPartition, [Cursor; 2]>);
+
+/// All offsets below `offset` were assigned by entries below `index`.
+#[derive(Debug, Clone, Copy, Default)]
+struct Cursor {
+    index: LogIndex,
+    offset: Offset,
+}
+
+/// How far the batches of a partition have died. It says nothing about deferred messages that are not visible.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Deletions {
+    /// All batches with a lower base offset are dead.
+    pub dead_end: Offset,
+    /// No batch has died from this base offset on.
+    pub intact_start: Offset,
+    /// Changes whenever a batch dies.
+    pub version: DeletionVersion,
+}
+
+/// See [`Deletions::version`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletionVersion {
+    deleted_bytes: i64,
+    /// A rewritten batch may have the size of its original.
+    last_rewrite: LogIndex,
+}
+
+/// The deletions of a partition; `None` when it is not hosted here. It reads at most three rows.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn deletions(tables: &dyn TableReader, tp: TopicPartition) -> Result<Option<Deletions>, StateError> {
+    let Some(row) = partition_row(tables, tp)? else { return Ok(None) };
+    let (mut dead_end, mut last_rewrite) = (row.local_start, LogIndex(0));
+    if dead_end > Offset(0) {
+        dead_end = find_batch(tables, tp, dead_end)?.map_or(dead_end, |batch| batch.base_offset);
+    }
+    if row.gaps_end > Offset(0) {
+        let from = keys::rewritten(tp, Address { index: LogIndex(0), slot: 0 });
+        if let Some((key, _)) = tables.last(TableId::Compaction, &from, &keys::partition_end(tp))? {
+            last_rewrite = keys::split_deferred(&key)?.1.index;
+        }
+    }
+    let version = DeletionVersion { deleted_bytes: row.deleted_bytes, last_rewrite };
+    Ok(Some(Deletions { dead_end, intact_start: dead_end.max(row.gaps_end), version }))
+}
+
 /// The live batches of the entries in `range` whose location is above `after`, in the order of their locations. Returns `limit`
 /// batches unless there are no more.
 ///
@@ -83,10 +160,25 @@ pub fn live_batches(
     after: Option<BatchLocation>,
     limit: usize,
 ) -> Result<Vec<StoredBatch>, StateError> {
+    let found = search_live(tables, &LiveQuery { range, partition: None, after, limit }, &mut Cursors::default())?;
+    Ok(found.into_iter().map(|batch| batch.stored).collect())
+}
+
+/// As [`live_batches`]. If the last search with `cursors` began or ended at the start of the range, it takes one seek per partition.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn search_live(
+    tables: &dyn TableReader,
+    query: &LiveQuery,
+    cursors: &mut Cursors,
+) -> Result<Vec<LiveBatch>, StateError> {
+    let LiveQuery { ref range, partition: only, after, limit } = *query;
     let (mut found, mut page_rows) = (Vec::new(), FIRST_PARTITIONS);
-    let mut from = after.map_or_else(|| b"p".to_vec(), |after| keys::topic_partition(after.partition));
+    let mut from = only.or(after.map(|after| after.partition)).map_or_else(|| b"p".to_vec(), keys::topic_partition);
+    let end = if only.is_some() { [&from[..], &[0]].concat() } else { b"q".to_vec() };
     loop {
-        let page = tables.scan(TableId::Topics, &from, Some(b"q"), page_rows)?;
+        let page = tables.scan(TableId::Topics, &from, Some(&end), page_rows)?;
         let partitions = created_before(&page, range.end)?;
         // Most partitions have no row in these tables, and one seek shows that for the whole page.
         let is_first = page_rows == FIRST_PARTITIONS;
@@ -96,14 +188,14 @@ pub fn live_batches(
             let after = after.filter(|after| after.partition == partition);
             let range = after.map_or(range.start, |after| after.index)..range.end;
             let search = Search { tables, partition, range, after, limit: limit - found.len() };
-            let mut own = search.sequenced()?;
+            let mut own = search.sequenced(cursors.0.entry(partition).or_default())?;
             if has_deferred {
                 own.extend(search.deferred()?);
             }
             if has_rewritten {
                 own.extend(search.rewritten()?);
             }
-            own.sort_by_key(|batch| batch.location);
+            own.sort_by_key(|batch| batch.stored.location);
             found.extend(own.into_iter().take(search.limit));
             if found.len() == limit {
                 return Ok(found);
@@ -145,62 +237,75 @@ struct Search<'a> {
 
 impl Search<'_> {
     /// The batches that are stored in the entry that assigned their offsets.
-    fn sequenced(&self) -> Result<Vec<StoredBatch>, StateError> {
-        let mut found = Vec::new();
-        let Some(first) = self.first_offset()? else { return Ok(found) };
-        let (from, end) = (keys::batch(self.partition, first), keys::partition_end(self.partition));
-        scan_while(self.tables, TableId::ConsumeQueue, from, &end, |row| {
-            let batch = decode_batch(row)?;
-            Ok(match batch.row.origin {
-                _ if batch.row.sequenced_at() >= self.range.end => ControlFlow::Break(()),
-                Some(_) => ControlFlow::Continue(()),
-                None => self.add(&mut found, StoredBatch::of_row(self.partition, &batch)),
-            })
-        })?;
-        Ok(found)
+    fn sequenced(&self, [start, end]: &mut [Cursor; 2]) -> Result<Vec<LiveBatch>, StateError> {
+        let usable = [*start, *end].into_iter().filter(|cursor| cursor.index <= self.range.start);
+        let mut first = usable.map(|cursor| cursor.offset).fold(Offset(0), Offset::max);
+        loop {
+            let (mut found, mut earlier_end) = (Vec::new(), None);
+            *end = Cursor { index: self.range.start, offset: first };
+            if self.after.is_none() {
+                *start = *end;
+            }
+            let (from, to) = (keys::batch(self.partition, first), keys::partition_end(self.partition));
+            scan_while(self.tables, TableId::ConsumeQueue, from, &to, |row| {
+                let batch = decode_batch(row)?;
+                let index = batch.row.sequenced_at();
+                if !self.range.contains(&index) {
+                    earlier_end = (index < self.range.start).then(|| batch.end_offset());
+                    return Ok(ControlFlow::Break(()));
+                }
+                *end = Cursor { index: LogIndex(index.0 + 1), offset: batch.end_offset() };
+                Ok(match batch.row.origin {
+                    Some(_) => ControlFlow::Continue(()),
+                    None => self.add(&mut found, StoredBatch::of_row(self.partition, &batch), Some(batch.base_offset)),
+                })
+            })?;
+            let Some(low) = earlier_end else { return Ok(found) };
+            first = self.first_offset(low)?;
+        }
     }
 
-    fn deferred(&self) -> Result<Vec<StoredBatch>, StateError> {
+    fn deferred(&self) -> Result<Vec<LiveBatch>, StateError> {
         let mut found = Vec::new();
         let [from, end] =
             [self.range.start, self.range.end].map(|index| keys::deferred(self.partition, Address { index, slot: 0 }));
         scan_while(self.tables, TableId::DeferredMessages, from, &end, |(key, value)| {
             let index = keys::split_deferred(&key)?.1.index;
-            Ok(self.add(&mut found, StoredBatch::of_deferred(self.partition, index, &codec::decode(&value)?)))
+            let row: DeferredRow = codec::decode(&value)?;
+            let offset = if let DeferredState::Visible { offset, .. } = row.state { Some(offset) } else { None };
+            Ok(self.add(&mut found, StoredBatch::of_deferred(self.partition, index, &row), offset))
         })?;
         Ok(found)
     }
 
-    fn rewritten(&self) -> Result<Vec<StoredBatch>, StateError> {
+    fn rewritten(&self) -> Result<Vec<LiveBatch>, StateError> {
         let (mut found, partition) = (Vec::new(), self.partition);
         let [from, end] =
             [self.range.start, self.range.end].map(|index| keys::rewritten(partition, Address { index, slot: 0 }));
         scan_while(self.tables, TableId::Compaction, from, &end, |(key, value)| {
             let RewrittenRow { base_offset, term, start, size_bytes } = codec::decode(&value)?;
             let location = BatchLocation { partition, index: keys::split_deferred(&key)?.1.index, start, size_bytes };
-            Ok(self.add(&mut found, StoredBatch { location, base_offset, leader_epoch: Some(term.leader_epoch()) }))
+            let stored = StoredBatch { location, base_offset, leader_epoch: Some(term.leader_epoch()) };
+            Ok(self.add(&mut found, stored, Some(base_offset)))
         })?;
         Ok(found)
     }
 
-    fn add(&self, found: &mut Vec<StoredBatch>, batch: StoredBatch) -> ControlFlow<()> {
-        if Some(batch.location) > self.after {
-            found.push(batch);
+    fn add(&self, found: &mut Vec<LiveBatch>, stored: StoredBatch, offset: Option<Offset>) -> ControlFlow<()> {
+        if Some(stored.location) > self.after {
+            found.push(LiveBatch { stored, offset });
         }
         if found.len() < self.limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 
-    /// An offset that separates the rows before the range from the others. `None` if no row is in the range.
-    fn first_offset(&self) -> Result<Option<Offset>, StateError> {
-        let first = self.next_row(Offset(0))?.filter(|first| first.row.sequenced_at() < self.range.end);
-        let Some(first) = first else { return Ok(None) };
-        if first.row.sequenced_at() >= self.range.start {
-            return Ok(Some(first.base_offset));
+    /// An offset that separates the rows before the range from the others. Those below `low` precede the range.
+    fn first_offset(&self, mut low: Offset) -> Result<Offset, StateError> {
+        let Some(last) = last_batch(self.tables, self.partition)? else { return Ok(low) };
+        if last.row.sequenced_at() < self.range.start {
+            return Ok(last.end_offset());
         }
-        let last = last_batch(self.tables, self.partition)?.filter(|last| last.row.sequenced_at() >= self.range.start);
-        let Some(last) = last else { return Ok(None) };
-        // Rows below `low` precede the range, and rows from `high` on do not.
-        let (mut low, mut high) = (first.end_offset(), last.base_offset);
+        // Rows from `high` on do not precede the range.
+        let mut high = last.base_offset;
         while low < high {
             let middle = Offset(low.0 + (high.0 - low.0) / 2);
             match self.next_row(middle)? {
@@ -208,7 +313,7 @@ impl Search<'_> {
                 Some(_) | None => high = middle,
             }
         }
-        Ok(Some(low))
+        Ok(low)
     }
 
     /// The first row whose base offset is at least `from`.

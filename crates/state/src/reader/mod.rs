@@ -36,12 +36,15 @@ pub use light::{
     light_commits, light_message, light_messages, light_queue, light_queues, light_queues_of_group, lite_cursor,
     lite_messages, lite_offset,
 };
-pub use live::{StoredBatch, live_batches};
+pub use live::{
+    Cursors, DeletionVersion, Deletions, LiveBatch, LiveQuery, StoredBatch, deletions, live_batches, search_live,
+};
 pub use locks::{queue_lock, queue_locks};
+pub(crate) use partitions::batch_before;
 pub use partitions::{
-    Batch, PartitionState, batches_in, compaction, find_batch, hosted_topic, hosted_topics, last_batch, log_end,
-    log_start, oversize_end, partition_point, partition_row, partition_size_bytes, partition_state, scan_batches,
-    short_lived_bytes, tail,
+    Batch, PartitionState, batches_in, compaction, find_batch, hosted_topic, hosted_topics, is_short_lived, last_batch,
+    log_end, log_start, oversize_end, partition_point, partition_row, partition_size_bytes, partition_state,
+    scan_batches, tail,
 };
 pub use pop::{PopState, pop_cursor, pop_groups, pop_state, share_queues, share_state};
 pub use producers::{producer, producers};

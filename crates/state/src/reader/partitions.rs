@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use duolog_types::{LogIndex, Offset, TopicConfig, TopicId, TopicPartition};
+use duolog_types::{Offset, TopicConfig, TopicId, TopicPartition};
 
 use super::{PAGE_ROWS, for_each, get};
 use crate::rows::{BatchRow, CompactionRow, PartitionRow, Tail, TopicRow};
@@ -136,42 +136,17 @@ pub fn partition_size_bytes(tables: &dyn TableReader, tp: TopicPartition) -> Res
     Ok(Some(tail_of(tables, tp, row)?.position_bytes.saturating_add_signed(-row.deleted_bytes)))
 }
 
-/// The bytes that the entries in `range` appended to topics that may delete them within `lifetime_ms`: by retention, local
-/// retention or compaction. It reads no consume queue of other topics.
+/// Whether a topic may delete its batches within `lifetime_ms`: by retention, local retention or compaction.
 ///
 /// # Errors
 /// See [`super::applied`].
-pub fn short_lived_bytes(
-    tables: &dyn TableReader,
-    range: Range<LogIndex>,
-    lifetime_ms: u64,
-) -> Result<u64, StateError> {
-    let mut bytes = 0;
-    for (topic, row) in hosted_topics(tables)? {
-        let TopicRow::Live { partitions, config, .. } = row else { continue };
-        let expires = config.retention_ms().is_some_and(|ms| ms.cast_unsigned() <= lifetime_ms);
-        let leaves_disk = config.tiering().is_some_and(|tiering| {
-            tiering.local_retention_ms.is_some_and(|ms| ms <= lifetime_ms) || tiering.local_retention_bytes.is_some()
-        });
-        if expires || leaves_disk || config.retention_bytes().is_some() || config.compacts() {
-            for partition in partitions {
-                bytes += appended_bytes(tables, TopicPartition { topic, partition }, &range)?;
-            }
-        }
-    }
-    Ok(bytes)
-}
-
-/// The bytes that the entries in `range` appended to a partition, from its first kept batch on.
-fn appended_bytes(tables: &dyn TableReader, tp: TopicPartition, range: &Range<LogIndex>) -> Result<u64, StateError> {
-    let last = last_batch(tables, tp)?.filter(|last| last.row.sequenced_at() >= range.start);
-    let Some(last) = last else { return Ok(0) };
-    let end_bytes = last.row.position_bytes + u64::from(last.row.size_bytes);
-    let position = |index: LogIndex| -> Result<u64, StateError> {
-        let offset = partition_point(tables, tp, Offset(0)..last.end_offset(), |row| row.sequenced_at() < index)?;
-        Ok(scan_batches(tables, tp, offset, 1)?.pop().map_or(end_bytes, |batch| batch.row.position_bytes))
-    };
-    Ok(position(range.end)?.saturating_sub(position(range.start)?))
+pub fn is_short_lived(tables: &dyn TableReader, topic: TopicId, lifetime_ms: u64) -> Result<bool, StateError> {
+    let Some(TopicRow::Live { config, .. }) = hosted_topic(tables, topic)? else { return Ok(false) };
+    let expires = config.retention_ms().is_some_and(|ms| ms.cast_unsigned() <= lifetime_ms);
+    let leaves_disk = config.tiering().is_some_and(|tiering| {
+        tiering.local_retention_ms.is_some_and(|ms| ms <= lifetime_ms) || tiering.local_retention_bytes.is_some()
+    });
+    Ok(expires || leaves_disk || config.retention_bytes().is_some() || config.compacts())
 }
 
 /// The progress of compaction in a partition.
@@ -339,7 +314,7 @@ pub fn partition_point(
 }
 
 /// The last batch whose key is below `key`.
-pub(super) fn batch_before(
+pub(crate) fn batch_before(
     tables: &dyn TableReader,
     tp: TopicPartition,
     key: &[u8],

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::conformance::SampleLog;
-use duolog_state::reader::{self, StoredBatch};
+use duolog_state::reader::{self, Cursors, LiveQuery, StoredBatch};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, TableReader};
 use duolog_types::{BatchLocation, FeatureLevel, LogIndex, Offset, Term, TopicConfig, TopicId};
 use proptest::prelude::*;
@@ -36,7 +36,7 @@ fn paged(tables: &dyn TableReader, range: &Range<LogIndex>, limit: usize) -> Vec
 }
 
 #[test]
-fn deleted_topic_releases_no_entry_before_its_creation() {
+fn deleted_topic_without_batches_releases_no_entry() {
     let [other, topic_id] = [1, 2].map(|id| TopicId([id; 16]));
     let upsert = |topic_id, catalog_version, partition| PartitionCommand::UpsertTopic {
         topic_id,
@@ -54,7 +54,7 @@ fn deleted_topic_releases_no_entry_before_its_creation() {
     };
     let log: Vec<_> = commands.into_iter().zip(0_u64..).map(entry).collect();
     let released = Machine::open(MemoryTables::new()).unwrap().apply(&log).unwrap().released;
-    assert_eq!(released, [LogIndex(1)..=LogIndex(u64::MAX)]);
+    assert_eq!(released, []);
 }
 
 proptest! {
@@ -92,6 +92,28 @@ proptest! {
     }
 
     #[test]
+    fn cursors_of_an_earlier_or_later_state_change_no_result(
+        seed in any::<u64>(), queries in prop::collection::vec((0_u64..40, 1_u64..20, 1_usize..20), 1..60),
+    ) {
+        let (mut sample, mut machine) = (SampleLog::new(seed), Machine::open(MemoryTables::new()).unwrap());
+        let (mut cursors, mut next) = (Cursors::default(), 0_u64);
+        for (age, count, limit) in queries {
+            let earlier = machine.tables().snapshot();
+            machine.apply(&sample.by_ref().take(6).collect::<Vec<_>>()).unwrap();
+            next += 6;
+            let range = LogIndex(next.saturating_sub(age))..LogIndex(next.saturating_sub(age) + count);
+            for tables in [machine.tables() as &dyn TableReader, &earlier] {
+                let (mut query, mut found) = (LiveQuery { range: range.clone(), partition: None, after: None, limit }, Vec::new());
+                while let page @ [.., last] = &reader::search_live(tables, &query, &mut cursors).unwrap()[..] {
+                    found.extend(page.iter().map(|batch| batch.stored));
+                    query.after = Some(last.stored.location);
+                }
+                prop_assert_eq!(found, paged(tables, &range, 1_000));
+            }
+        }
+    }
+
+    #[test]
     fn recent_batches_equal_the_rows(seed in any::<u64>(), runs in prop::collection::vec((1_usize..6, 0_u64..4), 1..80)) {
         let (mut sample, mut machine) = (SampleLog::new(seed), Machine::open(MemoryTables::new()).unwrap());
         let (mut start, mut next, mut newest_released) = (0_u64, 0_u64, None);
@@ -109,7 +131,8 @@ proptest! {
             let mut rows: Vec<_> = paged(machine.tables(), &range, 1_000).iter().map(|batch| batch.location).collect();
             rows.sort_by_key(|location| (location.index, location.start));
             let expected = (newest_released < Some(start)).then_some(rows);
-            prop_assert_eq!(machine.take_recent_batches(range.clone()), expected);
+            let recent = machine.take_recent_batches(range.clone());
+            prop_assert_eq!(recent.map(|recent| recent.iter().map(|(location, _)| *location).collect()), expected);
             prop_assert_eq!(machine.take_recent_batches(range), None);
             start = next - lag;
         }

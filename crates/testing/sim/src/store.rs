@@ -187,17 +187,8 @@ impl StateFiles for SimTables {
         if self.dir.join(CHECKPOINT).exists() { self.checkpoint(&self.dir) } else { self.applied() }
     }
 
-    fn live_batches(
-        &self,
-        range: Range<LogIndex>,
-        after: Option<BatchLocation>,
-        limit: usize,
-    ) -> io::Result<Vec<StoredBatch>> {
-        Ok(reader::live_batches(&self.tables, range, after, limit)?)
-    }
-
-    fn short_lived_bytes(&self, range: Range<LogIndex>, lifetime_ms: u64) -> io::Result<u64> {
-        Ok(reader::short_lived_bytes(&self.tables, range, lifetime_ms)?)
+    fn tables(&self) -> &dyn TableReader {
+        &self.tables
     }
 
     /// `table u8, key length u32, key, value length u32, value`, each row.

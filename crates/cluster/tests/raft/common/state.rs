@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::{Range, RangeInclusive};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use bytes::Bytes;
 use duolog_cluster::{AppendListener, CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
 use duolog_simulator::DiskOperation;
 use duolog_state::command::CatalogCommand;
-use duolog_state::reader::StoredBatch;
-use duolog_state::{AppliedEntry, Command, EntryKind, Response};
+use duolog_state::reader::{Cursors, Deletions, LiveBatch, LiveQuery, StoredBatch};
+use duolog_state::{AppliedEntry, Command, EntryKind, MemoryTables, Response, TableReader};
 use duolog_types::topology::Topology;
 use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, Offset, Term, TopicId, TopicPartition, fnv1a};
 use parking_lot::Mutex;
@@ -153,7 +153,7 @@ impl StateFactory for Recorder {
                 listed_batches: 0,
             },
         );
-        Ok(Box::new(State { group, recorder: self.clone() }))
+        Ok(Box::new(State { group, recorder: self.clone(), tables: MemoryTables::new() }))
     }
 
     /// Use a separate recorder, because the cluster's keeps recording.
@@ -166,6 +166,8 @@ impl StateFactory for Recorder {
 struct State {
     group: BrokerGroupId,
     recorder: Recorder,
+    /// Stays empty.
+    tables: MemoryTables,
 }
 
 impl State {
@@ -248,18 +250,24 @@ impl StateFiles for State {
         Ok(file.applied())
     }
 
-    fn live_batches(
-        &self,
-        range: Range<LogIndex>,
-        after: Option<BatchLocation>,
-        limit: usize,
-    ) -> io::Result<Vec<StoredBatch>> {
+    fn tables(&self) -> &dyn TableReader {
+        &self.tables
+    }
+
+    /// These batches have no offsets, so the cleaner lists them again after each release.
+    fn deletions(&self, _: TopicPartition) -> io::Result<Option<Deletions>> {
+        Ok(Some(Deletions::default()))
+    }
+
+    fn live_batches(&self, query: &LiveQuery, _: &mut Cursors) -> io::Result<Vec<LiveBatch>> {
+        let LiveQuery { ref range, partition, after, limit } = *query;
         let mut live: Vec<_> = self.recorder.live(self.group).iter().map(Seen::location).collect();
         live.retain(|location| range.contains(&location.index) && Some(*location) > after);
+        live.retain(|location| partition.is_none_or(|only| only == location.partition));
         live.sort();
         self.recorder.0.lock().entry(self.group).or_default().listed_batches += live.len().min(limit) as u64;
         let stored = |location| StoredBatch { location, base_offset: Offset(0), leader_epoch: None };
-        Ok(live.into_iter().take(limit).map(stored).collect())
+        Ok(live.into_iter().take(limit).map(|location| LiveBatch { stored: stored(location), offset: None }).collect())
     }
 
     fn verify(&self, batch: &StoredBatch, bytes: &Bytes) -> Result<(), String> {

@@ -234,13 +234,8 @@ fn concurrent_delete_records_causes_no_excess_size_retention() {
 }
 
 #[test]
-fn bytes_are_short_lived_if_their_topic_may_delete_them_soon() {
+fn a_topic_is_short_lived_if_it_may_delete_its_batches_soon() {
     let mut log = Log::new();
-    let first = log.next_index;
-    for value_bytes in [10, 200, 3_000] {
-        log.append(KEEP_FROM, value_bytes);
-    }
-    let batches = reader::scan_batches(log.machine.tables(), TP, Offset(0), 3).unwrap();
     let cases = [
         (("retention.ms", "60000"), true),
         (("retention.ms", "60001"), false),
@@ -251,10 +246,7 @@ fn bytes_are_short_lived_if_their_topic_may_delete_them_soon() {
     for ((setting, is_short_lived), catalog_version) in cases.into_iter().zip(2..) {
         let (partitions, config) = (vec![TP.partition], TopicConfig::new([setting]).unwrap());
         log.command(PartitionCommand::UpsertTopic { topic_id: TP.topic, catalog_version, partitions, config });
-        for (batch, index) in batches.iter().zip(first..) {
-            let found = reader::short_lived_bytes(log.machine.tables(), LogIndex(index)..LogIndex(index + 1), 60_000);
-            let expected = if is_short_lived { u64::from(batch.row.size_bytes) } else { 0 };
-            assert_eq!(found.unwrap(), expected, "{setting:?}, entry {index}");
-        }
+        let found = reader::is_short_lived(log.machine.tables(), TP.topic, 60_000).unwrap();
+        assert_eq!(found, is_short_lived, "{setting:?}");
     }
 }
