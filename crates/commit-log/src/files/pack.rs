@@ -58,7 +58,8 @@ pub struct PackSize {
     pub batch_bytes: u64,
     /// The number of their partitions.
     pub partitions: u64,
-    blocks: u64,
+    /// The number of their blocks.
+    pub blocks: u64,
     /// The partition and the bytes of the last block.
     block: Option<(TopicPartition, u64)>,
 }
@@ -77,12 +78,18 @@ impl PackSize {
         continued.is_none()
     }
 
-    /// Adds the batches of the following entries. The result is an estimate, because their partitions may be the same.
-    pub fn extend(&mut self, later: &Self) {
-        self.batches += later.batches;
-        self.batch_bytes += later.batch_bytes;
-        self.partitions = self.partitions.max(later.partitions);
-        self.blocks = self.blocks.max(later.blocks).max(self.batch_bytes / BLOCK_BYTES).min(self.batches);
+    /// The size of all batches of one partition.
+    #[must_use]
+    pub fn of_partition(batches: u64, batch_bytes: u64, blocks: u64) -> Self {
+        Self { batches, batch_bytes, partitions: 1, blocks, block: None }
+    }
+
+    /// Adds the batches of other partitions.
+    pub fn extend(&mut self, other: &Self) {
+        self.batches += other.batches;
+        self.batch_bytes += other.batch_bytes;
+        self.partitions += other.partitions;
+        self.blocks += other.blocks;
     }
 
     /// The size of the file; 0 without batches, because no file is written then.
@@ -217,6 +224,12 @@ impl PackWriter {
 }
 
 impl WrittenPack {
+    /// Its entries.
+    #[must_use]
+    pub fn range(&self) -> &Range<LogIndex> {
+        &self.range
+    }
+
     /// The size of its file.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {

@@ -1,10 +1,11 @@
 //! The log cleaner's options and status, and the handle through which others control it (`maintenance/cleaner`).
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use duolog_rate_limiter::RateLimiter;
+use duolog_types::LogIndex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Mutex, Notify, watch};
+use tokio::sync::{Mutex, Notify, Semaphore, watch};
 
 use crate::local::disk_space::{DiskMonitor, DiskState};
 
@@ -26,14 +27,14 @@ pub struct CleanerOptions {
 
 impl Default for CleanerOptions {
     fn default() -> Self {
-        Self { interval_ms: 15_000, bytes_per_second: 64 << 20, pack_after_ms: 3_600_000, pack_idle_ms: 10_000 }
+        Self { interval_ms: 15_000, bytes_per_second: 256 << 20, pack_after_ms: 3_600_000, pack_idle_ms: 10_000 }
     }
 }
 
 /// The disk use of a replica's log as of the cleaner's last survey, and the cleaner's work since startup. All sizes are in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CleanerStatus {
-    /// Whether a survey has ended. Until then, the next three sizes are unknown.
+    /// Whether all files were measured. Until then, the next four sizes are unknown.
     pub is_measured: bool,
     /// The size of the log's files, without sidecars and preallocated space.
     pub file_bytes: u64,
@@ -41,6 +42,8 @@ pub struct CleanerStatus {
     pub live_bytes: u64,
     /// What cleaning every file would free.
     pub reclaimable_bytes: u64,
+    /// The size of the files that are due for packing.
+    pub unpacked_bytes: u64,
     /// The size of the files that the current pass has yet to replace.
     pub pending_bytes: u64,
     /// Copied out of files that were at least half dead. At most `freed_bytes`.
@@ -61,22 +64,23 @@ pub struct CleanerStatus {
 pub struct Cleaner {
     pub(crate) options: CleanerOptions,
     pub(crate) disk_monitor: Arc<DiskMonitor>,
-    /// Held during a step, by one broker group of the node at a time.
-    pub(crate) turn: Arc<Mutex<()>>,
+    /// Limits the broker groups of the node that copy at a time, and so the disk space of unfinished packs.
+    pub(crate) turns: Arc<Semaphore>,
     /// Held while files are replaced, and by a backup, which needs the batches of an earlier state.
     pub files: Mutex<()>,
     pub(crate) status: watch::Sender<CleanerStatus>,
     pub(crate) request: Notify,
     /// Why live batches that were missing at startup are not restored yet.
     pub(crate) missing: parking_lot::Mutex<Option<String>>,
-    limiter: RateLimiter,
+    /// See `RaftGroup::live_sizes`.
+    pub(crate) live_sizes: parking_lot::Mutex<Vec<(Range<LogIndex>, u64)>>,
 }
 
 impl Cleaner {
-    /// The replicas of a node share `turn`, so that one cleans at a time.
-    pub fn new(options: CleanerOptions, disk_monitor: Arc<DiskMonitor>, turn: Arc<Mutex<()>>) -> Self {
-        let (files, status, request, missing, limiter) = Default::default();
-        Self { options, disk_monitor, turn, files, status, request, missing, limiter }
+    /// The replicas of a node share `turns`.
+    pub fn new(options: CleanerOptions, disk_monitor: Arc<DiskMonitor>, turns: Arc<Semaphore>) -> Self {
+        let (files, status, request, missing, live_sizes) = Default::default();
+        Self { options, disk_monitor, turns, files, status, request, missing, live_sizes }
     }
 
     /// Requests a full cleaning, and returns the number of the request.
@@ -88,10 +92,5 @@ impl Cleaner {
 
     pub(crate) fn is_read_only(&self) -> bool {
         self.disk_monitor.space().state != DiskState::Writable
-    }
-
-    /// Waits for as long as `bytes` take at the configured rate.
-    pub(crate) async fn pace(&self, bytes: u64) {
-        self.limiter.wait(bytes, || self.options.bytes_per_second).await;
     }
 }

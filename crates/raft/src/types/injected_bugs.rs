@@ -60,6 +60,8 @@ injected_bugs! {
     open_transactions,
     /// The log cleaner takes the batches of half and delayed messages for dead.
     deferred_batches,
+    /// The log cleaner deletes a file whose summary is empty, without a look at the rows.
+    trusted_summaries,
     /// Compaction goes beyond the last stable offset.
     unstable_compaction,
     /// The route of a group without a known leader has the term of the local replica, or 0.

@@ -306,7 +306,7 @@ impl Default for Log {
             flush_bytes: 8 << 20,
             disk_free_bytes_min: 1 << 30,
             cleaner_interval_ms: 15_000,
-            cleaner_bytes_per_second: 64 << 20,
+            cleaner_bytes_per_second: 256 << 20,
             pack_after_ms: 3_600_000,
             pack_idle_ms: 10_000,
             scrub_bytes_per_second: 128 << 20,

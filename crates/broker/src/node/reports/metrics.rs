@@ -143,6 +143,9 @@ const IF_KNOWN: &[IfKnown] = &[
     ),
     IfKnown("broker_group_log_file_bytes", "Size of the log files.", |replica| Some(measured(replica)?.file_bytes)),
     IfKnown("broker_group_log_live_bytes", "Size of the live batches.", |replica| Some(measured(replica)?.live_bytes)),
+    IfKnown("broker_group_log_unpacked_bytes", "Bytes of the log files that are due for packing.", |replica| {
+        Some(measured(replica)?.unpacked_bytes)
+    }),
     IfKnown("broker_group_log_reclaimable_bytes", "Bytes that a full cleaning would free.", |replica| {
         Some(measured(replica)?.reclaimable_bytes)
     }),

@@ -6,17 +6,16 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use duolog_commit_log::SegmentRole;
 use duolog_types::LogIndex;
 use tokio::time::Instant;
 
 use super::plan::MeasuredFile;
+use super::survey::Survey;
 use crate::group::RaftGroup;
-use crate::util::blocking::blocking;
 
 /// A log that grows no faster is idle. Offset commits and a trickle of records never stop.
 const IDLE_BYTES_PER_SECOND: f64 = 65_536.0;
-/// A sealed segment waits at most this long for an idle log. A shorter burst of writes has the disk to itself.
+/// A segment waits at most this long for an idle log. A shorter burst of writes has the disk to itself.
 const BURST_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
@@ -27,16 +26,16 @@ pub(super) struct EarlyPacking {
 }
 
 struct Candidate {
-    /// When it was first seen, or last seen active.
+    /// When it became worth packing.
     written_at: Instant,
-    /// Its live bytes when most of them were found to be short-lived, or 0. It is checked again once they have doubled.
-    rejected_bytes: u64,
+    /// Its live bytes at the last check, and whether most of them were long-lived. It is checked again once they have doubled.
+    checked: (u64, bool),
 }
 
 impl EarlyPacking {
     /// Samples the growth of the log. Call it before each pass.
     pub(super) fn observe(&mut self, group: &RaftGroup) {
-        if let Some(active) = group.log().segments().pop() {
+        if let Some(active) = group.log().chain().pop() {
             let window = Duration::from_millis(group.cleaner.options.pack_idle_ms);
             self.activity.observe(Instant::now(), window, active.range.start, active.size_bytes);
         }
@@ -46,6 +45,7 @@ impl EarlyPacking {
     pub(super) async fn select<'a>(
         &mut self,
         group: &RaftGroup,
+        survey: &Survey,
         files: &'a mut [MeasuredFile],
     ) -> io::Result<Vec<&'a mut MeasuredFile>> {
         let (options, now) = (group.cleaner.options, Instant::now());
@@ -55,19 +55,13 @@ impl EarlyPacking {
                 continue;
             }
             let (first, live_bytes) = (file.info.range.start, file.live.batch_bytes);
-            let mut candidate = known.remove(&first).unwrap_or(Candidate { written_at: now, rejected_bytes: 0 });
-            if file.info.role == SegmentRole::Active {
-                candidate.written_at = now;
-            }
-            let is_time = self.activity.is_idle || now - candidate.written_at >= BURST_MAX;
-            if is_time && live_bytes >= 2 * candidate.rejected_bytes {
-                let (state, range) = (group.live_batches().state, file.info.range.clone());
-                let short_lived_bytes = blocking(move || state.short_lived_bytes(range, options.pack_after_ms)).await?;
-                if 2 * short_lived_bytes < live_bytes {
-                    selected.push(file);
-                } else {
-                    candidate.rejected_bytes = live_bytes;
+            let mut candidate = known.remove(&first).unwrap_or(Candidate { written_at: now, checked: (0, false) });
+            if self.activity.is_idle || now - candidate.written_at >= BURST_MAX {
+                if live_bytes >= 2 * candidate.checked.0 {
+                    let short_lived_bytes = survey.short_lived_bytes(group, file.info.range.clone()).await?;
+                    candidate.checked = (live_bytes, 2 * short_lived_bytes < live_bytes);
                 }
+                selected.extend(candidate.checked.1.then_some(file));
             }
             self.candidates.insert(first, candidate);
         }

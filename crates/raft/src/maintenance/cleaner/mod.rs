@@ -1,14 +1,16 @@
 //! The log cleaner (ADR 0033). It frees the disk by replacing files with packs of their live batches.
 //!
 //! ```text
-//!  survey ─▶ plan ─▶ per step: purge and archive ─▶ copy the live batches ─▶ flush the state ─▶ add the packs, delete the files
+//!  survey ─▶ plan ─▶ purge and archive ─▶ copy the live batches ─▶ flush the state ─▶ add the packs, delete the files
 //! ```
 //!
 //! Each replica cleans by itself, and never changes the state. Retention, topic deletion and compaction only delete rows.
+//! Sizes only select the files. The rows alone decide which batches are kept.
 //! A crash at any point leaves the old files, the new ones, or both.
 
 mod early;
 mod plan;
+mod summary;
 mod survey;
 
 use std::collections::BTreeMap;
@@ -18,12 +20,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_commit_log::{SegmentRole, WrittenPack};
+use duolog_scheduler::Work;
 use duolog_types::LogIndex;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::early::EarlyPacking;
 use self::plan::{Effort, MeasuredFile, Step};
-use self::survey::Survey;
+pub use self::summary::empty_summary;
+use self::survey::{Survey, Surveyed};
 use crate::group::RaftGroup;
 use crate::storage::cleaning::{Cleaner, CleanerStatus};
 use crate::storage::copy::{LiveBatches, finish_pack, page_bytes, write_page};
@@ -36,6 +40,15 @@ const APPLY_LIMIT: Duration = Duration::from_secs(5);
 /// Longest wait until the other replicas have them.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(1);
 
+/// The chain keeps this many sealed segments, because a start reads them all. Older ones are archived.
+const CHAIN_SEGMENTS_MAX: usize = 64;
+/// A round ends after this many steps or copied bytes. Its steps share one flush of the state. The next round is planned anew, so
+/// that a backlog of copies does not delay the files that expire meanwhile.
+const ROUND_STEPS_MAX: usize = 256;
+const ROUND_BYTES_MAX: u64 = 32 << 20;
+/// The unit in which a whole file is read.
+const LOAD_BYTES: u64 = 1 << 20;
+
 /// The kind of the errors that are no failure: the cleaner waits for a leader, another replica or the state.
 const POSTPONED: io::ErrorKind = io::ErrorKind::WouldBlock;
 
@@ -44,23 +57,37 @@ fn effort(cleaner: &Cleaner) -> Effort {
     if cleaner.is_read_only() || usage.free_bytes < usage.total_bytes / 5 { Effort::High } else { Effort::Normal }
 }
 
+impl Effort {
+    fn work(self) -> Work {
+        if self == Self::Normal { Work::Cleaning } else { Work::UrgentCleaning }
+    }
+}
+
 /// Cleans a replica's log for as long as the node runs.
 pub(crate) async fn run(group: Arc<RaftGroup>) {
     let cleaner = &group.cleaner;
     let interval = Duration::from_millis(cleaner.options.interval_ms);
-    let mut task =
-        Task { group: &group, survey: Survey::default(), early: EarlyPacking::default(), failed: BTreeMap::new() };
+    let mut task = Task {
+        group: &group,
+        survey: Survey::default(),
+        early: EarlyPacking::default(),
+        failed: BTreeMap::new(),
+        has_backlog: false,
+    };
     // The sizes are known from the start. The first pass reports a failure.
     let _ = task.measure(Effort::Normal).await;
     loop {
+        let pause = if task.has_backlog { Duration::ZERO } else { interval };
         tokio::select! {
             biased;
             () = cleaner.request.notified() => {}
-            () = sleep(interval), if !interval.is_zero() => {}
+            () = sleep(pause), if !interval.is_zero() => {}
         }
         let CleanerStatus { requested, completed, problem: known, .. } = cleaner.status.borrow().clone();
         let effort = if requested > completed { Effort::Full } else { effort(cleaner) };
-        let error = task.pass(effort).await.unwrap_or_else(Some);
+        let result = task.pass(effort).await;
+        task.has_backlog &= result.is_ok();
+        let error = result.unwrap_or_else(Some);
         // The log recovery reports a missing file.
         let missing = cleaner.missing.lock().clone();
         match error.as_ref().filter(|error| missing.is_none() && known != Some(error.to_string())) {
@@ -83,6 +110,8 @@ struct Task<'a> {
     early: EarlyPacking,
     /// The failed steps by first index, with the time of the next attempt and the cause.
     failed: BTreeMap<LogIndex, (Instant, String)>,
+    /// Whether the last pass has left work that it could have done.
+    has_backlog: bool,
 }
 
 impl Task<'_> {
@@ -91,46 +120,53 @@ impl Task<'_> {
         let (group, segment_size_bytes) = (self.group, self.group.log().segment_size_bytes());
         self.failed.retain(|_, (retry_at, _)| effort != Effort::Full && *retry_at > Instant::now());
         self.early.observe(group);
-        let mut survey = self.measure(effort).await?;
-        self.mark_early(&mut survey.0, effort).await?;
+        let mut files = self.measure(effort).await?;
         let is_active = |file: &MeasuredFile| file.info.role == SegmentRole::Active;
-        let mut unapplied = None;
+        let mut obstacle = None;
         // A sealed segment cannot be cleaned while a lagging replica needs it, so sealing would only add small files.
-        if let Some(active) = survey.0.iter().find(|file| is_active(file))
+        if let Some(active) = files.iter().find(|file| is_active(file))
             && active.is_worth_sealing(effort, segment_size_bytes)
             && (effort == Effort::Full || purge_limit(group).await.is_ok_and(|limit| limit > active.info.range.start))
         {
             if !seal(group).await? {
-                unapplied = Some(io::Error::new(POSTPONED, "the entries of the newest segment are not applied yet"));
+                obstacle = Some(io::Error::new(POSTPONED, "the entries of the newest segment are not applied yet"));
             }
-            survey = self.measure(effort).await?;
-            self.mark_early(&mut survey.0, effort).await?;
+            files = self.measure(effort).await?;
         }
-        loop {
-            let (mut files, has_unmeasured) = survey;
-            files.retain(|file| !is_active(file));
-            let steps = plan::plan(&files, effort, segment_size_bytes);
-            if steps.is_empty() && !has_unmeasured {
-                return Ok(unapplied);
-            }
-            let problem = self.execute(steps).await;
-            survey = self.measure(effort).await?;
-            if !has_unmeasured {
-                return Ok(problem.or(unapplied));
-            }
+        files.retain(|file| !is_active(file));
+        let steps = plan::plan(&files, effort, segment_size_bytes);
+        let obstacle = shorten_chain(group).await.err().or(obstacle);
+        if steps.is_empty() {
+            return Ok(obstacle);
         }
+        let (problem, is_complete) = self.execute(steps, effort).await;
+        if is_complete {
+            self.measure(effort).await?;
+        } else {
+            self.has_backlog = true;
+        }
+        Ok(problem.or(obstacle))
     }
 
-    async fn measure(&mut self, effort: Effort) -> io::Result<(Vec<MeasuredFile>, bool)> {
-        let (files, has_unmeasured) = self.survey.run(self.group, effort == Effort::Full).await?;
-        let file_bytes = self.group.log().segments().iter().map(|file| file.size_bytes).sum();
-        self.group.cleaner.status.send_modify(|status| {
-            status.is_measured = true;
-            status.file_bytes = file_bytes;
+    /// Surveys the files, and publishes their sizes.
+    async fn measure(&mut self, effort: Effort) -> io::Result<Vec<MeasuredFile>> {
+        let (group, cleaner) = (self.group, &self.group.cleaner);
+        let Surveyed { mut files, is_partial, has_all_files } =
+            self.survey.run(group, effort.work(), effort == Effort::Full).await?;
+        self.has_backlog = is_partial;
+        *cleaner.live_sizes.lock() =
+            files.iter().map(|file| (file.info.range.clone(), file.live.file_bytes())).collect();
+        self.mark_early(&mut files, effort).await?;
+        let is_unpacked =
+            |file: &&MeasuredFile| file.is_due && file.is_scattered() && file.info.role != SegmentRole::Active;
+        cleaner.status.send_modify(|status| {
+            status.is_measured |= has_all_files;
+            status.file_bytes = group.log().file_bytes();
             status.live_bytes = files.iter().map(|file| file.live.batch_bytes).sum();
             status.reclaimable_bytes = files.iter().map(MeasuredFile::reclaimable_bytes).sum();
+            status.unpacked_bytes = files.iter().filter(is_unpacked).map(|file| file.info.size_bytes).sum();
         });
-        Ok((files, has_unmeasured))
+        Ok(files)
     }
 
     /// Marks the files to pack early. That is optional, so a nearly full disk or a lagging replica postpones it without a report.
@@ -139,7 +175,7 @@ impl Task<'_> {
             return Ok(());
         }
         let room_bytes = self.group.cleaner.disk_monitor.room_bytes();
-        let selected = self.early.select(self.group, files).await?;
+        let selected = self.early.select(self.group, &self.survey, files).await?;
         if !selected.is_empty()
             && let Ok(limit) = purge_limit(self.group).await
         {
@@ -150,75 +186,160 @@ impl Task<'_> {
         Ok(())
     }
 
-    async fn execute(&mut self, steps: Vec<Step>) -> Option<io::Error> {
+    /// Performs one round, or all steps on request. Returns the first reason for which it left a file, and whether it tried all.
+    async fn execute(&mut self, mut steps: Vec<Step>, effort: Effort) -> (Option<io::Error>, bool) {
         let (group, cleaner) = (self.group, &self.group.cleaner);
-        cleaner.status.send_modify(|status| status.pending_bytes = steps.iter().map(|step| step.file_bytes).sum());
         let mut problem = None;
         if let Some(end) = steps.iter().filter(|step| step.has_segment).map(|step| step.range.end).max() {
             problem = archive_below(group, end).await.err();
         }
-        for step in steps {
-            let first = step.range.start;
-            if !self.failed.contains_key(&first)
-                && let Err(error) = clean(group, &step).await
-            {
-                let backoff = Duration::from_millis(cleaner.options.interval_ms).saturating_mul(RETRY_INTERVALS);
-                self.failed.insert(first, (Instant::now() + backoff, error.to_string()));
+        let sealed =
+            group.log().chain().into_iter().find(|file| file.role == SegmentRole::Sealed && !file.range.is_empty());
+        steps.retain(|step| {
+            !step.has_segment || sealed.as_ref().is_none_or(|first| step.range.end <= first.range.start)
+        });
+        let mut rest: Vec<_> = steps.iter().filter(|step| !self.failed.contains_key(&step.range.start)).collect();
+        while !rest.is_empty() {
+            cleaner.status.send_modify(|status| status.pending_bytes = rest.iter().map(|step| step.file_bytes).sum());
+            let count = round_length(&rest, cleaner.disk_monitor.room_bytes());
+            self.round(&rest[..count], effort).await;
+            rest.drain(..count);
+            if effort != Effort::Full {
+                break;
             }
-            problem = problem.or_else(|| self.failed.get(&first).map(|(_, cause)| io::Error::other(cause.clone())));
-            cleaner.status.send_modify(|status| status.pending_bytes -= step.file_bytes);
         }
-        problem
+        let failure = steps.iter().find_map(|step| self.failed.get(&step.range.start));
+        (problem.or(failure.map(|(_, cause)| io::Error::other(cause.clone()))), rest.is_empty())
+    }
+
+    /// Replaces the files of these steps, and records the steps that fail.
+    async fn round(&mut self, steps: &[&Step], effort: Effort) {
+        let (group, cleaner) = (self.group, &self.group.cleaner);
+        let _files = cleaner.files.lock().await;
+        let copies = steps.iter().any(|step| step.copy_bytes > 0);
+        let _turn = if copies { cleaner.turns.acquire().await.ok() } else { None };
+        let live = live_batches(group, if copies { effort.work() } else { Work::UrgentCleaning });
+        let mut copied = Vec::new();
+        for step in steps {
+            match copy_step(group, &live, step).await {
+                Ok(packs) => copied.push((step, packs)),
+                Err(error) => self.fail(step, &error),
+            }
+        }
+        if let Err(error) = flush_state(group).await {
+            return copied.iter().for_each(|(step, _)| self.fail(step, &error));
+        }
+        for (step, packs) in copied {
+            if let Err(error) = self.replace(&live, step, packs).await {
+                self.fail(step, &error);
+            }
+        }
+    }
+
+    async fn replace(&mut self, live: &LiveBatches, step: &Step, packs: Vec<WrittenPack>) -> io::Result<()> {
+        let (range, copied) = (step.range.clone(), packs.iter().map(WrittenPack::size_bytes).sum::<u64>());
+        // A summary that stayed wrong would select the new pack again and again.
+        let is_summary_wrong = copied != step.copy_bytes;
+        if is_summary_wrong {
+            self.survey.forget(&range);
+        }
+        let replace = move |live: &LiveBatches| {
+            let log = &live.sources.log;
+            for pack in packs.iter().filter(|_| is_summary_wrong) {
+                log.remove_summary(pack.range()).map_err(io::Error::other)?;
+            }
+            log.replace_cold(&range, &packs).map_err(io::Error::other)
+        };
+        live.step(replace).await?;
+        let (freed, Range { start, end }) = (step.file_bytes.saturating_sub(copied), step.range.clone());
+        tracing::info!(broker_group = %self.group.id(), first = %start, %end, copied, freed, "cleaned log files");
+        self.group.cleaner.status.send_modify(|status| {
+            status.freed_bytes += freed;
+            *(if copied <= freed { &mut status.copied_bytes } else { &mut status.repacked_bytes }) += copied;
+        });
+        Ok(())
+    }
+
+    fn fail(&mut self, step: &Step, error: &io::Error) {
+        let backoff = Duration::from_millis(self.group.cleaner.options.interval_ms).saturating_mul(RETRY_INTERVALS);
+        self.failed.insert(step.range.start, (Instant::now() + backoff, error.to_string()));
     }
 }
 
-/// Performs a step, unless one of its segments is still in the chain.
-async fn clean(group: &RaftGroup, step: &Step) -> io::Result<()> {
-    let Range { start, end } = step.range;
-    let mut sealed = group.log().segments().into_iter().filter(|file| file.role == SegmentRole::Sealed);
-    if step.has_segment && sealed.any(|file| file.range.start < end && start < file.range.end) {
-        return Ok(());
-    }
-    let cleaner = &group.cleaner;
-    let _files = cleaner.files.lock().await;
-    let _turn = cleaner.turn.lock().await;
-    let copied = rewrite(group, step.range.clone()).await?;
-    let freed = step.file_bytes.saturating_sub(copied);
-    tracing::info!(broker_group = %group.id(), first = %start, %end, copied, freed, "cleaned log files");
-    cleaner.status.send_modify(|status| {
-        status.freed_bytes += freed;
-        let was_half_dead = 2 * step.copy_bytes <= step.file_bytes;
-        *(if was_half_dead { &mut status.copied_bytes } else { &mut status.repacked_bytes }) += copied;
-    });
-    Ok(())
-}
-
-/// Replaces the cold files within `range`, which is applied, by packs. Returns their size. The caller holds [`Cleaner::files`].
-async fn rewrite(group: &RaftGroup, range: Range<LogIndex>) -> io::Result<u64> {
-    let mut live = group.live_batches();
-    live.sources.scrub = None;
-    let (mut packs, mut next) = (Vec::new(), range.start);
-    while let Some((part, needed)) = live.next_pack(next..range.end).await? {
-        // The pack must leave space for the log and the state.
-        if needed > group.cleaner.disk_monitor.free_bytes_now()? / 2 {
-            return Err(no_room(needed));
-        }
-        next = part.end;
-        packs.extend(write_pack(group, &live, part).await?);
-    }
-    let copied_bytes = packs.iter().map(WrittenPack::size_bytes).sum();
-    let (cell, log) = (group.cell.clone(), group.log().clone());
-    let replace = move || {
-        // The state has no write-ahead log. A crash must not bring back a row whose batch is deleted.
-        cell.make_durable()?;
-        log.replace_cold(&range, &packs).map_err(io::Error::other)
+/// How many of the first steps form a round; at least one. Deletions wait for no copy, and the packs of a round need room together.
+fn round_length(steps: &[&Step], room_bytes: u64) -> usize {
+    let (bytes_max, mut bytes) = (if steps[0].copy_bytes == 0 { 0 } else { ROUND_BYTES_MAX.min(room_bytes / 4) }, 0);
+    let fits = |step: &&&Step| {
+        bytes += step.copy_bytes;
+        bytes <= bytes_max
     };
-    blocking(replace).await?;
-    Ok(copied_bytes)
+    steps.iter().take(ROUND_STEPS_MAX).take_while(fits).count().max(1)
 }
 
-async fn write_pack(group: &RaftGroup, live: &LiveBatches, range: Range<LogIndex>) -> io::Result<Option<WrittenPack>> {
-    let cleaner = &group.cleaner;
+/// Take it after the range to copy was seen to be applied.
+fn live_batches(group: &RaftGroup, work: Work) -> LiveBatches {
+    let mut live = group.live_batches(work);
+    live.sources.scrub = None;
+    live
+}
+
+/// The state has no write-ahead log. A crash must not bring back a row whose batch is deleted, so this comes between the copy and
+/// the deletion of the files.
+async fn flush_state(group: &RaftGroup) -> io::Result<()> {
+    let cell = group.cell.clone();
+    blocking(move || cell.make_durable().map(drop)).await
+}
+
+/// Writes the packs of a step.
+async fn copy_step(group: &RaftGroup, live: &LiveBatches, step: &Step) -> io::Result<Vec<WrittenPack>> {
+    if step.copy_bytes == 0 && group.injected_bugs().trusted_summaries() {
+        return Ok(Vec::new());
+    }
+    for file in group.log().files_in(step.range.clone()).into_iter().filter(|_| step.reads_whole_files) {
+        for start in (0..file.size_bytes).step_by(LOAD_BYTES as usize) {
+            let (path, bytes) = (file.path.clone(), start..file.size_bytes.min(start + LOAD_BYTES));
+            let load = move |live: &LiveBatches| {
+                live.sources.log.load_pages(&path, bytes);
+                Ok(())
+            };
+            live.step(load).await?;
+        }
+    }
+    if (1..=group.log().segment_size_bytes()).contains(&step.copy_bytes) {
+        return Ok(Vec::from_iter(write_pack(group, live, step.range.clone(), step.copy_bytes).await?));
+    }
+    write_packs(group, live, step.range.clone()).await
+}
+
+/// Replaces the cold files within `range`, which is applied, by packs. The caller holds [`Cleaner::files`].
+async fn rewrite(group: &RaftGroup, range: Range<LogIndex>) -> io::Result<()> {
+    let packs = write_packs(group, &live_batches(group, Work::UrgentCleaning), range.clone()).await?;
+    flush_state(group).await?;
+    let log = group.log().clone();
+    blocking(move || log.replace_cold(&range, &packs).map_err(io::Error::other)).await
+}
+
+/// Writes the live batches of `range` into packs of at most a segment's size.
+async fn write_packs(group: &RaftGroup, live: &LiveBatches, range: Range<LogIndex>) -> io::Result<Vec<WrittenPack>> {
+    let (mut packs, mut next) = (Vec::new(), range.start);
+    while let Some((part, needed_bytes)) = live.next_pack(next..range.end).await? {
+        next = part.end;
+        packs.extend(write_pack(group, live, part, needed_bytes).await?);
+    }
+    Ok(packs)
+}
+
+async fn write_pack(
+    group: &RaftGroup,
+    live: &LiveBatches,
+    range: Range<LogIndex>,
+    needed_bytes: u64,
+) -> io::Result<Option<WrittenPack>> {
+    let (cleaner, scheduler) = (&group.cleaner, group.scheduler());
+    // The pack must leave space for the log and the state.
+    if needed_bytes > cleaner.disk_monitor.free_bytes_now()? / 2 {
+        return Err(no_room(needed_bytes));
+    }
     let (mut reader, mut writer) = (live.read(range.clone()), group.log().pack_writer(range));
     while let Some(mut page) = reader.next().await? {
         if group.injected_bugs().deferred_batches() {
@@ -226,10 +347,10 @@ async fn write_pack(group: &RaftGroup, live: &LiveBatches, range: Range<LogIndex
             page.retain(|(_, batch)| batch.first() != Some(&u8::MAX));
         }
         let bytes = page_bytes(&page);
-        writer = write_page(writer, page).await?;
-        cleaner.pace(bytes).await;
+        writer = scheduler.step(live.work, write_page(writer, page)).await?;
+        scheduler.pace(live.work, bytes, || cleaner.options.bytes_per_second).await;
     }
-    finish_pack(writer).await
+    scheduler.step(live.work, finish_pack(writer)).await
 }
 
 fn no_room(needed_bytes: u64) -> io::Error {
@@ -255,6 +376,18 @@ async fn purge_limit(group: &RaftGroup) -> io::Result<LogIndex> {
         _ if leadership.is_self => Ok(group.purge_limit()),
         Some(leader) => group.peers.purge_limit(leader).await.map_err(|reason| io::Error::new(POSTPONED, reason)),
         None => Err(io::Error::new(POSTPONED, "the broker group has no leader")),
+    }
+}
+
+/// Archives the oldest segments of a long chain, as far as the other replicas allow.
+async fn shorten_chain(group: &RaftGroup) -> io::Result<()> {
+    let chain = group.log().chain();
+    let Some(old) = chain.len().checked_sub(CHAIN_SEGMENTS_MAX + 1).map(|count| &chain[..count]) else { return Ok(()) };
+    let limit = purge_limit(group).await.unwrap_or_default().min(group.applied_next());
+    let Some(end) = old.iter().map(|file| file.range.end).rfind(|end| *end <= limit) else { return Ok(()) };
+    match archive_below(group, end).await {
+        Err(error) if error.kind() != POSTPONED => Err(error),
+        _ => Ok(()),
     }
 }
 
@@ -288,7 +421,7 @@ async fn archive_below(group: &RaftGroup, end: LogIndex) -> io::Result<()> {
 /// # Errors
 /// The entry is not applied or still needed by Raft, no replica provides a live batch, or the disk fails.
 pub(crate) async fn repair(group: &RaftGroup, index: LogIndex) -> io::Result<()> {
-    let holders = || group.log().segments().into_iter().filter(|file| file.range.contains(&index));
+    let holders = || group.log().files_in(index..LogIndex(index.0 + 1)).into_iter();
     if holders().any(|file| file.role == SegmentRole::Active) {
         seal(group).await?;
     }
@@ -301,11 +434,11 @@ pub(crate) async fn repair(group: &RaftGroup, index: LogIndex) -> io::Result<()>
     let holes = blocking(move || log.holes().map_err(io::Error::other)).await?;
     let hole = holes.into_iter().map(|hole| hole.range).find(|hole| hole.contains(&index));
     match (range, hole) {
-        (Some(range), _) if range.end <= applied_next => rewrite(group, range).await.map(drop),
+        (Some(range), _) if range.end <= applied_next => rewrite(group, range).await,
         (None, Some(hole)) if hole.end <= applied_next => {
             // A hole may be large, so each pack is kept as soon as it is written.
             let mut next = hole.start;
-            while let Some((part, needed)) = group.live_batches().next_pack(next..hole.end).await? {
+            while let Some((part, needed)) = group.live_batches(Work::UrgentCleaning).next_pack(next..hole.end).await? {
                 next = part.end;
                 // Unlike other packs, this one replaces no file.
                 let monitor = &group.cleaner.disk_monitor;

@@ -11,6 +11,8 @@ use crate::storage::cleaning::SMALL_BATCH_BYTES;
 const SEAL_BYTES_MIN: u64 = 16 << 20;
 /// With fewer batches per partition, a pack saves too few reads to be written early.
 const EARLY_BATCHES_MIN: u64 = 4;
+/// One disk read costs about as much as this many bytes of a sequential one.
+const DISK_READ_BYTES: u64 = 32 << 10;
 /// The least number of small files that are merged.
 const MERGED_FILES_MIN: usize = 4;
 
@@ -21,6 +23,8 @@ pub(super) struct MeasuredFile {
     pub(super) live: PackSize,
     /// Whether it has existed for `log.pack_after_ms`, or is selected for early packing.
     pub(super) is_due: bool,
+    /// Whether the file before it is not measured. No step spans such a file.
+    pub(super) follows_gap: bool,
 }
 
 /// How much the cleaner may copy to free a byte.
@@ -44,6 +48,8 @@ pub(super) struct Step {
     pub(super) copy_bytes: u64,
     /// Whether a file is still in the segment chain.
     pub(super) has_segment: bool,
+    /// Whether reading the whole files is cheaper than a disk read per batch.
+    pub(super) reads_whole_files: bool,
 }
 
 impl MeasuredFile {
@@ -61,7 +67,7 @@ impl MeasuredFile {
     }
 
     /// Whether packing it speeds up catch-up reads.
-    fn is_scattered(&self) -> bool {
+    pub(super) fn is_scattered(&self) -> bool {
         let PackSize { batches, batch_bytes, partitions, .. } = self.live;
         self.info.role != SegmentRole::Pack && partitions > 1 && batch_bytes < batches * SMALL_BATCH_BYTES
     }
@@ -88,7 +94,15 @@ fn seal_bytes_min(segment_size_bytes: u64) -> u64 {
 }
 
 /// The steps for sealed and cold files, which are sorted by first index. Steps that copy least per byte come first.
-pub(super) fn plan(mut files: &[MeasuredFile], effort: Effort, segment_size_bytes: u64) -> Vec<Step> {
+pub(super) fn plan(files: &[MeasuredFile], effort: Effort, segment_size_bytes: u64) -> Vec<Step> {
+    let neighbours = files.chunk_by(|_, next| !next.follows_gap);
+    let mut steps: Vec<_> = neighbours.flat_map(|files| plan_neighbours(files, effort, segment_size_bytes)).collect();
+    // The order is coarse, because the search for rows is cheapest from one file to the next.
+    steps.sort_by_key(|step| (step.copy_bytes * 4).div_ceil(step.file_bytes.max(1)).min(4));
+    steps
+}
+
+fn plan_neighbours(mut files: &[MeasuredFile], effort: Effort, segment_size_bytes: u64) -> Vec<Step> {
     let mut steps = Vec::new();
     while let Some(first) = files.first() {
         let count = match files.iter().take_while(|file| file.live.batches == 0 && file.info.is_cold()).count() {
@@ -108,11 +122,13 @@ pub(super) fn plan(mut files: &[MeasuredFile], effort: Effort, segment_size_byte
                 file_bytes: taken.iter().map(|file| file.info.size_bytes).sum(),
                 copy_bytes: taken.iter().map(|file| file.live.file_bytes()).sum(),
                 has_segment: taken.iter().any(|file| !file.info.is_cold()),
+                reads_whole_files: taken
+                    .iter()
+                    .all(|file| file.is_scattered() && file.info.size_bytes < file.live.batches * DISK_READ_BYTES),
             });
         }
         files = rest;
     }
-    steps.sort_by_key(|step| u128::from(step.copy_bytes) * 1_000 / u128::from(step.file_bytes.max(1)));
     steps
 }
 
@@ -153,7 +169,7 @@ mod tests {
         let size_bytes = if size == 0 { pack.file_bytes() } else { size * KIB };
         let info =
             SegmentInfo { path: "f".into(), role, range: LogIndex(range.start)..LogIndex(range.end), size_bytes };
-        MeasuredFile { info, live: pack, is_due: false }
+        MeasuredFile { info, live: pack, is_due: false, follows_gap: false }
     }
 
     fn ranges(files: &[MeasuredFile], effort: Effort) -> Vec<(u64, u64)> {
@@ -188,6 +204,12 @@ mod tests {
         assert_eq!(ranges(&files, Effort::Normal), [(0, 4), (4, 9)]);
         let after_crash = [file(Archive, 0..3, 9, 1), file(Pack, 0..9, 0, 2), file(Archive, 3..9, 9, 1)];
         assert_eq!(ranges(&after_crash, Effort::Normal), [(0, 9)]);
+    }
+
+    #[test]
+    fn no_step_spans_a_file_that_is_not_measured() {
+        let files = [file(Pack, 0..2, 9, 0), MeasuredFile { follows_gap: true, ..file(Pack, 7..9, 9, 0) }];
+        assert_eq!(ranges(&files, Effort::Normal), [(0, 2), (7, 9)]);
     }
 
     #[test]
