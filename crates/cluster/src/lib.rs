@@ -27,6 +27,7 @@ pub use duolog_raft::local::disk_space::{DiskSpace, DiskState};
 pub use duolog_raft::local::fitness::{Fitness, UnfitReason, UnfitReasons};
 pub use duolog_raft::local::identity::{Identity, IdentityError, NodeFile};
 pub use duolog_raft::local::power_loss_guard::PowerLossGuard;
+pub use duolog_raft::maintenance::cleaner::empty_summary;
 pub use duolog_raft::storage::cleaning::{CleanerOptions, CleanerStatus};
 pub use duolog_raft::storage::log_store::AppendListener;
 pub use duolog_raft::storage::scrub::{ScrubCounts, ScrubOptions};

@@ -2,10 +2,11 @@
 //!
 //! The cleaner renames and deletes files within one poll, which a kill cannot interrupt. A trap stops the disk there instead.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
+use duolog_cluster::empty_summary;
 use duolog_commit_log::{Disk, DiskFile, DiskUsage, SimDisk};
 use parking_lot::Mutex;
 
@@ -19,6 +20,8 @@ pub struct ColdFiles {
     /// Includes the packs of repairs and snapshots.
     pub packed: u64,
     pub deleted: u64,
+    /// The summaries that the cleaner has opened.
+    pub summaries: u64,
 }
 
 /// A stop of the disk within a step of the cleaner.
@@ -45,6 +48,19 @@ pub struct WatchedDisk {
 }
 
 impl WatchedDisk {
+    /// Now and then deletes a summary, tears it, or makes it say that all batches are dead.
+    fn damage_summary(&self, path: &Path) -> io::Result<()> {
+        let file = self.disk.open(path)?;
+        let mut cold_files = self.cold_files.lock();
+        cold_files.summaries += 1;
+        match cold_files.summaries % 24 {
+            4 => self.disk.create(path)?.write_all_at(&[IoSlice::new(&empty_summary())], 0),
+            12 => file.set_len(file.len()? / 2),
+            20 => self.disk.remove(path),
+            _ => Ok(()),
+        }
+    }
+
     /// Advances the trap if the path is that of a cold file, its sidecar or its temporary file.
     fn before_change(&self, path: &Path) {
         if !is_cold(path) && !path.to_string_lossy().contains(".pack.") && !is_cold(&path.with_extension("")) {
@@ -79,6 +95,9 @@ impl Disk for WatchedDisk {
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        if path.extension().is_some_and(|extension| extension == "summary") {
+            self.damage_summary(path)?;
+        }
         self.disk.open(path)
     }
 

@@ -56,6 +56,8 @@ pub enum InjectedBug {
     LostLiteMessages,
     /// The log cleaner drops the batches of half and delayed messages.
     LostDeferredBatches,
+    /// The log cleaner deletes a file by its summary alone.
+    TrustedSummaries,
     /// A new transaction coordinator does not repeat the markers of prepared transactions.
     ForgottenMarkers,
     /// A transaction's offsets are committed at once, whatever its outcome.
@@ -175,6 +177,7 @@ impl InjectedBug {
             apply: bug == Some(Self::EarlyApply),
             offset_commits: bug == Some(Self::EarlyCommit),
             deliveries: bug == Some(Self::EarlyDelivery),
+            trusted_summaries: bug == Some(Self::TrustedSummaries),
             deferred_batches: bug == Some(Self::LostDeferredBatches),
             leases: bug == Some(Self::EarlyLease),
             unconfirmed_acks: bug == Some(Self::UnconfirmedAck),

@@ -101,8 +101,7 @@ fn check_sizes(mut files: Vec<SegmentInfo>, live: &[StoredBatch]) -> Result<(), 
     for SegmentInfo { path, range, size_bytes, .. } in files {
         let pack_bytes = pack_bytes(live, &(range.start.max(counted_end)..range.end));
         counted_end = counted_end.max(range.end);
-        // The cleaner estimates the block index of a segment that it measured in parts.
-        if size_bytes > 2 * pack_bytes + pack_bytes / 50 {
+        if size_bytes > 2 * pack_bytes {
             return Err(format!("{} has {size_bytes} bytes, but its live batches need {pack_bytes}", path.display()));
         }
     }
