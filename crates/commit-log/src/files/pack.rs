@@ -36,7 +36,7 @@ const INDEX_ROW_BYTES: usize = 40;
 const BLOCK_BYTES: u64 = 32 << 10;
 const BUFFER_BYTES: usize = 1 << 20;
 /// The writer syncs after this many bytes. One large sync at the end would delay the flushes of the log.
-const SYNC_BYTES: u64 = 8 << 20;
+const SYNC_BYTES: u64 = 2 << 20;
 /// Blocks that a scan verifies at a time.
 const SCAN_BLOCKS: usize = 8;
 /// A range is read in pieces of about this size, so that the CPU cache still holds a piece when it is verified.

@@ -23,6 +23,8 @@ pub type BatchRead = Result<Option<Bytes>, LogError>;
 
 /// Batches that are at most this far apart are read together.
 const GAP_BYTES_MAX: u64 = 4 << 10;
+/// Reads of at most this average size share a buffer.
+const GATHERED_SPAN_BYTES: u64 = 8 << 10;
 /// How far the disk reads ahead of a replica that catches up.
 const AHEAD_BYTES: u64 = 4 << 20;
 /// Linux shortens a longer prefetch to the device's request size.
@@ -131,8 +133,12 @@ impl Segment {
             file.prefetch(&spans);
         }
         let mut reads = Vec::with_capacity(batches.len());
+        let mut gathered = self.gather(disk, &spans);
         for (chunk, span) in chunks.into_iter().zip(spans) {
-            let together = (chunk.len() > 1).then(|| self.read_bytes(disk, &span, chunk[0].1));
+            let together = match &mut gathered {
+                Some(rest) => Some(Ok(rest.split_to((span.end - span.start) as usize))),
+                None => (chunk.len() > 1).then(|| self.read_bytes(disk, &span, chunk[0].1)),
+            };
             reads.extend(chunk.iter().map(|batch| {
                 let own = extent(batch);
                 body_range(&batch.0, batch.1.body_bytes)?;
@@ -146,6 +152,21 @@ impl Segment {
             }));
         }
         reads
+    }
+
+    /// Reads small spans into one buffer, because an allocation costs as much as their read. `None` for large spans or on a failure.
+    fn gather(&self, disk: &dyn Disk, spans: &[Range<u64>]) -> Option<Bytes> {
+        let total_bytes: u64 = spans.iter().map(|span| span.end - span.start).sum();
+        if spans.len() < 2 || total_bytes > spans.len() as u64 * GATHERED_SPAN_BYTES {
+            return None;
+        }
+        let (file, mut buffer) = (self.file(disk).ok()?, Vec::with_capacity(total_bytes as usize));
+        for span in spans {
+            let at = buffer.len();
+            buffer.resize(at + (span.end - span.start) as usize, 0);
+            file.read_exact_at(&mut buffer[at..], span.start).ok()?;
+        }
+        Some(buffer.into())
     }
 
     /// Reads bytes from the record of `row` on.
