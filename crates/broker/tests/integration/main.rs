@@ -2,6 +2,7 @@
 
 mod background;
 mod bucket;
+mod cleaner;
 mod cold_reads;
 mod common;
 mod compaction;
