@@ -19,6 +19,7 @@ pub use control::calls::{Call, CallError, CallOptions, CallResult, CallService, 
 pub use control::peers::discovery::reaches_member;
 pub use control::peers::leader_table::{GroupRoute, LEADER_MISSED_MAX};
 pub use control::peers::reports::NodeReport;
+pub use duolog_raft::empty_summary;
 pub use duolog_raft::group::membership::MemberView;
 pub use duolog_raft::group::proposals::{ProposalResult, ProposeError, outcome};
 pub use duolog_raft::group::{Leadership, RaftGroup};
@@ -27,7 +28,6 @@ pub use duolog_raft::local::disk_space::{DiskSpace, DiskState};
 pub use duolog_raft::local::fitness::{Fitness, UnfitReason, UnfitReasons};
 pub use duolog_raft::local::identity::{Identity, IdentityError, NodeFile};
 pub use duolog_raft::local::power_loss_guard::PowerLossGuard;
-pub use duolog_raft::maintenance::cleaner::empty_summary;
 pub use duolog_raft::storage::cleaning::{CleanerOptions, CleanerStatus};
 pub use duolog_raft::storage::log_store::AppendListener;
 pub use duolog_raft::storage::scrub::{ScrubCounts, ScrubOptions};

@@ -20,3 +20,5 @@ pub mod storage;
 pub mod transport;
 pub mod types;
 pub mod util;
+
+pub use maintenance::cleaner::empty_summary;

@@ -59,7 +59,9 @@ impl Counted {
         for name in ["oldest", "thin", "t"] {
             counted.node.create_topic_of(name, PARTITIONS, &[("retention.ms", "-1")]);
         }
-        for (name, rounds, value) in [("oldest", 7, &VALUE[..]), ("thin", 1, b"v"), ("t", rounds, &VALUE), ("thin", 1, b"v")] {
+        for (name, rounds, value) in
+            [("oldest", 7, &VALUE[..]), ("thin", 1, b"v"), ("t", rounds, &VALUE), ("thin", 1, b"v")]
+        {
             (0..rounds).for_each(|_| counted.produce(name, value));
         }
         pass(SETTLE);
@@ -69,7 +71,8 @@ impl Counted {
     fn produce(&self, name: &str, value: &[u8]) {
         let request = |partition| ProducePartition { topic: topic_ref(name), partition, records: batch(value) };
         let (requests, acks) = ((0..PARTITIONS).map(request).collect(), Acks::All { timeout: TIMEOUT });
-        let produced = self.node.runtime.block_on(self.node.broker.partitions().produce(requests, acks, Default::default()));
+        let produced =
+            self.node.runtime.block_on(self.node.broker.partitions().produce(requests, acks, Default::default()));
         assert!(produced.iter().all(Result::is_ok), "{produced:?}");
     }
 
@@ -84,7 +87,10 @@ impl Counted {
     }
 
     fn reads(&self) -> Reads {
-        Reads { rows: self.node.broker.state_rows_read(DATA_GROUP).unwrap(), files: self.file_reads.0.load(Ordering::Relaxed) }
+        Reads {
+            rows: self.node.broker.state_rows_read(DATA_GROUP).unwrap(),
+            files: self.file_reads.0.load(Ordering::Relaxed),
+        }
     }
 
     fn reads_of(&self, action: impl FnOnce()) -> Reads {

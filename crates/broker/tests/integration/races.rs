@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::io;
-use std::ops::Range;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,12 +14,12 @@ use duolog_bucket::Bucket;
 use duolog_cluster::testing::Hooks;
 use duolog_cluster::{ClusterOptions, Mark, StateFiles};
 use duolog_simulator::{Executor, scenario};
-use duolog_state::reader::{self, StoredBatch};
+use duolog_state::reader;
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemoryTables, Row};
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet};
 use duolog_test_broker::{DATA_GROUP, TestNode, tier};
-use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, Offset, TimestampMs};
+use duolog_types::{BrokerGroupId, Offset, TimestampMs};
 use futures_util::FutureExt;
 
 use crate::common::{Node, TIMEOUT, batch_at, fetch_request, pull_request, topic, until};

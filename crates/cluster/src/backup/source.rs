@@ -146,14 +146,16 @@ impl Source {
         }
         // An older state may point to batches that the reused packs lack.
         self.until_applied(base.applied_next).await?;
-        self.uploader.reuse(&group.live_batches(), &group.live_sizes(), base.packs).await?;
+        self.uploader
+            .reuse(&group.live_batches(duolog_scheduler::Work::Upload), &group.live_sizes(), base.packs)
+            .await?;
         let (mut paused, mut checkpoint) = (None, None);
         let last = loop {
             match receive(&mut steps).await.map_err(io::Error::other)? {
                 Step::Packs => {
                     // Read this first: an entry must not be taken for dead because its rows do not exist yet.
                     let end = group.applied_next();
-                    self.uploader.pack_below(&group.live_batches(), end).await?;
+                    self.uploader.pack_below(&group.live_batches(duolog_scheduler::Work::Upload), end).await?;
                 }
                 // The checkpoint needs its batches even if log start offsets advance meanwhile.
                 Step::PauseCleaner => paused = Some(group.cleaner.files.lock().await),
@@ -217,7 +219,7 @@ impl Source {
         let (dir, unopened, state) = blocking(open).await?;
         let last = state.applied().ok_or_else(|| io::Error::other("the replica has applied nothing yet"))?;
         let broker_groups = state.topology().groups.len() as u32;
-        let live = LiveBatches { state: state.files(), sources: self.group.sources.clone() };
+        let live = LiveBatches::new(state.files(), self.group.sources.clone(), duolog_scheduler::Work::Upload);
         if !self.group.injected_bugs().lost_last_pack() {
             self.uploader.pack_below(&live, LogIndex(last.index + 1)).await?;
         }

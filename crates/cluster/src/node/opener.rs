@@ -45,7 +45,7 @@ pub(super) struct Opener {
     pub(super) shards: Shards,
     pub(super) tasks: Tasks,
     pub(super) throttle: Arc<Throttle>,
-    pub(super) cleaning_turn: Arc<tokio::sync::Mutex<()>>,
+    pub(super) cleaning_turns: Arc<tokio::sync::Semaphore>,
 }
 
 /// An open replica whose Raft core does not run yet.
@@ -85,7 +85,7 @@ impl Opener {
             tasks,
             nodes: member_cache::nodes_to_probe(options),
             scrub: options.scrub,
-            cleaner: Cleaner::new(options.cleaner, self.disk_monitor.clone(), self.cleaning_turn.clone()),
+            cleaner: Cleaner::new(options.cleaner, self.disk_monitor.clone(), self.cleaning_turns.clone()),
             throttle: self.throttle.clone(),
             shard: self.shards.assign(id),
         };

@@ -119,6 +119,7 @@ pub(crate) async fn start(
     let opener = Opener {
         prepare,
         throttle: Arc::new(Throttle::new(scheduler.clone())),
+        cleaning_turns: Arc::new(tokio::sync::Semaphore::new(scheduler.slots())),
         scheduler,
         clock: clock.clone(),
         identity: identity.clone(),
@@ -128,7 +129,6 @@ pub(crate) async fn start(
         dialer: dialer.clone(),
         shards: shards.clone(),
         tasks: tasks.clone(),
-        cleaning_turn: Arc::default(),
     };
     let opened = recover(&options, &opener, listed).await?;
     let groups: BTreeMap<_, _> = opened.iter().map(|opened| (opened.group.id(), opened.group.clone())).collect();

@@ -21,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use duolog_commit_log::{CommitLog, Recovered};
-use duolog_scheduler::Scheduler;
+use duolog_scheduler::{Scheduler, Work};
 use duolog_types::topology::{ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, NodeId, Term};
 use openraft::Raft;
@@ -75,7 +75,7 @@ pub struct RaftGroup {
     /// The Raft core.
     pub raft: ThreadSafe<GroupRaft>,
     log: CommitLog,
-    clock: Arc<ClusterClock>,
+    pub(crate) clock: Arc<ClusterClock>,
     scheduler: Arc<Scheduler>,
     /// How far the local log is written and flushed.
     pub progress: LogProgress,

@@ -130,7 +130,12 @@ impl RaftGroup {
             Arc::new(ScrubSchedule::new(options.scrub, dir, options.scheduler.clone(), options.clock.now()));
         let purging = watch::Sender::new(0);
         let peers = Arc::new(Peers::new(&options));
-        let sources = BatchSources { log: log.clone(), peers: peers.clone(), scrub: Some(scrub.clone()) };
+        let sources = BatchSources {
+            log: log.clone(),
+            peers: peers.clone(),
+            scrub: Some(scrub.clone()),
+            scheduler: options.scheduler.clone(),
+        };
         let transfers = Arc::new(Transfers::new(options.id, options.throttle.clone()));
         let network = Arc::new(GroupNetwork {
             group: options.id.0,

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_commit_log::{CommitLog, PackWriter, SegmentRole};
+use duolog_scheduler::Work;
 use duolog_types::LogIndex;
 use duolog_types::topology::ReplicaId;
 use futures_util::{Stream, TryStreamExt};
@@ -147,7 +148,7 @@ pub async fn send(transfer: Transfer) -> Result<RaftVote, String> {
     let mut request = Request::new(tokio_stream::StreamExt::map_while(ReceiverStream::new(receiver), Result::ok));
     identity.sign(&mut request, target.node(), &target_incarnation);
     let header = proto::SnapshotHeader { replica: target.0, ..header(group, &vote, point, applied_next, kept) };
-    let (feed, live) = (Feed { sender, pacer }, LiveBatches { state: source.files(), sources });
+    let (feed, live) = (Feed { sender, pacer }, LiveBatches::new(source.files(), sources, Work::Transfer));
     let install_time = Duration::from_secs(state_bytes / INSTALL_BYTES_PER_SECOND);
     let failure = async move {
         let fed = tokio::select! {
@@ -210,7 +211,7 @@ async fn prepare(
     // Each kept file is either used or deleted.
     let room_bytes = kept.iter().map(|file| file.size_bytes).fold(room_bytes, u64::saturating_add);
     let started = tokio::time::Instant::now();
-    let live = LiveBatches { state: source.files(), sources: sources.clone() };
+    let live = LiveBatches::new(source.files(), sources.clone(), Work::Transfer);
     let batch_bytes = live.copy_bytes(entries, room_bytes).await?;
     if batch_bytes < room_bytes {
         let (scratch, point) = materialize(source, committed).await?;
@@ -259,7 +260,7 @@ pub async fn serve(
     let Prepared { scratch, point, kept, .. } =
         prepare(source.clone(), &sources, &entries, committed, room_bytes, kept).await?;
     let (sender, receiver) = mpsc::channel(4);
-    let live = LiveBatches { state: source.files(), sources };
+    let live = LiveBatches::new(source.files(), sources, Work::Transfer);
     let header = header(group, &vote, point, entries_from, kept);
     tokio::spawn(async move {
         let fed = Feed { sender: sender.clone(), pacer: None }.snapshot(header, &entries, &scratch.0, &live).await;

@@ -331,7 +331,7 @@ fn scan_while(
     end: &[u8],
     mut each: impl FnMut(Row) -> Result<ControlFlow<()>, StateError>,
 ) -> Result<(), StateError> {
-    let mut page_rows = 16;
+    let mut page_rows = 4;
     loop {
         let page = tables.scan(table, &from, Some(end), page_rows)?;
         let last = page.get(page_rows - 1).map(|(key, _)| key.clone());

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,11 +11,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use duolog_broker::{StateReader, StateStore, StoredTables};
 use duolog_cluster::{Mark, StateFiles};
 use duolog_simulator::Random;
-use duolog_state::reader::StoredBatch;
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemorySnapshot, MemoryTables, Row};
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, reader, state_hash};
-use duolog_types::{BatchLocation, BrokerGroupId, LogIndex};
+use duolog_types::BrokerGroupId;
 use parking_lot::Mutex;
 
 use crate::injected_bug::{self, InjectedBug};

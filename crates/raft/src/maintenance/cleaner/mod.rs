@@ -46,6 +46,8 @@ const CHAIN_SEGMENTS_MAX: usize = 64;
 /// that a backlog of copies does not delay the files that expire meanwhile.
 const ROUND_STEPS_MAX: usize = 256;
 const ROUND_BYTES_MAX: u64 = 32 << 20;
+/// With a larger backlog of packing, the cleaner no longer yields to clients.
+const UNPACKED_BYTES_MAX: u64 = 8 << 30;
 /// The unit in which a whole file is read.
 const LOAD_BYTES: u64 = 1 << 20;
 
@@ -57,10 +59,12 @@ fn effort(cleaner: &Cleaner) -> Effort {
     if cleaner.is_read_only() || usage.free_bytes < usage.total_bytes / 5 { Effort::High } else { Effort::Normal }
 }
 
-impl Effort {
-    fn work(self) -> Work {
-        if self == Self::Normal { Work::Cleaning } else { Work::UrgentCleaning }
-    }
+/// The cleaner yields to clients, unless an operator waits, the disk is nearly full or the writes outrun it.
+fn work(cleaner: &Cleaner, effort: Effort) -> Work {
+    let usage = cleaner.disk_monitor.space().usage;
+    let is_full = cleaner.is_read_only() || usage.free_bytes < usage.total_bytes / 20;
+    let is_behind = cleaner.status.borrow().unpacked_bytes > UNPACKED_BYTES_MAX;
+    if effort == Effort::Full || is_full || is_behind { Work::UrgentCleaning } else { Work::Cleaning }
 }
 
 /// Cleans a replica's log for as long as the node runs.
@@ -152,7 +156,7 @@ impl Task<'_> {
     async fn measure(&mut self, effort: Effort) -> io::Result<Vec<MeasuredFile>> {
         let (group, cleaner) = (self.group, &self.group.cleaner);
         let Surveyed { mut files, is_partial, has_all_files } =
-            self.survey.run(group, effort.work(), effort == Effort::Full).await?;
+            self.survey.run(group, work(cleaner, effort), effort == Effort::Full).await?;
         self.has_backlog = is_partial;
         *cleaner.live_sizes.lock() =
             files.iter().map(|file| (file.info.range.clone(), file.live.file_bytes())).collect();
@@ -218,7 +222,7 @@ impl Task<'_> {
         let _files = cleaner.files.lock().await;
         let copies = steps.iter().any(|step| step.copy_bytes > 0);
         let _turn = if copies { cleaner.turns.acquire().await.ok() } else { None };
-        let live = live_batches(group, if copies { effort.work() } else { Work::UrgentCleaning });
+        let live = live_batches(group, if copies { work(cleaner, effort) } else { Work::UrgentCleaning });
         let mut copied = Vec::new();
         for step in steps {
             match copy_step(group, &live, step).await {
@@ -411,7 +415,7 @@ async fn archive_below(group: &RaftGroup, end: LogIndex) -> io::Result<()> {
     }
     Err(io::Error::new(
         POSTPONED,
-        "a lagging replica still needs the segment; it is kept until the replica is an hour or 16 GiB behind, or this node is read-only",
+        "a lagging replica still needs the segment; it is kept while the replica catches up, and otherwise until it is an hour or 16 GiB behind, or this disk is nearly full",
     ))
 }
 
