@@ -16,6 +16,8 @@ use crate::files::index_file::Row;
 use crate::files::segment::corrupt;
 
 const WINDOW_BYTES: u64 = 1 << 20;
+/// A start reads only the header of most segments.
+const FIRST_WINDOW_BYTES: u64 = 4 << 10;
 
 /// A valid record, without the body of an entry.
 pub(crate) struct ScannedRecord {
@@ -258,7 +260,7 @@ impl<'a> Window<'a> {
     /// `length` bytes, all within the file.
     fn bytes(&mut self, at: u64, length: u64) -> Result<&[u8], LogError> {
         if at < self.start || at + length > self.start + self.buffer.len() as u64 {
-            let read_bytes = length.max(WINDOW_BYTES).min(self.len - at);
+            let read_bytes = length.max(if at == 0 { FIRST_WINDOW_BYTES } else { WINDOW_BYTES }).min(self.len - at);
             self.buffer.resize(usize::try_from(read_bytes).expect("a record fits memory"), 0);
             self.file.read_exact_at(&mut self.buffer, at).map_err(|e| LogError::io("read", self.path, e))?;
             self.start = at;
