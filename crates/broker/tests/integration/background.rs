@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_broker::api::{Acks, EpochCheck, OffsetQuery, ProducePartition};
 use duolog_broker::{Broker, Settings};
-use duolog_cluster::ClusterOptions;
+use duolog_cluster::{ClusterOptions, ScrubOptions};
 use duolog_record::BatchBuilder;
+use duolog_scheduler::Work;
 use duolog_simulator::{pass, scenario};
 use duolog_test_broker::{DATA_GROUP, TestNode, batch, topic_ref};
 use duolog_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
@@ -86,6 +87,29 @@ fn an_idle_node_reads_no_more_rows_with_four_times_the_history() {
         // One check more may fall into the measured time.
         assert!(small > 0 && large <= small + small / 8, "{small} and {large} rows");
     }
+}
+
+#[scenario]
+fn a_restart_does_not_repeat_the_scrub_of_the_state() {
+    let weekly = |options: &mut ClusterOptions| {
+        options.broker_groups = 2;
+        options.scrub = ScrubOptions { bytes_per_second: 1 << 20, interval_ms: 604_800_000 };
+    };
+    let scrubbed_bytes = |node: &Node| {
+        // A scrubber begins a minute after the start.
+        pass(65 * SECOND);
+        node.broker.replication().group(DATA_GROUP).unwrap().scheduler().usage(Work::Scrubbing).bytes
+    };
+    let node = Node::start_with(|_, options| weekly(options));
+    node.create_topic("t", &[]);
+    // No segment is sealed yet, so these are the bytes of rows.
+    assert!(scrubbed_bytes(&node) > 0);
+    let dir = node.stop();
+    let node = Node::start_with(|_, options| {
+        weekly(options);
+        copy_dir(dir.path(), &options.data_dir);
+    });
+    assert_eq!(scrubbed_bytes(&node), 0);
 }
 
 #[scenario]
