@@ -134,10 +134,9 @@ pub struct Log {
     /// The rate at which the log cleaner copies retained records, for all broker groups together. 0 means no limit.
     pub cleaner_bytes_per_second: u64,
     /// Age in milliseconds at which a sealed segment of small batches is sorted by partition, which speeds up catch-up reads.
-    /// The age restarts with the node.
     pub pack_after_ms: u64,
     /// Milliseconds for which a log must be nearly idle before its small batches are sorted ahead of `log.pack_after_ms`.
-    /// A sealed segment waits at most five minutes for that. 0 disables early sorting.
+    /// A segment waits at most five minutes for that. 0 disables early sorting.
     pub pack_idle_ms: u64,
     /// Maximum read rate of the scrubber, for log files and the state together. A corrupt entry is repaired from
     /// another node. A node with a corrupt state exits and copies the state on restart. 0 disables scrubbing;
