@@ -21,7 +21,9 @@ const UNSTABLE_MS: i64 = 20;
 /// Returns a test of whether a lite topic can deliver now. It records the due times of those that cannot.
 pub(super) fn is_ready(queue: &Queue, now: TimestampMs, popped: &mut PopResult) -> impl FnMut(u64) -> bool {
     move |order| {
-        let due = queue.pop.first_due(order).filter(|due| *due > now);
+        // A full queue only redelivers.
+        let Some(due) = queue.pop.first_due(order) else { return !queue.is_full() };
+        let due = (due > now).then_some(due);
         popped.next_due = popped.next_due.into_iter().chain(due).min();
         due.is_none()
     }
