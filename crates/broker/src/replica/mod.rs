@@ -98,7 +98,7 @@ pub(crate) struct Replica {
     tables: RwLock<Option<Arc<dyn StateReader>>>,
     group: ThreadSafe<OnceLock<Arc<RaftGroup>>>,
     /// It begins and ends with `term`. It has its own lock, which is all that an append takes.
-    /// Only the shard may read the tables under it.
+    /// Only the append hook may read the tables under it.
     leader: Mutex<Option<LeaderLog<Waiter>>>,
     purgatory: FetchPurgatory,
     log_starts: LogStarts,
@@ -229,8 +229,8 @@ impl Replica {
 
     /// Starts serving a term, once all earlier terms are applied. A later run of the same term is a no-op.
     fn begin_term(self: &Arc<Self>, term: Term, start_tasks: &StartTasks) {
-        let mut leader = self.leader.lock();
-        if leader.as_ref().is_some_and(|log| log.term() == term) {
+        // Only the sequencer begins and ends terms, and it appends no batch before this returns.
+        if self.leader.lock().as_ref().is_some_and(|log| log.term() == term) {
             return;
         }
         let mut log = LeaderLog::new(term);
@@ -239,8 +239,7 @@ impl Replica {
             Ok(open) => log.transactions = OpenTransactions::new(open),
             Err(error) => return self.fail(format!("the state of broker group {} cannot be read: {error}", self.id)),
         }
-        *leader = Some(log);
-        drop(leader);
+        *self.leader.lock() = Some(log);
         let (term, receivers) = LeaderTerm::new(self.clone(), term);
         // Apply must see the term before its tasks read the state, or they could miss a timer.
         self.term.send_replace(Some(term.clone()));
