@@ -15,7 +15,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
+use tokio::time::{MissedTickBehavior, interval};
 
 use super::{TransactionService, coordinator, markers};
 use crate::replica::disk_read;
@@ -74,10 +74,8 @@ impl<'a> Driver<'a> {
         }
         drop(tables);
         let expiry_interval = self.service.settings.producer_id_expiration_check_interval;
-        let (mut ticks, mut scans) =
-            (interval(TICK_INTERVAL), interval_at(Instant::now() + expiry_interval, expiry_interval));
+        let (mut ticks, mut scans) = (interval(TICK_INTERVAL), self.term.ticks(expiry_interval));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        scans.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut updates = Vec::new();
         // An idle coordinator does not wake up.
         let mut is_idle = false;
