@@ -17,32 +17,31 @@ use duolog_types::{Offset, ProducerId, TimestampMs, TopicPartition, millis};
 
 use crate::replica::manager::ReplicaManager;
 use crate::replica::term::LeaderTerm;
-use crate::replica::{Replica, disk_read};
+use crate::replica::{IdleProducers, Replica, disk_read};
 
 /// Maximum producers per command.
 const PRODUCERS_PER_COMMAND: usize = 1_000;
 const PARTITIONS_PER_STEP: usize = 64;
 /// A partition with more producers is read again only when its oldest one can have expired.
 const FEW_PRODUCERS_MAX: usize = 16;
+/// A client cannot retry without a leader. So the first scan of a term expires producers only after this many short terms.
+const SHORT_TERMS_MAX: u32 = 3;
 
 /// The time of the next scan of each partition with many producers.
 type NextScans = BTreeMap<TopicPartition, TimestampMs>;
 
-/// Idle producers by partition, with base offset and last sequence of their last batch (deferred batches have no
-/// offset).
-type Idle = BTreeMap<TopicPartition, Vec<(ProducerId, (Offset, i32))>>;
-
 /// Runs until the term ends.
 pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, interval: Duration, age_max: Duration) {
     let mut tick = term.ticks(interval);
-    let (mut before, mut next_scans) = (Idle::new(), NextScans::new());
+    let (mut is_first, mut next_scans) = (true, NextScans::new());
     loop {
         tick.tick().await;
         let Some(now) = replicas.expiry_time() else { continue };
         match idle(&term.replica, now, age_max, &mut next_scans).await {
             Ok(idle) => {
-                propose(&term, commands(&idle, &before)).await;
-                before = idle;
+                let expiries = record_scan(&mut term.replica.producer_scan.lock(), idle, is_first);
+                is_first = false;
+                propose(&term, expiries).await;
             }
             Err(error) => {
                 tracing::error!(broker_group = %term.replica.id(), %error, "failed to scan for idle producers")
@@ -56,11 +55,11 @@ async fn idle(
     now: TimestampMs,
     age_max: Duration,
     next_scans: &mut NextScans,
-) -> Result<Idle, StateError> {
+) -> Result<IdleProducers, StateError> {
     next_scans.retain(|_, time| *time > now);
     let mut due = disk_read::cold(|| replica.hosted_partitions()).await;
     due.retain(|partition| !next_scans.contains_key(partition));
-    let mut idle = Idle::new();
+    let mut idle = IdleProducers::new();
     for partitions in due.chunks(PARTITIONS_PER_STEP) {
         let scan = || -> Result<(), StateError> {
             for &partition in partitions {
@@ -81,8 +80,19 @@ async fn idle(
     Ok(idle)
 }
 
+/// Returns the commands for a scan, which may be the first of its term.
+fn record_scan((before, terms): &mut (IdleProducers, u32), idle: IdleProducers, is_first: bool) -> Vec<Command> {
+    let expiries = commands(&idle, before);
+    if is_first && !expiries.is_empty() && *terms < SHORT_TERMS_MAX {
+        *terms += 1;
+        return Vec::new();
+    }
+    (*before, *terms) = (idle, 0);
+    expiries
+}
+
 /// Builds commands that expire the producers that are unchanged since the previous scan.
-fn commands(idle: &Idle, before: &Idle) -> Vec<Command> {
+fn commands(idle: &IdleProducers, before: &IdleProducers) -> Vec<Command> {
     let mut commands = Vec::new();
     for (partition, producers) in idle {
         let before: BTreeMap<_, _> = before.get(partition).into_iter().flatten().copied().collect();
@@ -127,16 +137,29 @@ mod tests {
     #[test]
     fn producer_active_since_last_scan_does_not_expire() {
         let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
-        let idle = |producers: &[(i64, i64, i32)]| -> Idle {
+        let idle = |producers: &[(i64, i64, i32)]| -> IdleProducers {
             let producer = |(id, last, sequence): &(i64, i64, i32)| (ProducerId(*id), (Offset(*last), *sequence));
             [(partition, producers.iter().map(producer).collect())].into()
         };
         let before = idle(&[(1, 10, 0), (2, 20, 0), (4, NO_OFFSET.0, 6)]);
-        let expired = |now: &Idle| commands(now, &before);
+        let expired = |now: &IdleProducers| commands(now, &before);
         let seen = vec![(ProducerId(1), Offset(10))];
         let expire = Command::Partitions(PartitionCommand::ExpireProducers { partition, seen });
         assert_eq!(expired(&idle(&[(1, 10, 0), (2, 21, 0), (3, 30, 0), (4, NO_OFFSET.0, 7)])), [expire]);
-        assert_eq!(commands(&before, &Idle::new()), []);
+        assert_eq!(commands(&before, &IdleProducers::new()), []);
+    }
+
+    #[test]
+    fn short_terms_delay_an_expiry_but_not_for_ever() {
+        let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
+        let idle: IdleProducers = [(partition, vec![(ProducerId(1), (Offset(0), 0))])].into();
+        let first_expiry = |scans: &[bool]| {
+            let mut earlier = (IdleProducers::new(), 0);
+            scans.iter().position(|is_first| !record_scan(&mut earlier, idle.clone(), *is_first).is_empty())
+        };
+        assert_eq!(first_expiry(&[true, false]), Some(1));
+        assert_eq!(first_expiry(&[true, true, false]), Some(2));
+        assert_eq!(first_expiry(&[true; 9]), Some(4));
     }
 
     #[test]

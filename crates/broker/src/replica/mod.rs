@@ -19,7 +19,7 @@ pub(crate) mod sequencer;
 pub(crate) mod store;
 pub(crate) mod term;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ use duolog_record::light::LightQueue;
 use duolog_state::rows::TopicRow;
 use duolog_state::run::EntryValidator;
 use duolog_state::{StateEvent, reader};
-use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, Term, TimestampMs, TopicPartition};
+use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, ProducerId, Term, TimestampMs, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -90,6 +90,10 @@ pub(crate) trait LightQueueListener: Send + Sync {
     fn light_message_added(&self, queue: &LightQueue, offset: Offset);
 }
 
+/// Idle producers by partition, with base offset and last sequence of their last batch (deferred batches have no
+/// offset).
+pub(crate) type IdleProducers = BTreeMap<TopicPartition, Vec<(ProducerId, (Offset, i32))>>;
+
 /// A broker group on this node.
 pub(crate) struct Replica {
     id: BrokerGroupId,
@@ -104,6 +108,8 @@ pub(crate) struct Replica {
     log_starts: LogStarts,
     live_topics: LiveTopics,
     due_checks: DueChecks,
+    /// An earlier scan for idle producers, and the number of later terms that have scanned.
+    pub(crate) producer_scan: Mutex<(IdleProducers, u32)>,
     term: watch::Sender<Option<Arc<LeaderTerm>>>,
     /// Change notifications of the applied state, by kind.
     catalog_changed: watch::Sender<u64>,
@@ -142,6 +148,7 @@ impl Replica {
             log_starts: LogStarts::default(),
             live_topics: LiveTopics::default(),
             due_checks: DueChecks::default(),
+            producer_scan: Mutex::default(),
             term: watch::channel(None).0,
             catalog_changed: watch::channel(0).0,
             topics_changed: watch::channel(0).0,
