@@ -19,7 +19,7 @@ use crate::recovery::missing::{DETACHED_SUFFIX, Hole, list, name_holes, orphaned
 use crate::report::{SegmentInfo, SegmentRole};
 
 /// Limits of the files that stay open with their indexes in memory.
-const LOADED_FILES_MAX: usize = 256;
+const LOADED_FILES_MAX: usize = 64;
 const LOADED_BYTES_MAX: u64 = 64 << 20;
 
 impl CommitLog {

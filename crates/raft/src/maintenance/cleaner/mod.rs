@@ -46,8 +46,8 @@ const CHAIN_SEGMENTS_MAX: usize = 64;
 /// that a backlog of copies does not delay the files that expire meanwhile.
 const ROUND_STEPS_MAX: usize = 256;
 const ROUND_BYTES_MAX: u64 = 32 << 20;
-/// With a larger backlog of packing, the cleaner no longer yields to clients.
-const UNPACKED_BYTES_MAX: u64 = 8 << 30;
+/// With a larger backlog of files to replace, the cleaner no longer yields to clients.
+const BACKLOG_BYTES_MAX: u64 = 8 << 30;
 /// The unit in which a whole file is read.
 const LOAD_BYTES: u64 = 1 << 20;
 
@@ -63,7 +63,7 @@ fn effort(cleaner: &Cleaner) -> Effort {
 fn work(cleaner: &Cleaner, effort: Effort) -> Work {
     let usage = cleaner.disk_monitor.space().usage;
     let is_full = cleaner.is_read_only() || usage.free_bytes < usage.total_bytes / 20;
-    let is_behind = cleaner.status.borrow().unpacked_bytes > UNPACKED_BYTES_MAX;
+    let is_behind = cleaner.status.borrow().pending_bytes > BACKLOG_BYTES_MAX;
     if effort == Effort::Full || is_full || is_behind { Work::UrgentCleaning } else { Work::Cleaning }
 }
 
@@ -219,9 +219,9 @@ impl Task<'_> {
     /// Replaces the files of these steps, and records the steps that fail.
     async fn round(&mut self, steps: &[&Step], effort: Effort) {
         let (group, cleaner) = (self.group, &self.group.cleaner);
-        let _files = cleaner.files.lock().await;
         let copies = steps.iter().any(|step| step.copy_bytes > 0);
         let _turn = if copies { cleaner.turns.acquire().await.ok() } else { None };
+        let _files = cleaner.files.lock().await;
         let live = live_batches(group, if copies { work(cleaner, effort) } else { Work::UrgentCleaning });
         let mut copied = Vec::new();
         for step in steps {
@@ -385,6 +385,10 @@ async fn purge_limit(group: &RaftGroup) -> io::Result<LogIndex> {
 
 /// Archives the oldest segments of a long chain, as far as the other replicas allow.
 async fn shorten_chain(group: &RaftGroup) -> io::Result<()> {
+    // Such a node waits for no replica, and archiving frees nothing.
+    if group.cleaner.is_read_only() {
+        return Ok(());
+    }
     let chain = group.log().chain();
     let Some(old) = chain.len().checked_sub(CHAIN_SEGMENTS_MAX + 1).map(|count| &chain[..count]) else { return Ok(()) };
     let limit = purge_limit(group).await.unwrap_or_default().min(group.applied_next());
