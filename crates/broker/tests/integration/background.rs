@@ -21,6 +21,7 @@ const SPEED_UP: u32 = 300;
 
 fn frequent_checks(settings: &mut Settings, options: &mut ClusterOptions) {
     options.broker_groups = 2;
+    options.cleaner.interval_ms /= u64::from(SPEED_UP);
     settings.retention_check_interval /= SPEED_UP;
     settings.compaction_check_interval /= SPEED_UP;
     settings.offsets_retention_check_interval /= SPEED_UP;
