@@ -48,11 +48,26 @@ pub(crate) fn tables(budget: &StoreBudget) -> Vec<ColumnFamilyDescriptor> {
             options.set_memtable_whole_key_filtering(true);
             options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_BYTES as f64 / WRITE_BUFFER_BYTES as f64);
         }
+        if table == TableId::ConsumeQueue {
+            compact_in_small_steps(&mut options);
+        }
         ColumnFamilyDescriptor::new(table.name(), options)
     };
     // RocksDB always has "default"; it stays empty, but its memtable belongs to the budget too.
     let default = ColumnFamilyDescriptor::new("default", table_options(budget, None));
     std::iter::once(default).chain(TableId::ALL.into_iter().map(descriptor)).collect()
+}
+
+/// A flush has at most a few MiB, with rows in every active partition. RocksDB's defaults would merge each few flushes with a
+/// base level of up to 256 MiB, or rewrite level 0 again and again to avoid that.
+fn compact_in_small_steps(options: &mut Options) {
+    options.set_max_bytes_for_level_base(4 << 20);
+    options.set_level_zero_file_num_compaction_trigger(8);
+    // A compaction can skip the small files that hold only old rows of one partition.
+    options.set_target_file_size_base(8 << 20);
+    options.set_target_file_size_multiplier(2);
+    // Nearly every `get` finds its row, so the last level needs no filter.
+    options.set_optimize_filters_for_hits(true);
 }
 
 /// [`tables`], and those that a newer build has created in `path`. RocksDB opens for writing only with all of them.
