@@ -22,6 +22,8 @@ use crate::{StateError, codec, keys};
 /// The partitions of a call's first page. Many calls may resume in them, so they are searched without [`has_rows`], which steps
 /// over the deleted rows of all entries.
 const FIRST_PARTITIONS: usize = 2;
+/// The first page of a scan, unless more rows are expected.
+const FIRST_ROWS: usize = 4;
 
 /// A batch in the log, and what its header must hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +100,15 @@ pub struct LiveQuery {
 ///
 /// A cursor is a fact about the committed log. It holds for every state of the broker group, whatever was deleted since.
 #[derive(Debug, Default)]
-pub struct Cursors(BTreeMap<TopicPartition, [Cursor; 2]>);
+pub struct Cursors(BTreeMap<TopicPartition, LastSearch>);
+
+#[derive(Debug, Default)]
+struct LastSearch {
+    start: Cursor,
+    end: Cursor,
+    /// The batches that it found. The next search expects as many, because each page costs a seek.
+    count: usize,
+}
 
 /// All offsets below `offset` were assigned by entries below `index`.
 #[derive(Debug, Clone, Copy, Default)]
@@ -237,7 +247,7 @@ struct Search<'a> {
 
 impl Search<'_> {
     /// The batches that are stored in the entry that assigned their offsets.
-    fn sequenced(&self, [start, end]: &mut [Cursor; 2]) -> Result<Vec<LiveBatch>, StateError> {
+    fn sequenced(&self, LastSearch { start, end, count }: &mut LastSearch) -> Result<Vec<LiveBatch>, StateError> {
         let usable = [*start, *end].into_iter().filter(|cursor| cursor.index <= self.range.start);
         let mut first = usable.map(|cursor| cursor.offset).fold(Offset(0), Offset::max);
         loop {
@@ -247,12 +257,17 @@ impl Search<'_> {
                 *start = *end;
             }
             let (from, to) = (keys::batch(self.partition, first), keys::partition_end(self.partition));
-            scan_while(self.tables, TableId::ConsumeQueue, from, &to, |row| {
+            let (page_rows, mut entry_start) =
+                ((*count + *count / 4 + FIRST_ROWS).min(self.limit).clamp(1, PAGE_ROWS), *end);
+            scan_while(self.tables, TableId::ConsumeQueue, from, &to, page_rows, |row| {
                 let batch = decode_batch(row)?;
                 let index = batch.row.sequenced_at();
                 if !self.range.contains(&index) {
                     earlier_end = (index < self.range.start).then(|| batch.end_offset());
                     return Ok(ControlFlow::Break(()));
+                }
+                if end.index <= index {
+                    entry_start = *end;
                 }
                 *end = Cursor { index: LogIndex(index.0 + 1), offset: batch.end_offset() };
                 Ok(match batch.row.origin {
@@ -260,7 +275,14 @@ impl Search<'_> {
                     None => self.add(&mut found, StoredBatch::of_row(self.partition, &batch), Some(batch.base_offset)),
                 })
             })?;
-            let Some(low) = earlier_end else { return Ok(found) };
+            let Some(low) = earlier_end else {
+                *count = found.len();
+                if found.len() == self.limit {
+                    // The next page begins with the entry of the last batch.
+                    *end = entry_start;
+                }
+                return Ok(found);
+            };
             first = self.first_offset(low)?;
         }
     }
@@ -269,7 +291,7 @@ impl Search<'_> {
         let mut found = Vec::new();
         let [from, end] =
             [self.range.start, self.range.end].map(|index| keys::deferred(self.partition, Address { index, slot: 0 }));
-        scan_while(self.tables, TableId::DeferredMessages, from, &end, |(key, value)| {
+        scan_while(self.tables, TableId::DeferredMessages, from, &end, FIRST_ROWS, |(key, value)| {
             let index = keys::split_deferred(&key)?.1.index;
             let row: DeferredRow = codec::decode(&value)?;
             let offset = if let DeferredState::Visible { offset, .. } = row.state { Some(offset) } else { None };
@@ -282,7 +304,7 @@ impl Search<'_> {
         let (mut found, partition) = (Vec::new(), self.partition);
         let [from, end] =
             [self.range.start, self.range.end].map(|index| keys::rewritten(partition, Address { index, slot: 0 }));
-        scan_while(self.tables, TableId::Compaction, from, &end, |(key, value)| {
+        scan_while(self.tables, TableId::Compaction, from, &end, FIRST_ROWS, |(key, value)| {
             let RewrittenRow { base_offset, term, start, size_bytes } = codec::decode(&value)?;
             let location = BatchLocation { partition, index: keys::split_deferred(&key)?.1.index, start, size_bytes };
             let stored = StoredBatch { location, base_offset, leader_epoch: Some(term.leader_epoch()) };
@@ -323,15 +345,15 @@ impl Search<'_> {
     }
 }
 
-/// Calls `each` with the rows of `from .. end` until it breaks. Pages start small, because most scans stop early.
+/// Calls `each` with the rows of `from .. end` until it breaks. Pages grow from `page_rows`, because most scans stop early.
 fn scan_while(
     tables: &dyn TableReader,
     table: TableId,
     mut from: Vec<u8>,
     end: &[u8],
+    mut page_rows: usize,
     mut each: impl FnMut(Row) -> Result<ControlFlow<()>, StateError>,
 ) -> Result<(), StateError> {
-    let mut page_rows = 4;
     loop {
         let page = tables.scan(table, &from, Some(end), page_rows)?;
         let last = page.get(page_rows - 1).map(|(key, _)| key.clone());
