@@ -21,7 +21,9 @@ use std::time::Duration;
 
 use duolog_commit_log::{SegmentRole, WrittenPack};
 use duolog_scheduler::Work;
+use duolog_state::reader::Cursors;
 use duolog_types::LogIndex;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::early::EarlyPacking;
@@ -77,6 +79,7 @@ pub(crate) async fn run(group: Arc<RaftGroup>) {
         early: EarlyPacking::default(),
         failed: BTreeMap::new(),
         has_backlog: false,
+        cursors: Arc::default(),
     };
     // The sizes are known from the start. The first pass reports a failure.
     let _ = task.measure(Effort::Normal).await;
@@ -116,6 +119,8 @@ struct Task<'a> {
     failed: BTreeMap<LogIndex, (Instant, String)>,
     /// Whether the last pass has left work that it could have done.
     has_backlog: bool,
+    /// Where the last round of that backlog ended.
+    cursors: Arc<Mutex<Cursors>>,
 }
 
 impl Task<'_> {
@@ -145,6 +150,7 @@ impl Task<'_> {
         }
         let (problem, is_complete) = self.execute(steps, effort).await;
         if is_complete {
+            self.cursors = Arc::default();
             self.measure(effort).await?;
         } else {
             self.has_backlog = true;
@@ -206,7 +212,15 @@ impl Task<'_> {
         while !rest.is_empty() {
             cleaner.status.send_modify(|status| status.pending_bytes = rest.iter().map(|step| step.file_bytes).sum());
             let count = round_length(&rest, cleaner.disk_monitor.room_bytes());
-            self.round(&rest[..count], effort).await;
+            let copies = rest[0].copy_bytes > 0;
+            // Files may expire while other broker groups copy, so the wait ends when the next pass is due.
+            let wait_ms = if effort == Effort::Full { u64::MAX } else { cleaner.options.interval_ms };
+            let turn = timeout(Duration::from_millis(wait_ms), cleaner.turns.acquire());
+            let turn = if copies { Some(turn.await) } else { None };
+            if matches!(turn, Some(Err(_))) {
+                break;
+            }
+            self.round(&rest[..count], if copies { work(cleaner, effort) } else { Work::UrgentCleaning }).await;
             rest.drain(..count);
             if effort != Effort::Full {
                 break;
@@ -217,12 +231,10 @@ impl Task<'_> {
     }
 
     /// Replaces the files of these steps, and records the steps that fail.
-    async fn round(&mut self, steps: &[&Step], effort: Effort) {
+    async fn round(&mut self, steps: &[&Step], work: Work) {
         let (group, cleaner) = (self.group, &self.group.cleaner);
-        let copies = steps.iter().any(|step| step.copy_bytes > 0);
-        let _turn = if copies { cleaner.turns.acquire().await.ok() } else { None };
         let _files = cleaner.files.lock().await;
-        let live = live_batches(group, if copies { work(cleaner, effort) } else { Work::UrgentCleaning });
+        let live = LiveBatches { cursors: self.cursors.clone(), ..live_batches(group, work) };
         let mut copied = Vec::new();
         for step in steps {
             match copy_step(group, &live, step).await {
