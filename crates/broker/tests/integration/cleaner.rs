@@ -165,7 +165,7 @@ fn a_stale_torn_or_missing_summary_costs_no_batch_and_is_replaced() {
     for (file, number) in log.segments().iter().filter(|file| file.role == SegmentRole::Sealed).zip(0..) {
         let stored = log.read_summary(&file.range).unwrap();
         match number % 3 {
-            0 => log.write_summary(&file.range, &empty_summary()).unwrap(),
+            0 => log.write_summary(&file.range, &empty_summary(&file.range)).unwrap(),
             1 => log.write_summary(&file.range, &stored[..stored.len() / 2]).unwrap(),
             _ => log.remove_summary(&file.range).unwrap(),
         }

@@ -3,11 +3,13 @@
 //! The cleaner renames and deletes files within one poll, which a kill cannot interrupt. A trap stops the disk there instead.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
 use duolog_cluster::empty_summary;
 use duolog_commit_log::{Disk, DiskFile, DiskUsage, SimDisk};
+use duolog_types::LogIndex;
 use parking_lot::Mutex;
 
 /// What happened to the cold files of a node, across restarts.
@@ -41,6 +43,11 @@ pub fn is_cold(path: &Path) -> bool {
     is_pack(path) || path.extension().is_some_and(|extension| extension == "archive")
 }
 
+fn summarized_range(path: &Path) -> Option<Range<LogIndex>> {
+    let (first, end) = path.file_name()?.to_str()?.strip_suffix(".summary")?.split_once('-')?;
+    Some(LogIndex(first.parse().ok()?)..LogIndex(end.parse().ok()?))
+}
+
 /// The disk of a node's process.
 pub struct WatchedDisk {
     pub disk: SimDisk,
@@ -49,12 +56,12 @@ pub struct WatchedDisk {
 
 impl WatchedDisk {
     /// Now and then deletes a summary, tears it, or makes it say that all batches are dead.
-    fn damage_summary(&self, path: &Path) -> io::Result<()> {
+    fn damage_summary(&self, path: &Path, range: &Range<LogIndex>) -> io::Result<()> {
         let file = self.disk.open(path)?;
         let mut cold_files = self.cold_files.lock();
         cold_files.summaries += 1;
         match cold_files.summaries % 24 {
-            4 => self.disk.create(path)?.write_all_at(&[IoSlice::new(&empty_summary())], 0),
+            4 => self.disk.create(path)?.write_all_at(&[IoSlice::new(&empty_summary(range))], 0),
             12 => file.set_len(file.len()? / 2),
             20 => self.disk.remove(path),
             _ => Ok(()),
@@ -95,8 +102,8 @@ impl Disk for WatchedDisk {
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        if path.extension().is_some_and(|extension| extension == "summary") {
-            self.damage_summary(path)?;
+        if let Some(range) = summarized_range(path) {
+            self.damage_summary(path, &range)?;
         }
         self.disk.open(path)
     }

@@ -3,14 +3,15 @@
 //! Comparing it with the log starts gives the file's live size without its rows. It only selects the files to clean.
 //!
 //! ```text
-//!  stored   CRC-32 of the rest 4 (little endian), version 1, bincode of `StoredSummary`
+//!  stored   CRC-32 of the file's range and of the rest 4 (little endian), version 1, bincode of `StoredSummary`
 //! ```
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use duolog_commit_log::PackSize;
 use duolog_state::reader::{DeletionVersion, Deletions};
-use duolog_types::{BatchLocation, Offset, TimestampMs, TopicId, TopicPartition};
+use duolog_types::{BatchLocation, LogIndex, Offset, TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 const VERSION: u8 = 1;
@@ -74,7 +75,7 @@ impl Summary {
         size
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self, range: &Range<LogIndex>) -> Vec<u8> {
         let mut topics: BTreeMap<TopicId, Vec<StoredPart>> = BTreeMap::new();
         for (&TopicPartition { topic, partition }, &Part { size, offsets, version }) in &self.parts {
             let PackSize { batches, batch_bytes, blocks, .. } = size;
@@ -90,12 +91,12 @@ impl Summary {
         let stored: StoredSummary = (self.written_at, topics.into_iter().collect());
         let body = bincode::serde::encode_to_vec((VERSION, stored), bincode::config::standard());
         let body = body.expect("a summary is plain data");
-        [&crc32fast::hash(&body).to_le_bytes()[..], &body].concat()
+        [&checksum(range, &body)[..], &body].concat()
     }
 
-    /// `None` if the bytes are torn, corrupt or of another version.
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (_, body) = bytes.split_first_chunk().filter(|(crc, body)| **crc == crc32fast::hash(body).to_le_bytes())?;
+    /// `None` if the bytes are torn, corrupt, of another file or of another version.
+    pub(super) fn decode(bytes: &[u8], range: &Range<LogIndex>) -> Option<Self> {
+        let (_, body) = bytes.split_first_chunk().filter(|(crc, body)| **crc == checksum(range, body))?;
         let config = bincode::config::standard().with_limit::<DECODED_BYTES_MAX>();
         let ((written_at, topics), _): (StoredSummary, _) =
             bincode::serde::decode_from_slice(body.strip_prefix(&[VERSION])?, config).ok()?;
@@ -121,10 +122,18 @@ impl Part {
     }
 }
 
+fn checksum(range: &Range<LogIndex>, body: &[u8]) -> [u8; 4] {
+    let mut hasher = crc32fast::Hasher::new();
+    [&range.start.0.to_le_bytes()[..], &range.end.0.to_le_bytes(), body]
+        .into_iter()
+        .for_each(|part| hasher.update(part));
+    hasher.finalize().to_le_bytes()
+}
+
 /// An intact summary which says that its file has no live batch. Tests store it for files that have some.
 #[must_use]
-pub fn empty_summary() -> Vec<u8> {
-    Summary::new(TimestampMs(0)).encode()
+pub fn empty_summary(range: &Range<LogIndex>) -> Vec<u8> {
+    Summary::new(TimestampMs(0)).encode(range)
 }
 
 #[cfg(test)]
@@ -132,7 +141,6 @@ mod tests {
     use duolog_state::conformance::SampleLog;
     use duolog_state::reader::{self, Cursors, LiveQuery};
     use duolog_state::{Machine, MemoryTables};
-    use duolog_types::LogIndex;
 
     use super::*;
 
@@ -148,7 +156,7 @@ mod tests {
         for (partition, part) in &mut summary.parts {
             part.version = reader::deletions(tables, *partition).unwrap().map(|deletions| deletions.version);
         }
-        Summary::decode(&summary.encode()).unwrap()
+        Summary::decode(&summary.encode(&query.range), &query.range).unwrap()
     }
 
     /// The logs have retention, deleted topics, compaction, tiering and deferred messages.
@@ -180,16 +188,18 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_or_corrupt_summary_is_rejected() {
+    fn a_torn_corrupt_or_foreign_summary_is_rejected() {
         let (mut summary, partition) =
             (Summary::new(TimestampMs(7)), TopicPartition { topic: TopicId([1; 16]), partition: 3 });
         summary.add(&BatchLocation { partition, index: LogIndex(1), start: 0, size_bytes: 90 }, Some(Offset(5)));
-        let bytes = summary.encode();
-        assert_eq!(Summary::decode(&bytes).map(|decoded| decoded.size()), Some(summary.size()));
+        let range = LogIndex(1)..LogIndex(2);
+        let (bytes, decode) = (summary.encode(&range), |bytes: &[u8]| Summary::decode(bytes, &range));
+        assert_eq!(Summary::decode(&bytes, &(LogIndex(2)..LogIndex(3))), None);
+        assert_eq!(decode(&bytes).map(|decoded| decoded.size()), Some(summary.size()));
         for at in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[at] ^= 1;
-            assert_eq!([&bytes[..at], &flipped, &vec![0; at]].map(Summary::decode), [None, None, None], "byte {at}");
+            assert_eq!([&bytes[..at], &flipped, &vec![0; at]].map(decode), [None, None, None], "byte {at}");
         }
     }
 }

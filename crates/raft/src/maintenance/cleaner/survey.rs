@@ -248,7 +248,7 @@ impl Reader<'_> {
 
     /// A full disk must not stop the cleaner, so a failure only costs another measurement.
     async fn store(&self, range: Range<LogIndex>, summary: &Summary) -> io::Result<()> {
-        let bytes = summary.encode();
+        let bytes = summary.encode(&range);
         if let Err(error) = self.live.step(move |live| Ok(live.sources.log.write_summary(&range, &bytes))).await? {
             tracing::debug!(broker_group = %self.group.id(), %error, "failed to store the summary of a log file");
         }
@@ -258,7 +258,7 @@ impl Reader<'_> {
 
 /// Blocks.
 fn load(live: &LiveBatches, range: &Range<LogIndex>) -> Option<Summary> {
-    Summary::decode(&live.sources.log.read_summary(range)?)
+    Summary::decode(&live.sources.log.read_summary(range)?, range)
 }
 
 fn key(range: &Range<LogIndex>) -> (LogIndex, LogIndex) {
