@@ -42,6 +42,17 @@ fn with_backlog() -> (Nodes, LogIndex) {
     (nodes, LogIndex(last.0 + 1))
 }
 
+/// As [`with_backlog`], while the leader sends the purged backlog as a snapshot.
+fn with_snapshot_in_flight() -> (Nodes, LogIndex) {
+    let (nodes, end) = with_backlog();
+    let leader = nodes.node(LEADER).group(DATA).unwrap();
+    nodes.until_true("the voters have the backlog", || leader.purge_limit() >= end);
+    nodes.runtime.block_on(leader.purge_below(end)).unwrap();
+    begin_move(&nodes);
+    nodes.until_true("a snapshot is sent", || nodes.recorder(LEADER).checkpoints(DATA) > 0);
+    (nodes, end)
+}
+
 fn begin_move(nodes: &Nodes) {
     nodes.change_topology(TopologyChange::Move { group: DATA, nodes: [LEADER, 3, 4].map(NodeId).to_vec() }).unwrap();
     nodes.until("the new replica hears its leader", || nodes.node(4).group(DATA)?.current_leadership().leader);
@@ -72,12 +83,8 @@ fn the_throttle_holds_the_log_from_a_new_replica_but_not_from_a_voter() {
 
 #[scenario]
 fn a_throttled_snapshot_holds_the_purge_mark() {
-    let (nodes, end) = with_backlog();
+    let (nodes, end) = with_snapshot_in_flight();
     let leader = nodes.node(LEADER).group(DATA).unwrap();
-    nodes.until_true("the voters have the backlog", || leader.purge_limit() >= end);
-    nodes.runtime.block_on(leader.purge_below(end)).unwrap();
-    begin_move(&nodes);
-    nodes.until_true("a snapshot is sent", || nodes.recorder(LEADER).checkpoints(DATA) > 0);
     let later = (0..10).map(|_| write(&nodes, "meanwhile", 0)).min().unwrap();
     assert!((end..=later).contains(&leader.purge_limit()), "{} for {end} to {later}", leader.purge_limit());
     finish_move(&nodes, 1);
@@ -85,12 +92,8 @@ fn a_throttled_snapshot_holds_the_purge_mark() {
 
 #[scenario]
 fn a_receiver_beyond_the_lag_limit_holds_the_purge_mark_while_the_disk_has_room() {
-    let (nodes, end) = with_backlog();
+    let (nodes, _) = with_snapshot_in_flight();
     let leader = nodes.node(LEADER).group(DATA).unwrap();
-    nodes.until_true("the voters have the backlog", || leader.purge_limit() >= end);
-    nodes.runtime.block_on(leader.purge_below(end)).unwrap();
-    begin_move(&nodes);
-    nodes.until_true("a snapshot is sent", || nodes.recorder(LEADER).checkpoints(DATA) > 0);
     let later: Vec<_> = (0..20).map(|_| write(&nodes, "meanwhile", BACKLOG_BYTES / 20)).collect();
     assert!(leader.purge_limit() <= later[0], "{} for {}", leader.purge_limit(), later[0]);
     leave_free(&nodes, &[LEADER], MARK_BYTES * 3 / 2);
