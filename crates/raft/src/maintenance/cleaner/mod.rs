@@ -44,7 +44,7 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(1);
 
 /// The chain keeps this many sealed segments, because a start reads them all. Older ones are archived.
 const CHAIN_SEGMENTS_MAX: usize = 64;
-/// A round ends after this many steps or copied bytes. Its steps share one flush of the state. The next round is planned anew, so
+/// A round ends after this many steps or copied bytes. Its steps share one flush of the state. Each round has a new plan, so
 /// that a backlog of copies does not delay the files that expire meanwhile.
 const ROUND_STEPS_MAX: usize = 256;
 const ROUND_BYTES_MAX: u64 = 32 << 20;
