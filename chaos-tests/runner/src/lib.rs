@@ -25,5 +25,6 @@ pub mod report;
 mod restore;
 pub mod run;
 pub mod target;
+mod watchdog;
 mod wire;
 pub mod workload;

@@ -17,6 +17,7 @@ use crate::load::Load;
 use crate::observe::{self, Leaders};
 use crate::report::ReportNotes;
 use crate::restore::{self, ReadBack};
+use crate::watchdog::Watchdog;
 use crate::workload::check_back::{self, CheckBack};
 use crate::workload::messages::{self, Messages};
 use crate::workload::shares::{self, Shares};
@@ -29,6 +30,10 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 const REPLICAS_LIMIT: Duration = Duration::from_secs(120);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
+/// A backup under load may take this long, or half of the run's duration.
+const BACKUP_LIMIT_MIN: Duration = Duration::from_secs(300);
+/// A step after the faults may take this long plus the run's duration. It exceeds the steps' own limits, which give better verdicts.
+const STEP_LIMIT_BASE: Duration = Duration::from_secs(1_200);
 
 /// The time for readers to catch up after the load.
 const CATCH_UP: Duration = Duration::from_secs(2);
@@ -170,35 +175,47 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let load_end_ms = shared.recorder.now_ms();
 
     progress("faults ended; waiting for recovery");
+    let watchdog = Watchdog::start(STEP_LIMIT_BASE + settings.duration, settings.dir.clone());
     messages.iter().for_each(Messages::end_load);
-    let recovered = recover(&shared, context.cluster, producers, messages);
-    let finished = shares
-        .map_or(Ok(()), Shares::finish)
-        .and(check_back.map_or(Ok(()), CheckBack::finish))
-        .and(transactions.map_or(Ok(()), Transactions::finish));
+    let backup_limit = BACKUP_LIMIT_MIN.max(settings.duration / 2);
+    let recovered = recover(&shared, context.cluster, producers, messages, backup_limit, &watchdog);
+    watchdog.begin("the share group");
+    let finished = shares.map_or(Ok(()), Shares::finish);
+    watchdog.begin("the check-back transactions");
+    let finished = finished.and(check_back.map_or(Ok(()), CheckBack::finish));
+    watchdog.begin("the Kafka transactions");
+    let finished = finished.and(transactions.map_or(Ok(()), Transactions::finish));
+    watchdog.begin("the readers to stop");
     readers.join()?;
+    watchdog.begin("the observers to stop");
     observers.join()?;
     recovered?;
     finished?;
     if !must_join_under_load {
+        watchdog.begin("the membership change");
         members::finish(&mut context)?;
     }
 
     progress("reading everything back");
     let mut remarks = ReportNotes::default();
+    watchdog.begin("the last backup and the verification of all backups");
     let bucket = shared.with_bucket.then(|| inspect_bucket(&shared, &cluster, &mut remarks));
+    watchdog.begin("the final read of the Kafka topics");
     read_back(&shared, settings.with_groups, &mut remarks);
+    watchdog.begin("the final read of the RocketMQ topics");
     if let Err(error) = messages::read_back(&shared) {
         remarks.notes.push(format!("cannot read the RocketMQ topics: {error:#}"));
     }
     if let Some(counts) = bucket {
         shared.recorder.record(Event::Bucket(BucketCounts { read_bytes: cluster.tiered_read_bytes(), ..counts }));
     }
+    watchdog.begin("the comparison of the replicas");
     if let Err(why) = observe::compare_replicas(&shared, &cluster.members(), REPLICAS_LIMIT) {
         remarks.notes.push(format!("replicas were not compared: {why}"));
     }
     let backups = shared.with_bucket.then(|| cluster.complete_backups());
     cluster.notice_exits(&shared.recorder)?;
+    watchdog.begin("the nodes to stop");
     for node in cluster.stop(STOP_LIMIT) {
         remarks
             .notes
@@ -208,6 +225,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     remarks.error_lines = cluster.read_logs(&shared.recorder)?;
     if let Some(backups) = backups {
         progress("restoring backups");
+        watchdog.begin("the restores");
         let reads = [
             settings.with_transactions.then_some(transactions::read_back as ReadBack),
             settings.with_check_back.then_some(check_back::read_back as ReadBack),
@@ -218,6 +236,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
             shared.recorder.record(Event::BackupFailed { error: format!("{error:#}") });
         }
     }
+    drop(watchdog);
 
     let Settings { seed, node_count, .. } = *settings;
     let faults = settings.faults.iter().map(|kind| kind.name());
@@ -237,7 +256,15 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
 
 /// Restarts all nodes, waits for outstanding records and messages, and probes each topic. A failure to recover is
 /// recorded, not returned.
-fn recover(shared: &Arc<Shared>, cluster: &mut Cluster, producers: Threads, messages: Option<Messages>) -> Result<()> {
+fn recover(
+    shared: &Arc<Shared>,
+    cluster: &mut Cluster,
+    producers: Threads,
+    messages: Option<Messages>,
+    backup_limit: Duration,
+    watchdog: &Watchdog,
+) -> Result<()> {
+    watchdog.begin("the nodes to become healthy");
     cluster.resume_all()?;
     let mut unhealthy = Vec::new();
     wait_until(RECOVERY_LIMIT, || {
@@ -247,16 +274,22 @@ fn recover(shared: &Arc<Shared>, cluster: &mut Cluster, producers: Threads, mess
     for node in unhealthy {
         shared.recorder.record(Event::NodeNotReady { node, waited_ms: RECOVERY_LIMIT.as_millis() as u64 });
     }
+    watchdog.begin("the backup schedule to end");
     if shared.with_bucket
         && let Err(error) = cluster.keep_backups()
     {
         shared.recorder.record(Event::BackupFailed { error: format!("{error:#}") });
     }
     if shared.with_bucket {
+        watchdog.begin("a backup under load");
         // The cut of an idle cluster would prove little.
-        cluster.replace_failed_backups();
+        if let Err(error) = cluster.replace_failed_backups(backup_limit) {
+            shared.recorder.record(Event::BackupFailed { error: format!("{error:#}") });
+        }
     }
+    watchdog.begin("the Kafka producers and the probes");
     quiesce(shared, producers)?;
+    watchdog.begin("the RocketMQ consumers");
     messages.map_or(Ok(()), Messages::drain)
 }
 

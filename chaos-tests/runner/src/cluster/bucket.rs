@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -45,10 +46,21 @@ impl Cluster {
     }
 
     /// Tries to write a backup if the only complete one is from the start. [`Self::check_backups`] reports a lasting failure.
-    pub fn replace_failed_backups(&self) {
+    ///
+    /// # Errors
+    /// The backup has neither succeeded nor failed within `limit`.
+    pub fn replace_failed_backups(&self, limit: Duration) -> Result<()> {
         if self.complete_backups().is_ok_and(|backups| backups.len() <= 1) {
-            let _ = self.backup_command(&["create"]);
+            let mut command = self.operator().duolog(&["backup", "create"]);
+            let mut child =
+                command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("cannot run duolog backup")?;
+            let has_ended = wait_until(limit, || matches!(child.try_wait(), Ok(Some(_))));
+            // This does nothing to a process that has exited.
+            child.kill()?;
+            child.wait()?;
+            ensure!(has_ended, "a backup under load did not end within {} s", limit.as_secs());
         }
+        Ok(())
     }
 
     /// Writes a backup, and verifies all retained ones. Returns their number.
