@@ -219,7 +219,8 @@ impl Source {
         let (dir, unopened, state) = blocking(open).await?;
         let last = state.applied().ok_or_else(|| io::Error::other("the replica has applied nothing yet"))?;
         let broker_groups = state.topology().groups.len() as u32;
-        let live = LiveBatches::new(state.files(), self.group.sources.clone(), duolog_scheduler::Work::Upload);
+        // Repairs and the cleaning of a full disk wait for these reads, so they must not yield to clients.
+        let live = LiveBatches::new(state.files(), self.group.sources.clone(), duolog_scheduler::Work::UrgentCleaning);
         if !self.group.injected_bugs().lost_last_pack() {
             self.uploader.pack_below(&live, LogIndex(last.index + 1)).await?;
         }

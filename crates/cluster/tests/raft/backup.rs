@@ -1,10 +1,14 @@
 //! What a backup reuses of the previous one. After each backup, its packs are compared with the live batches.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use duolog_cluster::backup::{self, BackupRequest, GroupManifest};
+use duolog_scheduler::Work;
 use duolog_simulator::scenario;
 use duolog_types::bucket::{BackupSummary, ObjectRef};
+use tokio::time::{sleep, timeout};
 
 use crate::common::{GROUP, Nodes, Settings};
 use crate::replicas::four_nodes;
@@ -82,6 +86,37 @@ fn an_incremental_backup_reads_few_of_the_stored_rows() {
     assert_eq!(series.back_up(&nodes).node_id.0, source);
     let rows = nodes.recorder(source).listed_batches(GROUP) - before;
     assert!((1..STORED / 4).contains(&rows), "{rows} rows");
+}
+
+/// From now on, each step that yields to clients must wait on this node.
+fn occupy_scheduler(nodes: &Nodes, id: u64) {
+    let group = nodes.group(id);
+    for _ in 0..group.scheduler().slots() {
+        let scheduler = group.scheduler().clone();
+        group.spawn("other work", async move {
+            loop {
+                scheduler.step(Work::Scrubbing, async { sleep(Duration::from_millis(20)).await }).await;
+            }
+        });
+    }
+}
+
+#[scenario]
+fn a_backup_waits_for_no_other_work_while_it_pauses_the_cleaner() {
+    let nodes = Nodes::led_by(1, Settings::default());
+    nodes.write_everywhere("early");
+    let groups = [1, 2, 3].map(|id| nodes.group(id));
+    let locks = groups.each_ref().map(|group| nodes.runtime.block_on(group.cleaner.files.lock()));
+    let mut backup = nodes.node(1).write_backup(BackupRequest::default(), Arc::default());
+    assert!(nodes.process(1).block_on(async { timeout(Duration::from_secs(2), &mut backup).await }).is_err());
+
+    nodes.running().into_iter().for_each(|id| occupy_scheduler(&nodes, id));
+    nodes.write_everywhere("late");
+    let waited = || groups.iter().map(|group| group.scheduler().usage(Work::Upload).waited).sum::<Duration>();
+    let before = waited();
+    drop(locks);
+    nodes.process(1).block_on(backup).unwrap();
+    assert!(waited() - before < Duration::from_millis(10), "{:?}", waited() - before);
 }
 
 #[scenario]
