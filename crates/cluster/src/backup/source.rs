@@ -158,7 +158,7 @@ impl Source {
                     self.uploader.pack_below(&group.live_batches(duolog_scheduler::Work::Upload), end).await?;
                 }
                 // The checkpoint needs its batches even if log start offsets advance meanwhile.
-                Step::PauseCleaner => paused = Some(group.cleaner.files.lock().await),
+                Step::PauseCleaner => paused = Some(group.cleaner.pause().await),
                 Step::Checkpoint => checkpoint = Some(self.checkpoint().await?),
                 Step::Finish { last } => break last,
             }

@@ -120,6 +120,25 @@ fn a_backup_waits_for_no_other_work_while_it_pauses_the_cleaner() {
 }
 
 #[scenario]
+fn a_round_of_the_cleaner_becomes_urgent_when_a_backup_or_a_repair_waits() {
+    let mut settings = Settings::small_segments();
+    (settings.cleaner.interval_ms, settings.cleaner.pack_idle_ms) = (5_000, 0);
+    let nodes = Nodes::led_by(1, settings);
+    for round in 0..40 {
+        load(&nodes, 1, &format!("short {round}"), 3);
+        load(&nodes, 1, &format!("kept {round}"), 1);
+    }
+    occupy_scheduler(&nodes, 1);
+    nodes.recorder(1).release("short");
+    let group = nodes.group(1);
+    let copied_bytes = |work| group.scheduler().usage(work).bytes;
+    nodes.until_true("a round has begun", || copied_bytes(Work::Cleaning) > 0);
+    assert_eq!(copied_bytes(Work::UrgentCleaning), 0);
+    let _paused = nodes.runtime.block_on(group.cleaner.pause());
+    assert!(copied_bytes(Work::UrgentCleaning) > 0);
+}
+
+#[scenario]
 fn frequent_backups_merge_their_small_packs() {
     let (nodes, mut series) = (Nodes::led_by(1, Settings::default()), Series::default());
     for round in 0..12 {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use duolog_types::LogIndex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Mutex, Notify, Semaphore, watch};
+use tokio::sync::{Mutex, MutexGuard, Notify, Semaphore, watch};
 
 use crate::local::disk_space::{DiskMonitor, DiskState};
 
@@ -68,6 +68,8 @@ pub struct Cleaner {
     pub(crate) turns: Arc<Semaphore>,
     /// Held while files are replaced, and by a backup, which needs the batches of an earlier state.
     pub files: Mutex<()>,
+    /// Each waiting caller of [`Cleaner::pause`] holds a clone.
+    waiters: Arc<()>,
     pub(crate) status: watch::Sender<CleanerStatus>,
     pub(crate) request: Notify,
     /// Why live batches that were missing at startup are not restored yet.
@@ -79,8 +81,18 @@ pub struct Cleaner {
 impl Cleaner {
     /// The replicas of a node share `turns`.
     pub fn new(options: CleanerOptions, disk_monitor: Arc<DiskMonitor>, turns: Arc<Semaphore>) -> Self {
-        let (files, status, request, missing, live_sizes) = Default::default();
-        Self { options, disk_monitor, turns, files, status, request, missing, live_sizes }
+        let (files, waiters, status, request, missing, live_sizes) = Default::default();
+        Self { options, disk_monitor, turns, files, waiters, status, request, missing, live_sizes }
+    }
+
+    /// Locks [`Cleaner::files`]. The round that holds the lock stops yielding to clients.
+    pub async fn pause(&self) -> MutexGuard<'_, ()> {
+        let _waiting = self.waiters.clone();
+        self.files.lock().await
+    }
+
+    pub(crate) fn has_waiters(&self) -> bool {
+        Arc::strong_count(&self.waiters) > 1
     }
 
     /// Requests a full cleaning, and returns the number of the request.

@@ -234,9 +234,11 @@ impl Task<'_> {
     async fn round(&mut self, steps: &[&Step], work: Work) {
         let (group, cleaner) = (self.group, &self.group.cleaner);
         let _files = cleaner.files.lock().await;
-        let live = LiveBatches { cursors: self.cursors.clone(), ..live_batches(group, work) };
+        let current_work = || if cleaner.has_waiters() { Work::UrgentCleaning } else { work };
+        let mut live = LiveBatches { cursors: self.cursors.clone(), ..live_batches(group, work) };
         let mut copied = Vec::new();
         for step in steps {
+            live.work = current_work();
             match copy_step(group, &live, step).await {
                 Ok(packs) => copied.push((step, packs)),
                 Err(error) => self.fail(step, &error),
@@ -246,6 +248,7 @@ impl Task<'_> {
             return copied.iter().for_each(|(step, _)| self.fail(step, &error));
         }
         for (step, packs) in copied {
+            live.work = current_work();
             if let Err(error) = self.replace(&live, step, packs).await {
                 self.fail(step, &error);
             }
@@ -424,7 +427,7 @@ async fn archive_below(group: &RaftGroup, end: LogIndex) -> io::Result<()> {
         group.purge_below(end.min(limit)).await?;
     }
     let log = group.log().clone();
-    let _files = group.cleaner.files.lock().await;
+    let _files = group.cleaner.pause().await;
     blocking(move || log.archive_below(end).map_err(io::Error::other)).await?;
     if is_purged() {
         return Ok(());
@@ -448,7 +451,7 @@ pub(crate) async fn repair(group: &RaftGroup, index: LogIndex) -> io::Result<()>
     if let Some(segment) = holders().find(|file| !file.is_cold()) {
         archive_below(group, segment.range.end).await?;
     }
-    let _files = group.cleaner.files.lock().await;
+    let _files = group.cleaner.pause().await;
     let range = holders().map(|file| file.range).reduce(|a, b| a.start.min(b.start)..a.end.max(b.end));
     let (log, applied_next) = (group.log().clone(), group.applied_next());
     let holes = blocking(move || log.holes().map_err(io::Error::other)).await?;
