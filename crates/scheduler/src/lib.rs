@@ -5,6 +5,7 @@
 #![warn(missing_docs)]
 
 mod rate_limiter;
+mod shares;
 mod slots;
 
 use std::time::Duration;
@@ -105,14 +106,17 @@ impl Scheduler {
         self.slots.note_client_activity();
     }
 
-    /// Runs one short piece of local work, in the order of the calls. It must not contain another step or wait for a peer.
+    /// Runs one short piece of local work. It must not contain another step or wait for a peer.
+    ///
+    /// The kinds get equal shares of the time, and scrubbing gets a quarter of a share. The steps of one kind start in the
+    /// order of the calls.
     ///
     /// # Cancel safety
     /// Dropping the future frees its slot.
     pub async fn step<T>(&self, work: Work, future: impl Future<Output = T>) -> T {
         let queued_at = Instant::now();
         let is_urgent = matches!(work, Work::UrgentCleaning | Work::Transfer);
-        let _turn = if is_urgent { None } else { self.slots.acquire().await };
+        let _turn = if is_urgent { None } else { Some(self.slots.acquire(work).await) };
         self.record_wait(work, 0, queued_at);
         let started_at = Instant::now();
         let output = future.await;
@@ -194,6 +198,54 @@ mod tests {
             tokio::join!(step(Work::Cleaning), step(Work::Compaction), step(Work::Expiry), step(Work::Transfer));
             assert_eq!(start.elapsed().as_millis() / 100, rounds, "{cores} cores");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_share_of_a_kind_does_not_depend_on_its_steps_or_tasks() {
+        // The uploads pay for the gaps between their steps.
+        for (has_clients, gap_ms, shares) in [(false, 0, [4, 4]), (true, 0, [4, 4]), (false, 1, [2, 4])] {
+            let scheduler = &Scheduler::default();
+            let task = |work: Work, step_ms: u64| async move {
+                while scheduler.usage(Work::Scrubbing).busy < Duration::from_secs(1) {
+                    if has_clients {
+                        scheduler.note_client_activity();
+                    }
+                    scheduler.step(work, work_for(step_ms)).await;
+                    if gap_ms == 0 { tokio::task::yield_now().await } else { work_for(gap_ms).await }
+                }
+            };
+            let long = |work| task(work, 20);
+            tokio::join!(task(Work::Upload, 1), long(Work::Cleaning), long(Work::Cleaning), long(Work::Scrubbing));
+            let busy = [Work::Upload, Work::Cleaning].map(|work| scheduler.usage(work).busy);
+            assert_eq!(busy.map(|busy| busy.as_secs_f64().round() as u64), shares, "{busy:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_queue_does_not_bypass_the_slots() {
+        let (scheduler, start) = (std::sync::Arc::new(Scheduler::default()), Instant::now());
+        let mut tasks = tokio::task::JoinSet::new();
+        for _ in 0..50 {
+            let scheduler = scheduler.clone();
+            tasks.spawn(async move { scheduler.step(Work::Scrubbing, work_for(400)).await });
+        }
+        tasks.join_all().await;
+        assert_eq!(start.elapsed().as_secs(), 20);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_blocked_waiter_delays_only_its_own_kind() {
+        let (scheduler, start) = (Scheduler::default(), Instant::now());
+        scheduler.note_client_activity();
+        scheduler.step(Work::Cleaning, work_for(20)).await;
+        let mut blocked = Box::pin(scheduler.step(Work::Upload, ready(())));
+        timeout(Duration::from_millis(1), &mut blocked).await.unwrap_err();
+        for _ in 0..100 {
+            scheduler.step(Work::Cleaning, ready(())).await;
+        }
+        assert_eq!(start.elapsed().as_millis() / 100, 1);
+        scheduler.step(Work::Upload, ready(())).await;
+        assert_eq!(start.elapsed().as_secs(), 10);
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,12 +5,16 @@
 //!  clients      █····█····██········     half of the cores for a fifth of the time: a tenth of the machine
 //! ```
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{MutexGuard, Notify};
 use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::Work;
+use crate::shares::Shares;
 
 /// A rest lasts this many times as long as its steps.
 const REST_FACTOR: u32 = 4;
@@ -18,29 +22,35 @@ const REST_FACTOR: u32 = 4;
 const REST_MIN: Duration = Duration::from_millis(10);
 /// A longer step loses its slot, so that a hanging read does not stop other work.
 const HOLD_MAX: Duration = Duration::from_millis(500);
-/// A step runs without a slot after this time. The task at the head of the queue may be blocked.
+/// A free slot waits this long for each kind that comes first. A task is in no queue between two of its steps, so it would
+/// otherwise get one short step for each long step of another kind.
+const RESERVATION: Duration = Duration::from_millis(2);
+/// A step skips its queue if the head has made no attempt for this long. The task of the head may be blocked.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// Clients count as active for this long after a step has noticed them.
 const ACTIVITY_WINDOW: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Slots {
-    /// Its holder gets the next slot.
-    queue: tokio::sync::Mutex<()>,
+    /// By kind. The holder competes for the next slot.
+    queues: [tokio::sync::Mutex<()>; Work::ALL.len()],
     released: Notify,
     has_new_activity: AtomicBool,
     state: Mutex<State>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     slots: Vec<Slot>,
+    shares: Shares,
+    /// By kind, when the head of the queue last tried to get a slot.
+    attempted_at: [Option<Instant>; Work::ALL.len()],
     clients_active_until: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Slot {
-    /// When its rest ends, or its step loses it. `None` if it is free.
+    /// When its rest ends, or its step loses it. `None` before its first step.
     free_at: Option<Instant>,
     /// The number of its latest turn.
     turn: u64,
@@ -50,6 +60,7 @@ struct Slot {
 /// The use of a slot by one step.
 pub(crate) struct Turn<'a> {
     slots: &'a Slots,
+    work: Work,
     index: usize,
     number: u64,
     started_at: Instant,
@@ -57,9 +68,9 @@ pub(crate) struct Turn<'a> {
 
 impl Slots {
     pub(crate) fn new(count: usize) -> Self {
-        let (queue, released, has_new_activity) = Default::default();
-        let state = Mutex::new(State { slots: vec![Slot::default(); count], clients_active_until: None });
-        Self { queue, released, has_new_activity, state }
+        let (queues, released, has_new_activity) = Default::default();
+        let state = Mutex::new(State { slots: vec![Slot::default(); count], ..State::default() });
+        Self { queues, released, has_new_activity, state }
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -73,30 +84,55 @@ impl Slots {
         }
     }
 
-    /// Waits for a slot. `None` after [`WAIT_MAX`].
-    pub(crate) async fn acquire(&self) -> Option<Turn<'_>> {
-        let _head = timeout(WAIT_MAX, self.queue.lock()).await.ok()?;
+    /// Waits for a slot.
+    pub(crate) async fn acquire(&self, work: Work) -> Turn<'_> {
+        let head = self.wait_in_queue(work).await;
         loop {
-            let free_at = match self.try_acquire() {
-                Ok(turn) => return Some(turn),
-                Err(free_at) => free_at,
+            if head.is_some() {
+                self.state.lock().attempted_at[work as usize] = Some(Instant::now());
+            }
+            // It is created before the attempt, so it misses no release.
+            let released = self.released.notified();
+            let retry_at = match self.try_acquire(work) {
+                Ok(turn) => return turn,
+                Err(retry_at) => retry_at,
             };
             // Either outcome may have freed a slot.
-            let _ = timeout_at(free_at, self.released.notified()).await;
+            let _ = timeout_at(retry_at, released).await;
+        }
+    }
+
+    /// Waits for the earlier steps of this kind to start. `None` if the head of the queue is blocked.
+    async fn wait_in_queue(&self, work: Work) -> Option<MutexGuard<'_, ()>> {
+        let mut lock = pin!(self.queues[work as usize].lock());
+        loop {
+            if let Ok(head) = timeout(WAIT_MAX, &mut lock).await {
+                return Some(head);
+            }
+            if self.state.lock().attempted_at[work as usize].is_none_or(|at| at.elapsed() >= WAIT_MAX) {
+                return None;
+            }
         }
     }
 
     /// The error is the time at which to try again.
-    fn try_acquire(&self) -> Result<Turn<'_>, Instant> {
+    fn try_acquire(&self, work: Work) -> Result<Turn<'_>, Instant> {
         let (mut state, now) = (self.state.lock(), Instant::now());
-        let (index, slot) =
-            state.slots.iter_mut().enumerate().min_by_key(|(_, slot)| slot.free_at).expect("there is a slot");
-        if let Some(free_at) = slot.free_at.filter(|free_at| *free_at > now) {
-            return Err(free_at);
+        let kinds_ahead = state.shares.claim(work);
+        let mut order: Vec<_> = state.slots.iter().enumerate().map(|(index, slot)| (slot.free_at, index)).collect();
+        order.sort_unstable();
+        let (free_at, index) = order[0];
+        // The step starts when the reservations end, or when it leaves a free slot for each kind ahead.
+        let reserved_until = free_at.map(|at| at + RESERVATION * kinds_ahead as u32);
+        let start_at = order.get(kinds_ahead).map_or(reserved_until, |(spare_at, _)| reserved_until.min(*spare_at));
+        if let Some(start_at) = start_at.filter(|start_at| *start_at > now) {
+            return Err(start_at);
         }
+        state.shares.start(work, free_at.map_or(Duration::ZERO, |at| (now - at).min(RESERVATION)));
+        let slot = &mut state.slots[index];
         slot.free_at = Some(now + HOLD_MAX);
         slot.turn += 1;
-        Ok(Turn { slots: self, index, number: slot.turn, started_at: now })
+        Ok(Turn { slots: self, work, index, number: slot.turn, started_at: now })
     }
 }
 
@@ -107,13 +143,15 @@ impl Drop for Turn<'_> {
             state.clients_active_until = Some(now + ACTIVITY_WINDOW);
         }
         let has_clients = state.clients_active_until.is_some_and(|until| now < until);
+        state.shares.finish(self.work, (now - self.started_at).min(HOLD_MAX));
         let slot = &mut state.slots[self.index];
         if has_clients {
             slot.owed_rest = (slot.owed_rest + (now - self.started_at) * REST_FACTOR).min(HOLD_MAX * REST_FACTOR);
         }
         if slot.turn == self.number {
-            slot.free_at = (slot.owed_rest >= REST_MIN).then(|| now + std::mem::take(&mut slot.owed_rest));
-            self.slots.released.notify_one();
+            let rest = if slot.owed_rest >= REST_MIN { std::mem::take(&mut slot.owed_rest) } else { Duration::ZERO };
+            slot.free_at = Some(now + rest);
+            self.slots.released.notify_waiters();
         }
     }
 }
