@@ -2,13 +2,15 @@
 //! hole.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use duolog_cluster::backup::BackupRequest;
 use duolog_cluster::testing;
 use duolog_commit_log::{Disk, SegmentRole};
-use duolog_simulator::{DiskOperation, scenario};
+use duolog_scheduler::Work;
+use duolog_simulator::{DiskOperation, pass, scenario};
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::common::nodes::{TIMEOUT, body};
 use crate::common::{GROUP, Nodes, Settings};
@@ -86,6 +88,32 @@ fn a_missing_purged_segment_archive_or_pack_is_restored() {
         nodes.start_node(3);
         until_restored(&nodes, 3, 1, &format!("{role:?} {position}"));
     }
+}
+
+#[scenario]
+fn the_repair_of_a_hole_does_not_wait_for_other_background_work() {
+    let mut nodes = nodes_with_segments();
+    purge(&nodes, 3, applied(&nodes, 3));
+    let file = files(&nodes, 3, SegmentRole::Sealed).remove(0);
+    nodes.stop(3);
+    delete(&nodes, 3, &file);
+    nodes.links.isolate(3);
+    nodes.start_node(3);
+    // These steps fill the slot for a minute.
+    let step_time = Duration::from_millis(400);
+    for _ in 0..150 {
+        let group = nodes.group(3);
+        nodes.process(3).spawn(async move {
+            let step = async move { sleep(step_time).await };
+            group.scheduler().step(Work::Cleaning, step).await;
+        });
+    }
+    // The first attempt fails.
+    pass(Duration::from_secs(5));
+    assert!(!nodes.has_live_batches(3));
+    nodes.links.rejoin(3);
+    nodes.until_true("all batches", || nodes.has_live_batches(3));
+    assert!(nodes.group(3).scheduler().usage(Work::Cleaning).busy < step_time * 100);
 }
 
 #[scenario]

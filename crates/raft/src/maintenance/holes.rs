@@ -66,7 +66,8 @@ pub(crate) async fn fill(group: Arc<RaftGroup>) {
 
 /// The holes with a live batch. The cleaner leaves the others.
 async fn needed_holes(group: &RaftGroup) -> io::Result<Vec<Hole>> {
-    let (live, mut needed) = (group.live_batches(Work::Cleaning), Vec::new());
+    // The repair restores redundancy, so its search does not yield to clients.
+    let (live, mut needed) = (group.live_batches(Work::UrgentCleaning), Vec::new());
     for hole in live.step(|live| live.sources.log.holes().map_err(io::Error::other)).await? {
         if live.measure(hole.range.clone(), 0).await?.batches > 0 {
             needed.push(hole);
