@@ -102,6 +102,7 @@ impl ScrubSchedule {
         let (path, now_ms) = (self.path(target), self.now_ms());
         let delay = Duration::from_millis(self.pass_ms()).min(START_DELAY_MAX);
         let stored = blocking(move || files::read_json::<Progress>(&path)).await.ok().flatten();
+        let is_first_pass = stored.is_none();
         let mut progress = stored.unwrap_or_else(|| Progress {
             verified_at_ms: now_ms,
             pass_start_ms: now_ms + delay.as_millis() as u64,
@@ -112,8 +113,7 @@ impl ScrubSchedule {
         progress.verified_at_ms = progress.verified_at_ms.min(now_ms);
         progress.pass_start_ms = progress.pass_start_ms.min(now_ms.max(progress.verified_at_ms + self.pass_ms()));
         self.verified_at_ms[target as usize].store(progress.verified_at_ms, Ordering::Relaxed);
-        sleep(delay).await;
-        Some(ScrubPass {
+        let mut pass = ScrubPass {
             schedule: self,
             target,
             log,
@@ -121,7 +121,13 @@ impl ScrubSchedule {
             total_bytes: 0,
             owed_pause: Duration::ZERO,
             saved_at_ms: now_ms,
-        })
+        };
+        if is_first_pass {
+            // Otherwise each early restart would reset the age.
+            pass.save().await;
+        }
+        sleep(delay).await;
+        Some(pass)
     }
 
     fn now_ms(&self) -> u64 {
@@ -265,6 +271,17 @@ mod tests {
                 assert_eq!(schedule.now_ms() / DAY_MS, end_day);
                 assert!(!schedule.is_overdue());
             }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_age_survives_a_restart_before_the_first_step() {
+        let dir = tempfile::tempdir().unwrap();
+        for day in [0, 3] {
+            let schedule = open(dir.path(), day);
+            let resume = schedule.resume(ScrubTarget::Log, empty_log());
+            assert!(tokio::time::timeout(START_DELAY_MAX / 2, resume).await.is_err());
+            assert_eq!(schedule.unverified_age().unwrap().as_millis() as u64 / DAY_MS, day);
         }
     }
 
