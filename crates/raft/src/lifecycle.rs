@@ -39,6 +39,9 @@ pub fn start_core(
 ) {
     group.topology.get_or_init(|| topology.clone());
     group.transfers.throttle.topology.get_or_init(|| topology);
+    if group.id().is_system() {
+        group.transfers.throttle.catalog_caught_up.get_or_init(|| group.caught_up.clone());
+    }
     on_open(group.clone());
     let _shard = group.shard.runtime.enter();
     group.raft.run();

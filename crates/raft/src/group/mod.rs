@@ -94,7 +94,7 @@ pub struct RaftGroup {
     /// See [`RaftGroup::current_leadership`].
     pub leadership: watch::Receiver<Leadership>,
     recovered: Recovered,
-    caught_up: watch::Receiver<bool>,
+    pub(crate) caught_up: watch::Receiver<bool>,
     /// The copies to new replicas.
     pub transfers: Arc<Transfers>,
     lagging_replicas: Mutex<LaggingReplicas>,

@@ -6,10 +6,13 @@
 //!
 //! The backlog does not grow, so a move ends even if producers write faster than the throttle. Voters and the system group are never
 //! throttled.
+//!
+//! After a crash, a data group may have a leader before the node has replayed the catalog. The backlog waits until the rate is known.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use duolog_scheduler::{Scheduler, Work};
 use duolog_types::BrokerGroupId;
@@ -19,18 +22,28 @@ use tokio::sync::watch;
 
 use crate::types::type_config::StoredMembership;
 
+/// A copy checks a stale topology this often.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Limits the rate at which a node sends backlogs, over all its broker groups.
 #[derive(Default)]
 pub struct Throttle {
     /// Set before the first Raft core runs.
     pub(crate) topology: OnceLock<watch::Receiver<Arc<Topology>>>,
+    /// Whether the topology is as new as before the restart. Set when the system group starts.
+    pub(crate) catalog_caught_up: OnceLock<watch::Receiver<bool>>,
     scheduler: Arc<Scheduler>,
 }
 
 impl Throttle {
     /// A throttle that paces with the scheduler of its node.
     pub fn new(scheduler: Arc<Scheduler>) -> Self {
-        Self { topology: OnceLock::new(), scheduler }
+        Self { topology: OnceLock::new(), catalog_caught_up: OnceLock::new(), scheduler }
+    }
+
+    /// Whether the topology may lack the rate for the copy to `target`.
+    fn is_stale(&self, target: u64) -> bool {
+        self.catalog_caught_up.get().is_some_and(|caught_up| !*caught_up.borrow()) || predates(&self.topology(), target)
     }
 
     fn topology(&self) -> Arc<Topology> {
@@ -93,9 +106,11 @@ impl Transfers {
     /// The end of the entries that are throttled for `target`; `None` if none are.
     fn backlog_end(&self, target: u64) -> Option<u64> {
         let topology = self.throttle.topology();
-        let placement = topology.groups.get(&self.group)?;
         // The replica of a cancelled move stays throttled until it is removed.
-        let is_added = placement.all().any(|new| new.0 == target && !placement.replicas.contains(&new));
+        let is_added = predates(&topology, target)
+            || topology.groups.get(&self.group).is_some_and(|placement| {
+                placement.all().any(|new| new.0 == target && !placement.replicas.contains(&new))
+            });
         if !is_added || self.is_voter(target) {
             return None;
         }
@@ -104,6 +119,11 @@ impl Transfers {
         let added_at = membership.log_id().as_ref().filter(|_| has_member(&membership, target));
         Some(added_at.map_or(u64::MAX, |id| id.index))
     }
+}
+
+/// Whether the topology is older than this replica of a data group.
+fn predates(topology: &Topology, id: u64) -> bool {
+    ReplicaId(id).number() >= topology.next_replica_number
 }
 
 fn has_member(membership: &StoredMembership, id: u64) -> bool {
@@ -124,6 +144,9 @@ impl Pacer {
         let bytes: usize = parts.into_iter().filter(|(index, _)| *index < end).map(|(_, bytes)| bytes).sum();
         if bytes > 0 {
             let throttle = &self.transfers.throttle;
+            while throttle.is_stale(self.target) && self.transfers.backlog_end(self.target).is_some() {
+                tokio::time::sleep(RECHECK_INTERVAL).await;
+            }
             let rate = || match self.transfers.backlog_end(self.target) {
                 Some(_) => throttle.topology().balancer.throttle_bytes_per_second,
                 None => 0,
@@ -135,8 +158,6 @@ impl Pacer {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use duolog_types::NodeId;
     use duolog_types::topology::{Member, MoveReason};
     use futures_util::FutureExt;
@@ -218,6 +239,29 @@ mod tests {
             assert!(sending.as_mut().now_or_never().is_none());
             change(&leader);
             assert!(tokio::time::timeout(Duration::from_secs(60), sending).await.is_ok(), "case {case}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_copy_waits_while_the_topology_is_stale() {
+        for knows_move in [false, true] {
+            let leader = Leader::new();
+            let pacer = leader.groups[1].pacer(leader.replica(1, 1)).unwrap();
+            let current = leader.topology.borrow().clone();
+            let caught_up = watch::Sender::new(!knows_move);
+            leader.groups[1].throttle.catalog_caught_up.get_or_init(|| caught_up.subscribe());
+            if knows_move {
+                leader.change(|topology| topology.balancer.throttle_bytes_per_second = 0);
+            } else {
+                leader.topology.send_replace(Arc::default());
+            }
+            let mut sending = Box::pin(pacer.wait(vec![(0, 3)]));
+            tokio::time::timeout(Duration::from_secs(10), &mut sending).await.unwrap_err();
+            leader.topology.send_replace(current);
+            caught_up.send_replace(true);
+            let start = tokio::time::Instant::now();
+            sending.await;
+            assert_eq!(start.elapsed().as_secs_f64().round() as u64, 3);
         }
     }
 
