@@ -41,7 +41,7 @@ pub struct Backup {
     pub taken_at_ms: i64,
     /// The size of one copy of the data that was on the nodes.
     pub size_bytes: u64,
-    /// The part of it that the previous backup did not have.
+    /// The part of it that no earlier or interrupted backup had uploaded.
     pub uploaded_bytes: u64,
     /// The size of the objects of tiered storage that also belong to it.
     pub tiered_bytes: u64,

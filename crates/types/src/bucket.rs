@@ -63,7 +63,7 @@ pub struct BackupSummary {
     pub manifest: ObjectRef,
     /// The size of its states and packs.
     pub size_bytes: u64,
-    /// The part of them that no earlier backup had.
+    /// The part of them that no earlier or interrupted backup had uploaded.
     pub uploaded_bytes: u64,
     /// The size of the objects of tiered storage that it names.
     pub tiered_bytes: u64,

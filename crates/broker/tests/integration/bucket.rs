@@ -235,8 +235,11 @@ fn a_backup_reuses_the_uploads_of_an_interrupted_one_after_collections() {
     assert_eq!(store.keys(), uploaded);
 
     let backup = back_up(&node);
-    let pack = node.run(read_manifest(bucket, &backup)).unwrap().group(DATA_GROUP).unwrap().packs[0].object;
-    assert!(uploaded.contains(&bucket.objects(&backup.prefix).key(pack.id)));
+    let manifest = node.run(read_manifest(bucket, &backup)).unwrap();
+    let is_reused = |id: ObjectId| uploaded.contains(&bucket.objects(&backup.prefix).key(id));
+    assert!(is_reused(manifest.group(DATA_GROUP).unwrap().packs[0].object.id));
+    let new = manifest.objects().into_iter().filter(|object| !is_reused(object.id));
+    assert_eq!(backup.uploaded_bytes, new.map(|object| object.size_bytes).sum::<u64>());
     verify(&node, &backup);
     delete(&node, &backup).unwrap();
     collect_twice(&node);

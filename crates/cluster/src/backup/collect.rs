@@ -45,13 +45,19 @@ pub(crate) async fn write(
     let prefix =
         if with_uncommitted { format!("{STANDALONE_PREFIX}{}", uuid::Uuid::new_v4()) } else { cluster_id.clone() };
     let omitted = if with_uncommitted { Vec::new() } else { quorum::groups_without(shared).await };
-    let mut manifests = Vec::new();
+    let mut manifests: Vec<(String, Manifest)> = Vec::new();
     for base in bases {
         if base.prefix == prefix {
             manifests.extend(read_base(bucket, &base).await?.map(|manifest| (base.id, manifest)));
         }
     }
     let objects = bucket.objects(&prefix);
+    let reusable = manifests
+        .iter()
+        .flat_map(|(_, base)| base.states_and_packs())
+        .chain(draft.objects())
+        .map(|object| object.id)
+        .collect();
     let backup = Backup {
         shared,
         bucket,
@@ -61,6 +67,7 @@ pub(crate) async fn write(
         epoch,
         bases: manifests,
         draft,
+        reusable,
         omitted,
         with_uncommitted,
         progress,
@@ -95,6 +102,8 @@ struct Backup<'a> {
     /// With their ids, newest first.
     bases: Vec<(String, Manifest)>,
     draft: Draft,
+    /// The objects of the bases, and those that the draft had at the start.
+    reusable: BTreeSet<ObjectId>,
     /// The data groups without a quorum.
     omitted: Vec<BrokerGroupId>,
     with_uncommitted: bool,
@@ -267,8 +276,6 @@ impl Backup<'_> {
         taken_at: TimestampMs,
         warnings: Vec<String>,
     ) -> BackupSummary {
-        let reused: BTreeSet<_> =
-            self.bases.iter().flat_map(|(_, base)| base.states_and_packs()).map(|object| object.id).collect();
         let objects = manifest.states_and_packs();
         let time = jiff::Timestamp::from_millisecond(taken_at.0).unwrap_or_default();
         BackupSummary {
@@ -281,7 +288,7 @@ impl Backup<'_> {
             size_bytes: size_bytes(&objects),
             uploaded_bytes: objects
                 .iter()
-                .filter(|object| !reused.contains(&object.id))
+                .filter(|object| !self.reusable.contains(&object.id))
                 .map(|object| object.size_bytes)
                 .sum(),
             tiered_bytes: size_bytes(&manifest.tiered()),
