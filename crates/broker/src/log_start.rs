@@ -30,6 +30,15 @@ pub(crate) enum Start {
     Local,
 }
 
+/// Makes a check of several steps begin at a random partition. If checks are often interrupted, a fixed order would starve
+/// the last partitions. A position in memory would survive neither a restart nor a leader change.
+pub(crate) fn rotate_randomly<T>(partitions: &mut [T], per_step: usize) {
+    if partitions.len() > per_step {
+        let first = rand::random_range(0..partitions.len());
+        partitions.rotate_left(first);
+    }
+}
+
 /// Advances a start past at most `late_max` deferred messages and compacted batches per step. Returns the
 /// last response.
 pub(crate) async fn advance(

@@ -29,7 +29,8 @@ pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, in
 
 async fn check(replicas: &ReplicaManager, term: &LeaderTerm) -> Result<(), StateError> {
     let replica = &term.replica;
-    let all = disk_read::cold(|| replica.partitions_with(has_retention)).await?;
+    let mut all = disk_read::cold(|| replica.partitions_with(has_retention)).await?;
+    log_start::rotate_randomly(&mut all, ADVANCED_AT_ONCE);
     for partitions in all.chunks(ADVANCED_AT_ONCE) {
         // A step may wait for its turn, so it reads the time and the configs itself.
         let read = disk_read::cold(|| overdue(replica, partitions, replicas.expiry_time()));

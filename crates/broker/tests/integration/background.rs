@@ -35,7 +35,7 @@ fn keyed(time: TimestampMs, producer: i64, key: i64, value: &[u8]) -> Bytes {
     builder.build().unwrap().into_bytes()
 }
 
-fn rows_read_in(node: &Node, time: Duration) -> u64 {
+pub fn rows_read_in(node: &Node, time: Duration) -> u64 {
     let before = node.broker.state_rows_read(DATA_GROUP).unwrap();
     pass(time);
     node.broker.state_rows_read(DATA_GROUP).unwrap() - before
@@ -155,6 +155,31 @@ fn a_retention_check_takes_one_entry() {
     let before = last_index();
     until("all are empty", || (0..8).all(|partition| node.run(log_start(&node, partition)) == Some(Offset(1))));
     assert_eq!(last_index() - before, 1);
+}
+
+/// Otherwise checks that are always interrupted would never reach it.
+#[scenario]
+fn some_retention_check_reaches_a_late_partition_first() {
+    /// The partitions of one step.
+    const LATE: i32 = 256;
+    let node =
+        TestNode::start_with(&|settings, _| settings.retention_check_interval = 10 * SECOND).with_topic("t", 2 * LATE);
+    let group = node.replication().group(DATA_GROUP).unwrap();
+    let is_late_first = |end: i64| {
+        [0, LATE].into_iter().for_each(|partition| node.produce("t", partition, batch("expired")));
+        let mut seen: Vec<[bool; 2]> = Vec::new();
+        while !seen.contains(&[true, true]) {
+            assert!(seen.len() < 200, "no check has emptied both partitions");
+            // This takes the only slot between two steps of the check.
+            let starts = node.run(group.scheduler().step(Work::Cleaning, async {
+                tokio::time::sleep(SECOND / 4).await;
+                [log_start(&node, 0).await, log_start(&node, LATE).await]
+            }));
+            seen.push(starts.map(|start| start == Some(Offset(end))));
+        }
+        seen.contains(&[false, true])
+    };
+    assert!((1..=30).any(is_late_first));
 }
 
 #[scenario]

@@ -65,6 +65,7 @@ impl Task<'_> {
     async fn delete_overdue(&mut self) -> Result<(), String> {
         let replica = &self.term.replica;
         let mut due = disk_read::cold(|| overdue(replica)).await.map_err(|error| error.to_string())?;
+        log_start::rotate_randomly(&mut due, STEP_PARTITIONS_MAX);
         let mut failure = None;
         while !due.is_empty() {
             if self.replicas.has_other_writer() {
