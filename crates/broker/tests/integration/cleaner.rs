@@ -1,4 +1,4 @@
-//! Goal: the log cleaner reads rows and files in proportion to what has changed, and its summaries never cost a batch.
+//! Goal: the log cleaner and backups read rows and files in proportion to what has changed, and summaries never cost a batch.
 //! Method: count the reads of a node with some files, and of one with four times as many.
 
 use std::io;
@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use duolog_broker::api::bucket::JobRequest;
 use duolog_broker::api::{Acks, ProducePartition};
 use duolog_cluster::{CleanerOptions, RaftGroup, empty_summary};
 use duolog_commit_log::{DiskHook, HookedDisk, RealDisk, SegmentRole};
 use duolog_simulator::{pass, scenario};
 use duolog_test_broker::{DATA_GROUP, batch, topic_ref};
 
+use crate::bucket::MemoryStore;
 use crate::common::{Node, TIMEOUT, copy_dir, fetch_request, until};
 
 const PARTITIONS: i32 = 8;
@@ -48,6 +50,7 @@ impl Counted {
             options.disk = Arc::new(HookedDisk::new(Arc::new(RealDisk), file_reads.clone()));
             (options.broker_groups, options.log.segment_size_bytes, options.scrub.bytes_per_second) = (2, 64 << 10, 0);
             options.cleaner = CleanerOptions { interval_ms: 100, pack_idle_ms: 0, ..CleanerOptions::default() };
+            options.bucket = Arc::new(MemoryStore::default()).bucket();
             from.inspect(|from| copy_dir(from, &options.data_dir));
         });
         Self { node, file_reads }
@@ -105,6 +108,11 @@ impl Counted {
         self.node.runtime.block_on(deletion).remove(0).unwrap();
     }
 
+    fn back_up(&self) {
+        let request = JobRequest::Backup { with_uncommitted: false };
+        self.node.runtime.block_on(self.node.broker.bucket().run_job(request)).unwrap();
+    }
+
     fn live_bytes(&self) -> u64 {
         self.group().cleaner_status().borrow().live_bytes
     }
@@ -132,6 +140,23 @@ fn a_restart_and_deletions_read_no_more_rows_with_four_times_the_files() {
         [restart.rows, idle.rows, thin.rows, oldest.rows, oldest.files]
     });
     assert!(small.iter().zip(large).all(|(small, large)| large <= small + small / 8), "{small:?} and {large:?}");
+}
+
+#[scenario]
+fn only_the_first_backup_reads_more_with_four_times_the_files() {
+    let [(first_small, small), (first_large, large)] = [30, 120].map(|rounds| {
+        // After a restart, no batch is in memory.
+        let counted = Counted::filled(rounds).restart();
+        let first = counted.reads_of(|| counted.back_up());
+        counted.produce("t", b"new");
+        pass(SETTLE);
+        (first, counted.reads_of(|| counted.back_up()))
+    });
+    // A search by log index grows with the logarithm of the batches.
+    let grows =
+        |small: Reads, large: Reads| [large.rows > 2 * small.rows, large.files > small.files + PARTITIONS as u64];
+    assert_eq!(grows(first_small, first_large), [true; 2], "{first_small:?} and {first_large:?}");
+    assert_eq!(grows(small, large), [false; 2], "{small:?} and {large:?}");
 }
 
 #[scenario]

@@ -232,3 +232,40 @@ pub(super) fn read_part(path: &Path, range: Range<u64>) -> io::Result<([u8; 32],
     File::open(path)?.read_exact_at(&mut bytes, range.start)?;
     Ok((sha256(&bytes), bytes.into()))
 }
+
+#[cfg(test)]
+mod tests {
+    use duolog_bucket::Bucket;
+
+    use super::*;
+
+    /// The files change while their metadata stays, so a new hash shows that a file was read.
+    #[tokio::test]
+    async fn a_table_file_of_the_previous_backup_is_not_read() {
+        let (dir, bucket) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let uploader = Uploader {
+            node: NodeId(1),
+            term: Term(1),
+            objects: Bucket::directory(bucket.path()).unwrap().objects("cluster"),
+            epoch: 1,
+            turns: Arc::new(Semaphore::new(1)),
+            report: Box::new(|_| {}),
+            packs: Vec::new(),
+            packed_next: LogIndex(0),
+            lost: None,
+        };
+        let write = |names: &[&str], bytes: &[u8]| {
+            for name in names {
+                let file = File::create(dir.path().join(name)).unwrap();
+                file.write_all_at(bytes, 0).unwrap();
+                file.set_modified(std::time::UNIX_EPOCH).unwrap();
+            }
+        };
+        write(&["1.sst", "2.sst", "CURRENT"], b"old");
+        let first = uploader.state(dir.path(), Vec::new()).await.unwrap();
+        write(&["1.sst", "2.sst", "3.sst", "CURRENT"], b"new");
+        let second = uploader.state(dir.path(), first.into_iter().flat_map(|file| file.parts).collect()).await.unwrap();
+        let read = second.iter().filter(|file| file.parts[0].hash == sha256(b"new"));
+        assert_eq!(read.map(|file| file.name.as_str()).collect::<Vec<_>>(), ["3.sst", "CURRENT"]);
+    }
+}
