@@ -103,7 +103,15 @@ fn follower_serves_topics_records_and_groups() {
     assert_eq!(column(&rest["records"], "offset"), json!([3, 4, 5, 6, 7]));
     assert_eq!((&rest["records"][0]["value"], &rest["records"][0]["truncated"]), (&json!("aa"), &json!(true)));
 
+    // A long poll holds no memory, and reports the loss of its leader.
+    let poll = std::thread::spawn(move || http.ok("GET /topics/t/records?partition=2&offset=8&wait_ms=30000", ""));
+    wait_for("the poll waits", || {
+        let is_poll = |client: &Value| client["protocol"] == "http" && client["reserved_bytes"]["responses"].is_null();
+        http.get("/clients")["clients"].as_array().unwrap().iter().any(is_poll)
+    });
     cluster.node_mut(leader).kill();
+    let polled = poll.join().unwrap();
+    assert!(polled["warnings"].to_string().contains("not read"), "{polled}");
     wait_for("a new leader and a missing replica", || {
         let topic = &http.ok("GET /topics", "")["topics"][0];
         topic["under_replicated_partitions"] == 3 && topic["retained_offsets"] == 14
@@ -337,6 +345,21 @@ fn unread_response_counts_until_its_client_is_disconnected() {
     let reserved = || cluster.node(0).metric(r#"duolog_memory_pool_reserved_bytes{pool="responses"}"#);
     assert!(reserved() > 12_000_000);
     wait_for("the disconnect", || reserved() == 0);
+}
+
+#[test]
+fn resends_and_deliveries_count_against_the_memory_of_their_client() {
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
+    let reserved = || cluster.node(0).metric(r#"duolog_memory_pool_reserved_bytes{pool="requests"}"#);
+    for action in ["resend", "deliver"] {
+        let path = format!("/api/v1/topics/t/partitions/0/records/0/{action}");
+        let head = format!("POST {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 100000\r\n\r\n");
+        let mut stream = TcpStream::connect(("127.0.0.1", cluster.node(0).ports.http)).unwrap();
+        stream.write_all(head.as_bytes()).unwrap();
+        wait_for("the reservation for the body", || reserved() >= 100_000);
+        drop(stream);
+        wait_for("its release", || reserved() == 0);
+    }
 }
 
 #[test]
