@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use duolog_broker::api::{ConfigChange, ConfigEdit};
 use duolog_broker::{BrokerError, PartitionRange};
-use duolog_simulator::scenario;
+use duolog_simulator::{pass, scenario};
 use duolog_test_broker::{DATA_GROUP, TestNode, batch, move_group, tier, until};
 
 use crate::common::fetch_request;
@@ -203,4 +203,34 @@ fn uploaded_records_stay_local_until_an_emptied_bucket_has_them_again() {
     node.run(node.bucket().adopt_bucket()).unwrap();
     range_when(&node, "t", 0, |range| range.local_start == 3);
     until("the local records have survived", || (1..3).all(|offset| is_readable(&node, offset)));
+}
+
+#[scenario]
+fn uploads_local_retention_and_collections_read_no_old_object() {
+    const VALUE: [u8; 10_000] = [7; 10_000];
+    let [(small, small_collection), (large, large_collection)] = [10, 40].map(|runs| {
+        let node = TestNode::start_with(&|settings, options| {
+            (settings.retention_check_interval, options.cleaner.interval_ms) = (Duration::from_millis(100), 0);
+        });
+        node.create_topic("t", 1, &[ENABLE, FOREVER, NOTHING_LOCAL]);
+        for end in 1..=runs {
+            node.produce("t", 0, batch(VALUE));
+            range_when(&node, "t", 0, |range| range.local_start == end);
+        }
+        let rows = || node.state_rows_read(DATA_GROUP).unwrap();
+        let downloaded_bytes = || node.replication().bucket().unwrap().stats().downloaded_bytes;
+        let (rows_before, bytes_before) = (rows(), downloaded_bytes());
+        node.produce("t", 0, batch(VALUE));
+        pass(Duration::from_secs(1));
+        let rows_between = rows();
+        node.run(node.bucket().collect_garbage()).unwrap();
+        // The new object is verified after its upload, and before its batch leaves the disk.
+        assert_eq!((downloaded_bytes() - bytes_before) / VALUE.len() as u64, 2);
+        (rows_between - rows_before, rows() - rows_between)
+    });
+    // One check more may fall into each measurement.
+    let check = small / 8;
+    assert!(large <= small + check, "{small} and {large} rows");
+    // A collection reads one row per run.
+    assert!(large_collection <= small_collection + 30 + check, "{small_collection} and {large_collection} rows");
 }

@@ -15,10 +15,11 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{DeferredHandle, Delivery, Resolution, STORE_TIME_HEADER};
 use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 use duolog_record::{BatchBuilder, RecordHeader};
-use duolog_simulator::{assert_elapsed, directory_bucket, scenario};
+use duolog_simulator::{assert_elapsed, directory_bucket, pass, scenario};
 use duolog_types::{BrokerGroupId, LogIndex, Offset};
 use node::*;
 
+use crate::background::rows_read_in;
 use crate::common::{TIMEOUT, until};
 
 fn is_invalid(result: Result<(), BrokerError>) -> bool {
@@ -58,6 +59,23 @@ fn delayed_message_is_visible_only_when_due() {
             node.runtime.block_on(node.broker.partitions().list_offset(topic.clone(), 0, query, EpochCheck::default()));
         assert_eq!(found.unwrap().offset, Offset(expected), "{query:?}");
     }
+}
+
+#[scenario]
+fn timers_read_no_more_rows_with_four_times_the_waiting_messages() {
+    let [small, large] = [20, 80].map(|count| {
+        let node = Node::start_with(|_, options| (options.broker_groups, options.cleaner.interval_ms) = (2, 0));
+        node.create_topic_of(TOPIC, 1, &[]);
+        for _ in 0..count {
+            node.hide("delayed", Delivery::At(after(600_000)));
+            node.half("open");
+            node.end(node.half("rolled back"), Resolution::Rollback).unwrap();
+        }
+        pass(Duration::from_secs(11));
+        rows_read_in(&node, Duration::from_secs(20))
+    });
+    // One scan of one kind of message would read 60 rows more.
+    assert!(small > 0 && large < small + 30, "{small} and {large} rows");
 }
 
 #[scenario]

@@ -17,6 +17,7 @@ use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 use futures_util::FutureExt;
 
 use super::node::{HOUR_MS, consumer, group, request, topic, values};
+use crate::background::rows_read_in;
 use crate::common::{Node, TIMEOUT, pull_request, until};
 
 const ADD: LiteAction = LiteAction::Add(None);
@@ -179,6 +180,22 @@ fn dispatch(node: &Node, value: &str, queues: &str, delivery: Delivery) -> Sent 
     let batch = batch(LIGHT_QUEUES_HEADER, [(value, queues)]);
     let message = SendMessage { topic: topic(), partition: 0, batch, delivery, has_light_queues: true };
     node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap()
+}
+
+#[scenario]
+fn retention_of_a_light_queue_reads_no_more_rows_with_four_times_the_messages() {
+    let [small, large] = [20, 80].map(|count| {
+        let node = Node::start_with(|settings, options| {
+            (settings.retention_check_interval, options.broker_groups) = (Duration::from_millis(50), 2);
+        });
+        node.create_topic("t", &[("retention.ms", "-1")]);
+        for _ in 0..count {
+            dispatch(&node, "kept", "%LMQ%a", Delivery::Now);
+        }
+        node.until_applied();
+        rows_read_in(&node, Duration::from_secs(2))
+    });
+    assert!(small > 0 && large <= small + small / 8, "{small} and {large} rows");
 }
 
 #[scenario]
