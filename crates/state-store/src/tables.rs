@@ -2,12 +2,13 @@
 //! checkpoints, and [`RocksReader`] for readers.
 
 use std::fs::{self, File};
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use duolog_state::rows::Applied;
-use duolog_state::tables::Row;
+use duolog_state::tables::{Row, Visitor};
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, codec, keys};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
@@ -370,6 +371,11 @@ impl TableReader for RocksReader {
         scan(&self.store, &mut rows, from, limit)
     }
 
+    fn visit(&self, table: TableId, from: &[u8], to_exclusive: &[u8], each: Visitor<'_>) -> Result<(), StateError> {
+        let mut rows = self.store.db.raw_iterator_cf_opt(self.store.handle(table), bounded_above(Some(to_exclusive)));
+        visit(&self.store, &mut rows, from, each)
+    }
+
     fn rows_read(&self) -> u64 {
         self.store.rows_read.load(Ordering::Relaxed)
     }
@@ -392,6 +398,10 @@ impl TableReader for RocksTables {
         limit: usize,
     ) -> Result<Vec<Row>, StateError> {
         self.reader.scan(table, from, to_exclusive, limit)
+    }
+
+    fn visit(&self, table: TableId, from: &[u8], to_exclusive: &[u8], each: Visitor<'_>) -> Result<(), StateError> {
+        self.reader.visit(table, from, to_exclusive, each)
     }
 
     fn rows_read(&self) -> u64 {
@@ -453,20 +463,30 @@ pub(crate) fn last(store: &Store, rows: &mut Rows<'_>, to_exclusive: &[u8]) -> R
 
 pub(crate) fn scan(store: &Store, rows: &mut Rows<'_>, from: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
     let mut found = Vec::new();
-    rows.seek(from);
-    while found.len() < limit {
-        let Some((key, value)) = rows.item() else {
-            break;
-        };
-        found.push((key.to_vec(), value.to_vec()));
-        // The step to a row that nobody needs may pass many deleted ones.
-        if found.len() < limit {
-            rows.next();
-        }
+    if limit > 0 {
+        visit(store, rows, from, &mut |key, value| {
+            found.push((key.to_vec(), value.to_vec()));
+            // The step to a row that nobody needs may pass many deleted ones.
+            Ok(if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+        })?;
     }
-    store.rows_read.fetch_add(1 + found.len() as u64, Ordering::Relaxed);
-    rows.status().map_err(|error| store.error("scan", error))?;
     Ok(found)
+}
+
+fn visit(store: &Store, rows: &mut Rows<'_>, from: &[u8], each: Visitor<'_>) -> Result<(), StateError> {
+    // As in `Store::write`.
+    set_perf_stats(PerfStatsLevel::Disable);
+    let mut count = 1;
+    rows.seek(from);
+    while let Some((key, value)) = rows.item() {
+        count += 1;
+        if each(key, value)?.is_break() {
+            break;
+        }
+        rows.next();
+    }
+    store.rows_read.fetch_add(count, Ordering::Relaxed);
+    Ok(rows.status().map_err(|error| store.error("scan", error))?)
 }
 
 /// The position that a checkpoint holds, read from its files.

@@ -5,6 +5,8 @@
 
 mod sample_log;
 
+use std::ops::ControlFlow;
+
 pub use sample_log::{ModelPartition, SampleLog};
 
 use crate::StateError;
@@ -119,5 +121,16 @@ fn scans_stop_at_limit_and_end(tables: &mut impl TableWriter) -> Result<(), Stat
     assert_eq!(tables.scan(TABLE, b"d", Some(b"d"), 10)?, []);
     assert_eq!(tables.scan(TABLE, b"x", Some(b"b"), 10)?, []);
     assert_eq!(tables.scan(TABLE, b"a", None, 0)?, []);
+    for (from, end, stop, expected) in
+        [("b", "d", "x", "bc"), ("", "x", "b", "ab"), ("", "x", "x", "abcd"), ("x", "b", "x", "")]
+    {
+        let mut keys = Vec::new();
+        tables.visit(TABLE, from.as_bytes(), end.as_bytes(), &mut |key, value| {
+            assert_eq!(value, row(key).1);
+            keys.extend_from_slice(key);
+            Ok(if key == stop.as_bytes() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        assert_eq!(keys, expected.as_bytes());
+    }
     Ok(())
 }

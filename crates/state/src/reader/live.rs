@@ -22,8 +22,6 @@ use crate::{StateError, codec, keys};
 /// The partitions of a call's first page. Many calls may resume in them, so they are searched without [`has_rows`], which steps
 /// over the deleted rows of all entries.
 const FIRST_PARTITIONS: usize = 2;
-/// The first page of a scan, unless more rows are expected.
-const FIRST_ROWS: usize = 4;
 
 /// A batch in the log, and what its header must hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,8 +104,6 @@ pub struct Cursors(BTreeMap<TopicPartition, LastSearch>);
 struct LastSearch {
     start: Cursor,
     end: Cursor,
-    /// The batches that it found. The next search expects as many, because each page costs a seek.
-    count: usize,
 }
 
 /// All offsets below `offset` were assigned by entries below `index`.
@@ -247,7 +243,7 @@ struct Search<'a> {
 
 impl Search<'_> {
     /// The batches that are stored in the entry that assigned their offsets.
-    fn sequenced(&self, LastSearch { start, end, count }: &mut LastSearch) -> Result<Vec<LiveBatch>, StateError> {
+    fn sequenced(&self, LastSearch { start, end }: &mut LastSearch) -> Result<Vec<LiveBatch>, StateError> {
         let usable = [*start, *end].into_iter().filter(|cursor| cursor.index <= self.range.start);
         let mut first = usable.map(|cursor| cursor.offset).fold(Offset(0), Offset::max);
         loop {
@@ -257,10 +253,9 @@ impl Search<'_> {
                 *start = *end;
             }
             let (from, to) = (keys::batch(self.partition, first), keys::partition_end(self.partition));
-            let (page_rows, mut entry_start) =
-                ((*count + *count / 4 + FIRST_ROWS).min(self.limit).clamp(1, PAGE_ROWS), *end);
-            scan_while(self.tables, TableId::ConsumeQueue, from, &to, page_rows, |row| {
-                let batch = decode_batch(row)?;
+            let mut entry_start = *end;
+            self.tables.visit(TableId::ConsumeQueue, &from, &to, &mut |key, value| {
+                let batch = decode_batch((key, value))?;
                 let index = batch.row.sequenced_at();
                 if !self.range.contains(&index) {
                     earlier_end = (index < self.range.start).then(|| batch.end_offset());
@@ -276,7 +271,6 @@ impl Search<'_> {
                 })
             })?;
             let Some(low) = earlier_end else {
-                *count = found.len();
                 if found.len() == self.limit {
                     // The next page begins with the entry of the last batch.
                     *end = entry_start;
@@ -291,9 +285,9 @@ impl Search<'_> {
         let mut found = Vec::new();
         let [from, end] =
             [self.range.start, self.range.end].map(|index| keys::deferred(self.partition, Address { index, slot: 0 }));
-        scan_while(self.tables, TableId::DeferredMessages, from, &end, FIRST_ROWS, |(key, value)| {
-            let index = keys::split_deferred(&key)?.1.index;
-            let row: DeferredRow = codec::decode(&value)?;
+        self.tables.visit(TableId::DeferredMessages, &from, &end, &mut |key, value| {
+            let index = keys::split_deferred(key)?.1.index;
+            let row: DeferredRow = codec::decode(value)?;
             let offset = if let DeferredState::Visible { offset, .. } = row.state { Some(offset) } else { None };
             Ok(self.add(&mut found, StoredBatch::of_deferred(self.partition, index, &row), offset))
         })?;
@@ -304,9 +298,9 @@ impl Search<'_> {
         let (mut found, partition) = (Vec::new(), self.partition);
         let [from, end] =
             [self.range.start, self.range.end].map(|index| keys::rewritten(partition, Address { index, slot: 0 }));
-        scan_while(self.tables, TableId::Compaction, from, &end, FIRST_ROWS, |(key, value)| {
-            let RewrittenRow { base_offset, term, start, size_bytes } = codec::decode(&value)?;
-            let location = BatchLocation { partition, index: keys::split_deferred(&key)?.1.index, start, size_bytes };
+        self.tables.visit(TableId::Compaction, &from, &end, &mut |key, value| {
+            let RewrittenRow { base_offset, term, start, size_bytes } = codec::decode(value)?;
+            let location = BatchLocation { partition, index: keys::split_deferred(key)?.1.index, start, size_bytes };
             let stored = StoredBatch { location, base_offset, leader_epoch: Some(term.leader_epoch()) };
             Ok(self.add(&mut found, stored, Some(base_offset)))
         })?;
@@ -342,29 +336,5 @@ impl Search<'_> {
     fn next_row(&self, from: Offset) -> Result<Option<Batch>, StateError> {
         let (from, end) = (keys::batch(self.partition, from), keys::partition_end(self.partition));
         self.tables.scan(TableId::ConsumeQueue, &from, Some(&end), 1)?.pop().map(decode_batch).transpose()
-    }
-}
-
-/// Calls `each` with the rows of `from .. end` until it breaks. Pages grow from `page_rows`, because most scans stop early.
-fn scan_while(
-    tables: &dyn TableReader,
-    table: TableId,
-    mut from: Vec<u8>,
-    end: &[u8],
-    mut page_rows: usize,
-    mut each: impl FnMut(Row) -> Result<ControlFlow<()>, StateError>,
-) -> Result<(), StateError> {
-    loop {
-        let page = tables.scan(table, &from, Some(end), page_rows)?;
-        let last = page.get(page_rows - 1).map(|(key, _)| key.clone());
-        for row in page {
-            if each(row)?.is_break() {
-                return Ok(());
-            }
-        }
-        let Some(last) = last else { return Ok(()) };
-        from = last;
-        from.push(0);
-        page_rows = (page_rows * 4).min(PAGE_ROWS);
     }
 }

@@ -6,7 +6,7 @@ use duolog_types::{Offset, TopicConfig, TopicId, TopicPartition};
 
 use super::{PAGE_ROWS, for_each, get};
 use crate::rows::{BatchRow, CompactionRow, PartitionRow, Tail, TopicRow};
-use crate::tables::{Row, TableId, TableReader};
+use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
 
 /// A batch of a partition with its offset.
@@ -322,7 +322,7 @@ pub(crate) fn batch_before(
     tables.last(TableId::ConsumeQueue, &keys::partition(tp), key)?.map(decode_batch).transpose()
 }
 
-pub(super) fn decode_batch((key, value): Row) -> Result<Batch, StateError> {
-    let (_, base_offset) = keys::split(TableId::ConsumeQueue, &key)?;
-    Ok(Batch { base_offset: Offset(base_offset.cast_signed()), row: codec::decode::<BatchRow>(&value)? })
+pub(super) fn decode_batch((key, value): (impl AsRef<[u8]>, impl AsRef<[u8]>)) -> Result<Batch, StateError> {
+    let (_, base_offset) = keys::split(TableId::ConsumeQueue, key.as_ref())?;
+    Ok(Batch { base_offset: Offset(base_offset.cast_signed()), row: codec::decode::<BatchRow>(value.as_ref())? })
 }

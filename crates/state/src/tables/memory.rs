@@ -5,7 +5,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use super::{Row, TableId, TableReader, TableWriter, WriteSet};
+use super::{Row, TableId, TableReader, TableWriter, Visitor, WriteSet};
 use crate::StateError;
 
 /// Rows are shared with snapshots. Empty tables are removed, so that equal states compare equal.
@@ -72,6 +72,17 @@ impl TableReader for MemoryTables {
         Ok(rows)
     }
 
+    fn visit(&self, table: TableId, from: &[u8], to_exclusive: &[u8], each: Visitor<'_>) -> Result<(), StateError> {
+        self.rows_read.fetch_add(1, Ordering::Relaxed);
+        for (key, value) in range(&self.read(), table, from, Some(to_exclusive)) {
+            self.rows_read.fetch_add(1, Ordering::Relaxed);
+            if each(key, value)?.is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     fn rows_read(&self) -> u64 {
         self.rows_read.load(Ordering::Relaxed)
     }
@@ -130,8 +141,17 @@ fn last(rows: &Rows, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Option
 }
 
 fn scan(rows: &Rows, table: TableId, from: &[u8], to_exclusive: Option<&[u8]>, limit: usize) -> Vec<Row> {
-    let rows = rows.get(&table).into_iter().flat_map(|table| table.range::<[u8], _>((Included(from), Unbounded)));
-    rows.take_while(|(key, _)| to_exclusive.is_none_or(|end| &***key < end)).take(limit).map(row).collect()
+    range(rows, table, from, to_exclusive).take(limit).map(row).collect()
+}
+
+fn range<'a>(
+    rows: &'a Rows,
+    table: TableId,
+    from: &[u8],
+    to_exclusive: Option<&[u8]>,
+) -> impl Iterator<Item = (&'a Arc<[u8]>, &'a Arc<[u8]>)> {
+    let rows = rows.get(&table).into_iter().flat_map(move |table| table.range::<[u8], _>((Included(from), Unbounded)));
+    rows.take_while(move |(key, _)| to_exclusive.is_none_or(|end| &***key < end))
 }
 
 fn row((key, value): (&Arc<[u8]>, &Arc<[u8]>)) -> Row {

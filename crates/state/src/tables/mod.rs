@@ -3,6 +3,8 @@
 mod memory;
 mod overlay;
 
+use std::ops::ControlFlow;
+
 pub use memory::{MemorySnapshot, MemoryTables};
 pub use overlay::{Overlay, WriteSet};
 
@@ -110,6 +112,9 @@ impl TableId {
 /// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
+/// Gets the key and the value of each row of [`TableReader::visit`].
+pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StateError>;
+
 /// Reads of one state. Keys are ordered as bytes.
 ///
 /// Every implementation MUST pass `conformance::check`.
@@ -139,6 +144,27 @@ pub trait TableReader: Send + Sync {
         to_exclusive: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>, StateError>;
+
+    /// Passes the rows of `from .. to_exclusive` to `each` in order, until it breaks. `each` must not use the tables.
+    ///
+    /// Unlike [`Self::scan`], it need not copy the rows, and it may see the writes that happen during the call.
+    ///
+    /// # Errors
+    /// `Storage`, or the error of `each`.
+    fn visit(&self, table: TableId, from: &[u8], to_exclusive: &[u8], each: Visitor<'_>) -> Result<(), StateError> {
+        // Pages grow, because most visits stop early.
+        let (mut from, mut page_rows) = (from.to_vec(), 4);
+        loop {
+            let page = self.scan(table, &from, Some(to_exclusive), page_rows)?;
+            for (key, value) in &page {
+                if each(key, value)?.is_break() {
+                    return Ok(());
+                }
+            }
+            let Some((last, _)) = page.get(page_rows - 1) else { return Ok(()) };
+            (from, page_rows) = ([last, &[0][..]].concat(), (page_rows * 4).min(1_024));
+        }
+    }
 
     /// The work of all handles to these tables so far: one per call, plus the rows of each scan. 0 if it is not counted.
     fn rows_read(&self) -> u64 {
@@ -173,6 +199,10 @@ impl<R: TableReader + ?Sized> TableReader for &R {
         limit: usize,
     ) -> Result<Vec<Row>, StateError> {
         (**self).scan(table, from, to_exclusive, limit)
+    }
+
+    fn visit(&self, table: TableId, from: &[u8], to_exclusive: &[u8], each: Visitor<'_>) -> Result<(), StateError> {
+        (**self).visit(table, from, to_exclusive, each)
     }
 
     fn rows_read(&self) -> u64 {
