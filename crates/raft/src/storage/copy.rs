@@ -176,7 +176,7 @@ impl LiveBatches {
 
     /// Starts reading the batches of `range`.
     pub fn read(&self, range: Range<LogIndex>) -> BatchReader<'_> {
-        BatchReader { live: self, range, after: None, rows_max: 16, lost: None }
+        BatchReader { live: self, range, after: None, listed: Vec::new(), is_listed: false, lost: None }
     }
 
     /// The entry of a live batch in `range` that this replica's files cannot provide, and the reason. `None` if they have all.
@@ -198,9 +198,12 @@ type LocalRead = (StoredBatch, Result<Bytes, String>);
 pub struct BatchReader<'a> {
     live: &'a LiveBatches,
     range: Range<LogIndex>,
+    /// The last batch that was read.
     after: Option<BatchLocation>,
-    /// Follows the number of rows that fit a page.
-    rows_max: usize,
+    /// The following batches whose rows were read.
+    listed: Vec<StoredBatch>,
+    /// Whether the last row was read.
+    is_listed: bool,
     /// If set, a batch that no replica has is listed here and read as empty.
     pub lost: Option<Vec<BatchLocation>>,
 }
@@ -232,15 +235,21 @@ impl BatchReader<'_> {
     }
 
     async fn read_locally(&mut self) -> io::Result<Option<Vec<LocalRead>>> {
-        let query = LiveQuery { range: self.range.clone(), partition: None, after: self.after, limit: self.rows_max };
+        let (mut listed, mut is_listed) = (std::mem::take(&mut self.listed), self.is_listed);
+        if is_listed && listed.is_empty() {
+            return Ok(None);
+        }
+        // If this call fails or is cancelled, the next one lists the rows again.
+        self.is_listed = false;
+        let query = LiveQuery { range: self.range.clone(), partition: None, after: self.after, limit: PAGE_ROWS };
         let read = move |live: &LiveBatches| {
-            let mut rows: Vec<_> = live.rows(&query)?.into_iter().map(|row| row.stored).collect();
-            let mut bytes = 0;
-            rows.retain(|row| {
-                let before = bytes;
-                bytes += u64::from(row.location.size_bytes);
-                before < PAGE_BYTES
-            });
+            if !is_listed && page_length(&listed) == listed.len() {
+                let after = listed.last().map(|row| row.location).or(query.after);
+                let rows = live.rows(&LiveQuery { after, ..query.clone() })?;
+                is_listed = rows.len() < PAGE_ROWS;
+                listed.extend(rows.iter().map(|row| row.stored));
+            }
+            let rows: Vec<_> = listed.drain(..page_length(&listed)).collect();
             let locations: Vec<_> = rows.iter().map(|row| row.location).collect();
             let mut reads = Vec::with_capacity(rows.len());
             for (row, read) in rows.into_iter().zip(live.sources.log.read_batches(&locations)) {
@@ -255,11 +264,10 @@ impl BatchReader<'_> {
                     still_live.binary_search_by_key(&row.location, |row| row.stored.location).is_ok()
                 });
             }
-            Ok((locations.last().copied(), reads))
+            Ok((locations.last().copied(), reads, listed, is_listed))
         };
-        let (last, reads) = self.live.step(read).await?;
-        self.after = last.or(self.after);
-        self.rows_max = (2 * reads.len()).clamp(16, PAGE_ROWS);
+        let (last, reads, listed, is_listed) = self.live.step(read).await?;
+        (self.after, self.listed, self.is_listed) = (last.or(self.after), listed, is_listed);
         Ok(last.map(|_| reads))
     }
 
@@ -280,6 +288,17 @@ impl BatchReader<'_> {
             }
         }
     }
+}
+
+/// How many of the first rows form a page.
+fn page_length(rows: &[StoredBatch]) -> usize {
+    let mut bytes = 0;
+    let fits = |row: &&StoredBatch| {
+        let before = bytes;
+        bytes += u64::from(row.location.size_bytes);
+        before < PAGE_BYTES
+    };
+    rows.iter().take(PAGE_ROWS).take_while(fits).count()
 }
 
 fn verified(state: &dyn StateFiles, batch: &StoredBatch, bytes: Bytes) -> Result<Bytes, String> {
