@@ -66,6 +66,10 @@ impl Tail {
         counted.or_else(|| entry_at(self.entries.partition_point(|(_, entry)| entry.index < index)))
     }
 
+    pub(crate) fn first(&self) -> Option<LogIndex> {
+        self.entries.front().map(|(_, entry)| entry.index)
+    }
+
     pub(crate) fn log_id(&self, index: LogIndex) -> Option<LogId> {
         self.get(index).map(|entry| (entry.term, entry.index))
     }

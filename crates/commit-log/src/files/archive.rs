@@ -54,7 +54,12 @@ impl Archive {
     }
 
     pub(crate) fn row(&self, index: LogIndex) -> Option<Row> {
-        self.rows.binary_search_by_key(&index, |(index, _)| *index).ok().map(|number| self.rows[number].1)
+        // Only an entry after a gap needs the search.
+        let counted = usize::try_from(index.0.checked_sub(self.rows.first()?.0.0)?).ok();
+        let counted = counted.filter(|number| self.rows.get(*number).is_some_and(|(found, _)| *found == index));
+        counted
+            .or_else(|| self.rows.binary_search_by_key(&index, |(index, _)| *index).ok())
+            .map(|number| self.rows[number].1)
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {

@@ -174,6 +174,13 @@ impl CommitLog {
     }
 
     fn read_from_chain(&self, locations: &[BatchLocation]) -> Vec<BatchRead> {
+        // Appends need the locks that each lookup takes.
+        if locations.len() > 1
+            && let Some(start) = self.chain_start()
+            && locations.iter().all(|location| location.index < start)
+        {
+            return vec![Ok(None); locations.len()];
+        }
         let (mut reads, mut in_files) = (Vec::with_capacity(locations.len()), Vec::new());
         for (number, location) in locations.iter().enumerate() {
             reads.push(match self.locate(location.index) {
@@ -195,6 +202,18 @@ impl CommitLog {
             merge(&mut reads, in_file.iter().map(|(_, number, _)| *number), found);
         }
         reads
+    }
+
+    /// An index below which neither a segment nor the tail cache has an entry. `None` if the log has failed.
+    fn chain_start(&self) -> Option<LogIndex> {
+        let front = self.shared().front.lock();
+        check_alive(&front).ok()?;
+        Some(
+            [front.tail.first(), self.shared().table.read().first()]
+                .into_iter()
+                .flatten()
+                .fold(front.next_index(), Ord::min),
+        )
     }
 
     /// Reads the batches that were not found yet from the cold files that cover them.
