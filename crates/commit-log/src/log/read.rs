@@ -1,7 +1,6 @@
 //! The read path. Raft reads entries above the purge mark; consumers read batches from every file.
 
 use std::ops::Range;
-use std::path::Path;
 use std::sync::Arc;
 
 use duolog_types::{BatchLocation, LogIndex, Term};
@@ -17,6 +16,10 @@ use crate::log::CommitLog;
 use crate::report::{SegmentInfo, SegmentRole};
 use crate::table::EntryLocation;
 use crate::write::shared::{Front, Phase};
+
+const LOAD_BYTES: usize = 2 << 20;
+/// The buffer of a load stays in the CPU cache.
+const LOAD_PIECE_BYTES: usize = 64 << 10;
 
 enum Location {
     Memory(LogEntry),
@@ -269,11 +272,19 @@ impl CommitLog {
         }
     }
 
-    /// Reads these bytes of a log file into the page cache. This is only a hint: the read that follows reports a failure. Blocks.
-    pub fn load_pages(&self, path: &Path, bytes: Range<u64>) {
-        if let Ok(file) = self.shared().disk.open(path) {
-            let _ = file.read_bytes_at(bytes.start, (bytes.end - bytes.start) as usize);
-        }
+    /// Reads a log file into the page cache, 2 MiB per item. This is only a hint, so it ends at a failure. Each item blocks.
+    pub fn load_pages(
+        &self,
+        SegmentInfo { path, size_bytes, .. }: SegmentInfo,
+    ) -> impl Iterator<Item = ()> + Send + use<> {
+        // The kernel reads ahead, and into large pages, only through one handle.
+        let (disk, mut file, mut buffer) = (self.shared().disk.clone(), None, vec![0; LOAD_PIECE_BYTES]);
+        (0..size_bytes).step_by(LOAD_BYTES).map_while(move |start| {
+            let file = file.get_or_insert_with(|| disk.open(&path)).as_ref().ok()?;
+            (start..size_bytes).take(LOAD_BYTES).step_by(LOAD_PIECE_BYTES).try_for_each(|at| {
+                file.read_exact_at(&mut buffer[..(size_bytes - at).min(LOAD_PIECE_BYTES as u64) as usize], at).ok()
+            })
+        })
     }
 
     fn read_located(&self, index: LogIndex, location: Location) -> Result<Option<LogEntry>, LogError> {

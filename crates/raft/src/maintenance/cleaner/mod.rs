@@ -50,8 +50,6 @@ const ROUND_STEPS_MAX: usize = 256;
 const ROUND_BYTES_MAX: u64 = 32 << 20;
 /// With a larger backlog of files to replace, the cleaner no longer yields to clients.
 const BACKLOG_BYTES_MAX: u64 = 8 << 30;
-/// The unit in which a whole file is read.
-const LOAD_BYTES: u64 = 1 << 20;
 
 /// The kind of the errors that are no failure: the cleaner waits for a leader, another replica or the state.
 const POSTPONED: io::ErrorKind = io::ErrorKind::WouldBlock;
@@ -315,13 +313,9 @@ async fn copy_step(group: &RaftGroup, live: &LiveBatches, step: &Step) -> io::Re
         return Ok(Vec::new());
     }
     for file in group.log().files_in(step.range.clone()).into_iter().filter(|_| step.reads_whole_files) {
-        for start in (0..file.size_bytes).step_by(LOAD_BYTES as usize) {
-            let (path, bytes) = (file.path.clone(), start..file.size_bytes.min(start + LOAD_BYTES));
-            let load = move |live: &LiveBatches| {
-                live.sources.log.load_pages(&path, bytes);
-                Ok(())
-            };
-            live.step(load).await?;
+        let mut rest = Some(group.log().load_pages(file));
+        while let Some(mut pages) = rest {
+            rest = live.step(move |_| Ok(pages.next().map(|()| pages))).await?;
         }
     }
     if (1..=group.log().segment_size_bytes()).contains(&step.copy_bytes) {
