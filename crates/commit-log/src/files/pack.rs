@@ -21,11 +21,13 @@ use bytes::{Buf, BufMut, Bytes};
 use duolog_checksum::crc32c;
 use duolog_types::{BatchLocation, LogIndex, TopicId, TopicPartition};
 
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{DIRECT_ALIGNMENT_BYTES, Disk, DiskFile};
+use crate::entry::Caching;
 use crate::error::LogError;
 use crate::files::atomic_file::{TEMPORARY_SUFFIX, remove_if_exists};
 use crate::files::format::Invalid;
 use crate::files::segment::{BatchRead, corrupt, range_path, read_error};
+use crate::write::direct::DirectWriter;
 
 pub(crate) const SUFFIX: &str = ".pack";
 const MAGIC: u32 = u32::from_le_bytes(*b"DLPK");
@@ -110,6 +112,7 @@ impl PackSize {
 pub struct PackWriter {
     pack: WrittenPack,
     file: Option<Arc<dyn DiskFile>>,
+    direct: DirectWriter,
     size: PackSize,
     last: Option<Key>,
     index: Vec<u8>,
@@ -142,6 +145,7 @@ impl PackWriter {
         Self {
             pack: WrittenPack { disk, temporary, path, range, size_bytes: 0 },
             file: None,
+            direct: DirectWriter::Unavailable,
             size: PackSize::default(),
             last: None,
             index: Vec::new(),
@@ -149,6 +153,13 @@ impl PackWriter {
             written_bytes: 0,
             unsynced_bytes: 0,
         }
+    }
+
+    /// Chooses whether the pack passes through the page cache, which is the default. Its last write always does.
+    #[must_use]
+    pub fn with_caching(self, caching: Caching) -> Self {
+        let direct = if caching == Caching::Bypass { DirectWriter::Unopened } else { DirectWriter::Unavailable };
+        Self { direct, ..self }
     }
 
     /// Adds a batch. An empty one records that the batch is lost on every replica.
@@ -181,22 +192,25 @@ impl PackWriter {
         self.buffer.put_u32_le(crc32c(&self.buffer[head..]));
         self.buffer.put_slice(batch);
         if self.buffer.len() >= BUFFER_BYTES {
-            self.write_buffer()?;
+            self.write_buffer(self.buffer.len() - self.buffer.len() % DIRECT_ALIGNMENT_BYTES)?;
         }
         Ok(())
     }
 
-    fn write_buffer(&mut self) -> Result<Arc<dyn DiskFile>, LogError> {
+    /// Writes the first bytes of the buffer.
+    fn write_buffer(&mut self, length_bytes: usize) -> Result<Arc<dyn DiskFile>, LogError> {
         let path = &self.pack.temporary;
         let io = |action| move |error| LogError::io(action, path, error);
         let file = match &self.file {
             Some(file) => file.clone(),
             None => self.file.insert(self.pack.disk.create(path).map_err(io("create"))?).clone(),
         };
-        file.write_all_at(&[IoSlice::new(&self.buffer)], self.written_bytes).map_err(io("write"))?;
-        self.written_bytes += self.buffer.len() as u64;
-        self.unsynced_bytes += self.buffer.len() as u64;
-        self.buffer.clear();
+        self.direct
+            .write(&*file, &[IoSlice::new(&self.buffer[..length_bytes])], self.written_bytes)
+            .map_err(io("write"))?;
+        self.written_bytes += length_bytes as u64;
+        self.unsynced_bytes += length_bytes as u64;
+        self.buffer.drain(..length_bytes);
         if self.unsynced_bytes >= SYNC_BYTES {
             self.unsynced_bytes = 0;
             file.sync_data().map_err(io("flush"))?;
@@ -215,7 +229,8 @@ impl PackWriter {
         let (range, index_crc) = (self.pack.range.clone(), crc32c(&self.index));
         let summary = Summary { range, data_end: self.size.data_end(), blocks: self.size.blocks, index_crc }.encode();
         self.buffer.extend([&self.index, &self.index, &summary].into_iter().flatten());
-        let file = self.write_buffer()?;
+        self.direct = DirectWriter::Unavailable;
+        let file = self.write_buffer(self.buffer.len())?;
         let written = file.write_all_at(&[IoSlice::new(&summary)], 0).and_then(|()| file.sync_data());
         written.map_err(|error| LogError::io("write", &self.pack.temporary, error))?;
         self.pack.size_bytes = self.written_bytes;

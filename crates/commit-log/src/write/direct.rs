@@ -17,14 +17,14 @@ use crate::disk::{DIRECT_ALIGNMENT_BYTES, DiskFile};
 /// The size of a huge page, and of the largest direct write.
 const BUFFER_BYTES: usize = 2 << 20;
 
-/// The direct writes to one segment.
+/// The direct writes to one file.
 pub(crate) enum DirectWriter {
     Unopened,
     Open {
         direct: Arc<dyn DiskFile>,
         buffer: Buffer,
     },
-    /// This segment is written through the page cache.
+    /// This file is written through the page cache.
     Unavailable,
 }
 
@@ -49,7 +49,7 @@ impl DirectWriter {
     }
 
     fn unavailable(error: io::Error) -> Self {
-        tracing::debug!(%error, "direct writes are unavailable; writing this segment through the page cache");
+        tracing::debug!(%error, "direct writes are unavailable; writing this file through the page cache");
         Self::Unavailable
     }
 }

@@ -95,3 +95,25 @@ fn a_crash_at_any_operation_keeps_the_flushed_entries() {
     }
     panic!("the entries were never all flushed");
 }
+
+#[test]
+fn a_pack_that_bypasses_the_page_cache_survives_a_power_loss() {
+    for (caching, direct_writes) in [(Caching::Bypass, 2), (Caching::Keep, 0)] {
+        let (disk, hook) = (SimDisk::new(), Arc::new(DirectWrites::default()));
+        let hooked = Arc::new(HookedDisk::new(Arc::new(disk.process()), hook.clone()));
+        let (dir, range) = (Path::new(DIR), LogIndex(0)..LogIndex(9));
+        hooked.create_dir_all(dir).unwrap();
+        let mut writer = PackWriter::new(hooked.clone(), dir, range.clone()).with_caching(caching);
+        let mut locations: Vec<_> = (0..9).map(|index| location(index, 0..LARGE_BYTES as u32)).collect();
+        locations.sort();
+        for location in locations {
+            writer.append(location, &sized(location.index.0, LARGE_BYTES).body).unwrap();
+        }
+        writer.finish().unwrap().unwrap().publish().unwrap();
+        hooked.sync_dir(dir).unwrap();
+        disk.power_loss(1);
+        let scan = PackScan::open(&disk.process(), &PackWriter::path(dir, &range)).unwrap();
+        assert_eq!(scan.map(Result::unwrap).sum::<u64>() / LARGE_BYTES as u64, 9);
+        assert_eq!(hook.count.load(Ordering::SeqCst), direct_writes);
+    }
+}

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
+use duolog_commit_log::Caching;
 use duolog_types::LogIndex;
 use tokio::time::Instant;
 
@@ -39,6 +40,11 @@ impl EarlyPacking {
             let window = Duration::from_millis(group.cleaner.options.pack_idle_ms);
             self.activity.observe(Instant::now(), window, active.range.start, active.size_bytes);
         }
+    }
+
+    /// While the log grows, copies of old records must not displace the new ones from the page cache.
+    pub(super) fn caching(&self) -> Caching {
+        if self.activity.is_idle { Caching::Keep } else { Caching::Bypass }
     }
 
     /// The files that should be packed now, although they are not due.

@@ -19,7 +19,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_commit_log::{SegmentRole, WrittenPack};
+use duolog_commit_log::{Caching, SegmentRole, WrittenPack};
 use duolog_scheduler::Work;
 use duolog_state::reader::Cursors;
 use duolog_types::LogIndex;
@@ -237,7 +237,7 @@ impl Task<'_> {
         let mut copied = Vec::new();
         for step in steps {
             live.work = current_work();
-            match copy_step(group, &live, step).await {
+            match copy_step(group, &live, step, self.early.caching()).await {
                 Ok(packs) => copied.push((step, packs)),
                 Err(error) => self.fail(step, &error),
             }
@@ -308,7 +308,12 @@ async fn flush_state(group: &RaftGroup) -> io::Result<()> {
 }
 
 /// Writes the packs of a step.
-async fn copy_step(group: &RaftGroup, live: &LiveBatches, step: &Step) -> io::Result<Vec<WrittenPack>> {
+async fn copy_step(
+    group: &RaftGroup,
+    live: &LiveBatches,
+    step: &Step,
+    caching: Caching,
+) -> io::Result<Vec<WrittenPack>> {
     if step.copy_bytes == 0 && group.injected_bugs().trusted_summaries() {
         return Ok(Vec::new());
     }
@@ -319,25 +324,30 @@ async fn copy_step(group: &RaftGroup, live: &LiveBatches, step: &Step) -> io::Re
         }
     }
     if (1..=group.log().segment_size_bytes()).contains(&step.copy_bytes) {
-        return Ok(Vec::from_iter(write_pack(group, live, step.range.clone(), step.copy_bytes).await?));
+        return Ok(Vec::from_iter(write_pack(group, live, step.range.clone(), step.copy_bytes, caching).await?));
     }
-    write_packs(group, live, step.range.clone()).await
+    write_packs(group, live, step.range.clone(), caching).await
 }
 
 /// Replaces the cold files within `range`, which is applied, by packs. The caller holds [`Cleaner::files`].
 async fn rewrite(group: &RaftGroup, range: Range<LogIndex>) -> io::Result<()> {
-    let packs = write_packs(group, &live_batches(group, Work::UrgentCleaning), range.clone()).await?;
+    let packs = write_packs(group, &live_batches(group, Work::UrgentCleaning), range.clone(), Caching::Keep).await?;
     flush_state(group).await?;
     let log = group.log().clone();
     blocking(move || log.replace_cold(&range, &packs).map_err(io::Error::other)).await
 }
 
 /// Writes the live batches of `range` into packs of at most a segment's size.
-async fn write_packs(group: &RaftGroup, live: &LiveBatches, range: Range<LogIndex>) -> io::Result<Vec<WrittenPack>> {
+async fn write_packs(
+    group: &RaftGroup,
+    live: &LiveBatches,
+    range: Range<LogIndex>,
+    caching: Caching,
+) -> io::Result<Vec<WrittenPack>> {
     let (mut packs, mut next) = (Vec::new(), range.start);
     while let Some((part, needed_bytes)) = live.next_pack(next..range.end).await? {
         next = part.end;
-        packs.extend(write_pack(group, live, part, needed_bytes).await?);
+        packs.extend(write_pack(group, live, part, needed_bytes, caching).await?);
     }
     Ok(packs)
 }
@@ -347,13 +357,14 @@ async fn write_pack(
     live: &LiveBatches,
     range: Range<LogIndex>,
     needed_bytes: u64,
+    caching: Caching,
 ) -> io::Result<Option<WrittenPack>> {
     let (cleaner, scheduler) = (&group.cleaner, group.scheduler());
     // The pack must leave space for the log and the state.
     if needed_bytes > cleaner.disk_monitor.free_bytes_now()? / 2 {
         return Err(no_room(needed_bytes));
     }
-    let (mut reader, mut writer) = (live.read(range.clone()), group.log().pack_writer(range));
+    let (mut reader, mut writer) = (live.read(range.clone()), group.log().pack_writer(range).with_caching(caching));
     while let Some(mut page) = reader.next().await? {
         if group.injected_bugs().deferred_batches() {
             // Only the batch of a half or delayed message has a negative base offset.
