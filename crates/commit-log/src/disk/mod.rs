@@ -2,6 +2,7 @@
 
 mod hooked;
 mod real;
+mod removal;
 #[cfg(feature = "test-util")]
 mod sim;
 

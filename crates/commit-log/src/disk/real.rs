@@ -16,7 +16,7 @@ use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, fadvise};
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2, retry_on_intr};
 
-use super::{Disk, DiskFile, DiskUsage};
+use super::{Disk, DiskFile, DiskUsage, removal};
 
 /// Linux's limit on slices per call.
 const IOV_MAX: usize = 1024;
@@ -63,7 +63,7 @@ impl Disk for RealDisk {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
+        removal::remove(path)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {

@@ -141,6 +141,8 @@ impl CommitLog {
             if packs.iter().all(|pack| pack.range != file.range) {
                 self.remove_summary(&file.range)?;
             }
+            // The disk frees only a closed file in small steps.
+            *file.content.lock() = None;
             remove_with_sidecar(&*shared.disk, &file.path).map(|()| count += 1)
         });
         shared.cold.write().remove(&replaced[..count]);
