@@ -61,11 +61,11 @@ pub(crate) fn tables(budget: &StoreBudget) -> Vec<ColumnFamilyDescriptor> {
 /// A flush has at most a few MiB, with rows in every active partition. RocksDB's defaults would merge each few flushes with a
 /// base level of up to 256 MiB, or rewrite level 0 again and again to avoid that.
 fn compact_in_small_steps(options: &mut Options) {
-    options.set_max_bytes_for_level_base(4 << 20);
-    options.set_level_zero_file_num_compaction_trigger(8);
+    options.set_max_bytes_for_level_base(16 << 20);
+    options.set_level_zero_file_num_compaction_trigger(12);
     // A compaction can skip the small files that hold only old rows of one partition.
-    options.set_target_file_size_base(8 << 20);
-    options.set_target_file_size_multiplier(2);
+    options.set_target_file_size_base(2 << 20);
+    options.set_target_file_size_multiplier(3);
     // Nearly every `get` finds its row, so the last level needs no filter.
     options.set_optimize_filters_for_hits(true);
 }
