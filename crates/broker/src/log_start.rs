@@ -30,12 +30,12 @@ pub(crate) enum Start {
     Local,
 }
 
-/// Makes a check of several steps begin at a random partition. If checks are often interrupted, a fixed order would starve
-/// the last partitions. A position in memory would survive neither a restart nor a leader change.
-pub(crate) fn rotate_randomly<T>(partitions: &mut [T], per_step: usize) {
-    if partitions.len() > per_step {
-        let first = rand::random_range(0..partitions.len());
-        partitions.rotate_left(first);
+/// Makes a check of several steps begin at a random item. If checks are often interrupted, a fixed order would starve
+/// the last items. A position in memory would survive neither a restart nor a leader change.
+pub(crate) fn rotate_randomly<T>(items: &mut [T], per_step: usize) {
+    if items.len() > per_step {
+        let first = rand::random_range(0..items.len());
+        items.rotate_left(first);
     }
 }
 

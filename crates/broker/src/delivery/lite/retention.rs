@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use duolog_record::light::LightQueue;
+use duolog_scheduler::Work;
 use duolog_state::command::{Command, LightAction, LightChange, PartitionCommand};
 use duolog_state::rows::{LightMessageRow, LightQueueRow, TopicRow};
 use duolog_state::{StateError, TableReader, reader};
@@ -12,13 +13,18 @@ use duolog_types::{Offset, TimestampMs, TopicPartition, millis};
 
 use crate::delivery::PopService;
 use crate::error::ItemResult;
+use crate::log_start;
 use crate::replica::term::LeaderTerm;
 use crate::replica::{Replica, disk_read};
 
-/// Queues per read and per command.
-const PAGE_QUEUES: usize = 128;
+/// Queues that one step checks.
+const PAGE_QUEUES: usize = 512;
+/// Queues that one step lists.
+const LISTED_QUEUES: usize = 16 * PAGE_QUEUES;
+/// Maximum queues per command.
+const COMMAND_QUEUES: usize = 128;
 
-/// Runs until the term ends.
+/// Checks each queue once.
 pub(crate) async fn run(service: PopService, term: Arc<LeaderTerm>) {
     if let Err(error) = check_all(&service, &term).await {
         tracing::debug!(%error, "failed to trim light queues; will retry");
@@ -26,29 +32,39 @@ pub(crate) async fn run(service: PopService, term: Arc<LeaderTerm>) {
 }
 
 async fn check_all(service: &PopService, term: &LeaderTerm) -> ItemResult<()> {
-    let (mut from, mut count) = (LightQueue { parent: None, name: String::new() }, 0);
-    loop {
-        let page = reader::light_queues(&*term.replica.tables(), &from, PAGE_QUEUES)?;
-        let Some((last, _)) = page.last() else {
-            term.light_queue_count.store(count, Ordering::Relaxed);
-            break;
-        };
-        from = successor(last);
-        count += page.len() as u64;
-        let now = service.replicas.expiry_time();
+    let replica = &term.replica;
+    let (mut page_starts, mut count) = list_pages(replica).await?;
+    log_start::rotate_randomly(&mut page_starts, 1);
+    for from in page_starts {
+        // A step may wait for its turn, so it reads the time and the rows itself. A queue that new ones have pushed out of
+        // its page waits for the next check.
         let check = || -> Result<Vec<LightChange>, StateError> {
-            page.into_iter()
-                .filter_map(|(queue, row)| change(service, &term.replica, queue, row, now).transpose())
-                .collect()
+            let now = service.replicas.expiry_time();
+            let page = reader::light_queues(&*replica.tables(), &from, PAGE_QUEUES)?;
+            page.into_iter().filter_map(|(queue, row)| change(service, replica, queue, row, now).transpose()).collect()
         };
-        let changes = disk_read::cold(check).await?;
-        if !changes.is_empty() {
-            count -= changes.iter().filter(|change| change.action == LightAction::Expire).count() as u64;
-            let command = Command::Partitions(PartitionCommand::LightQueues(changes));
-            term.propose(&command).await.map_err(|_| term.replica.not_leader())?;
+        let changes = replica.group().scheduler().step(Work::Expiry, disk_read::cold(check)).await?;
+        count = count.saturating_sub(changes.iter().filter(|change| change.action == LightAction::Expire).count());
+        for changes in changes.chunks(COMMAND_QUEUES) {
+            let command = Command::Partitions(PartitionCommand::LightQueues(changes.to_vec()));
+            term.propose(&command).await.map_err(|_| replica.not_leader())?;
         }
     }
+    term.light_queue_count.store(count as u64, Ordering::Relaxed);
     Ok(())
+}
+
+/// The first queue of each page, and the number of all queues.
+async fn list_pages(replica: &Replica) -> Result<(Vec<LightQueue>, usize), StateError> {
+    let (mut from, mut page_starts, mut count) = (LightQueue { parent: None, name: String::new() }, Vec::new(), 0);
+    loop {
+        let read = disk_read::cold(|| reader::light_queues(&*replica.tables(), &from, LISTED_QUEUES));
+        let listed = replica.group().scheduler().step(Work::Expiry, read).await?;
+        page_starts.extend(listed.iter().step_by(PAGE_QUEUES).map(|(queue, _)| queue.clone()));
+        count += listed.len();
+        let Some((last, _)) = listed.get(LISTED_QUEUES - 1) else { return Ok((page_starts, count)) };
+        from = successor(last);
+    }
 }
 
 /// The number of lite topics that would expire in each partition at `now`.

@@ -12,6 +12,7 @@ use duolog_broker::api::lite::{
 use duolog_broker::api::messages::{DeliveredMessage, Delivery, Filter, Receive, Resolution, SendMessage, Sent};
 use duolog_broker::api::{Acks, GroupId, ItemResult, ProducePartition};
 use duolog_record::{BatchBuilder, Compression, RecordHeader};
+use duolog_scheduler::Work;
 use duolog_simulator::scenario;
 use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 use futures_util::FutureExt;
@@ -196,6 +197,36 @@ fn retention_of_a_light_queue_reads_no_more_rows_with_four_times_the_messages() 
         rows_read_in(&node, Duration::from_secs(2))
     });
     assert!(small > 0 && large <= small + small / 8, "{small} and {large} rows");
+}
+
+/// Otherwise checks that are always interrupted would never reach it.
+#[scenario]
+fn some_retention_check_reaches_a_late_light_queue_first() {
+    let node = Node::start_with(|settings, _| settings.retention_check_interval = Duration::from_secs(10));
+    node.create_topic("t", &[("retention.ms", "-1")]);
+    let host = first_partition(&node).0;
+    let broker_group = node.broker.replication().group(host).unwrap();
+    let one_step: Vec<_> = (0..512).map(|number| format!("%LMQ%m{number}")).collect();
+    dispatch(&node, "between", &one_step.join(","), Delivery::Now);
+    let [early, late] = ["%LMQ%a", "%LMQ%z"].map(|name| LightQueue { parent: None, name: name.to_owned() });
+    let is_late_first = |end: i64| {
+        dispatch(&node, "deleted", "%LMQ%a,%LMQ%z", Delivery::Now);
+        let delete = node.broker.partitions().delete_records(topic(), 0, Some(Offset(end + 1)), TIMEOUT);
+        node.runtime.block_on(delete).unwrap();
+        let mut seen: Vec<[bool; 2]> = Vec::new();
+        while !seen.contains(&[true, true]) {
+            assert!(seen.len() < 200, "no check has trimmed both queues");
+            // This takes the only slot between two steps of the check.
+            let ranges = node.runtime.block_on(broker_group.scheduler().step(Work::Expiry, async {
+                tokio::time::sleep(Duration::from_millis(250)).await;
+                let pop = node.broker.pop();
+                [pop.light_offsets(host, &early).await, pop.light_offsets(host, &late).await]
+            }));
+            seen.push(ranges.map(|range| range.unwrap().start == Offset(end)));
+        }
+        seen.contains(&[false, true])
+    };
+    assert!((1..=30).any(is_late_first));
 }
 
 #[scenario]
