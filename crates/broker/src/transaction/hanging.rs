@@ -67,11 +67,14 @@ pub(super) async fn check(
     // A coordinator stores a participant before it is written to, and keeps it until it has applied the marker.
     for group in coordinators {
         if hanging.is_empty() {
-            return Ok(open);
+            break;
         }
         let known =
             ask(&service.replicas, group, ListParticipants(replica.id()), Instant::now() + CALL_TIMEOUT).await?;
         hanging.retain(|(participant, marker)| !known.contains(&(marker.producer.id, participant.clone())));
+    }
+    if hanging.is_empty() {
+        return Ok(open);
     }
     // A deposed leader may lack the markers of the transactions that have ended.
     let term = replica.coordinator_term().await?;
