@@ -35,10 +35,25 @@ fn keyed(time: TimestampMs, producer: i64, key: i64, value: &[u8]) -> Bytes {
     builder.build().unwrap().into_bytes()
 }
 
-pub fn rows_read_in(node: &Node, time: Duration) -> u64 {
+/// One data group, in which the cleaner reads no rows.
+pub fn quiet(_: &mut Settings, options: &mut ClusterOptions) {
+    (options.broker_groups, options.cleaner.interval_ms) = (2, 0);
+}
+
+pub fn rows_read_by(node: &Node, action: impl FnOnce()) -> u64 {
     let before = node.broker.state_rows_read(DATA_GROUP).unwrap();
-    pass(time);
+    action();
     node.broker.state_rows_read(DATA_GROUP).unwrap() - before
+}
+
+pub fn rows_read_in(node: &Node, time: Duration) -> u64 {
+    rows_read_by(node, || pass(time))
+}
+
+/// The rows that one more stored item adds to each measurement. They are rounded, because other tasks read a few too.
+pub fn rows_per_item<const N: usize>(measure: impl Fn(i64) -> [u64; N]) -> [u64; N] {
+    let (small, large) = (measure(20), measure(80));
+    std::array::from_fn(|at| (large[at] + 30).saturating_sub(small[at]) / 60)
 }
 
 async fn log_start(broker: &Broker, partition: i32) -> Option<Offset> {

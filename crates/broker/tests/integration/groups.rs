@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::background::{quiet, rows_per_item, rows_read_in};
 use crate::common::{Node, TIMEOUT, until};
 use bytes::Bytes;
 use duolog_broker::BrokerError;
@@ -13,7 +14,7 @@ use duolog_broker::resources::PoolKind;
 use duolog_cluster::Proposal;
 use duolog_record::BatchBuilder;
 use duolog_record::group::{CommittedOffset, OffsetCommit};
-use duolog_simulator::{Executor, scenario};
+use duolog_simulator::{Executor, pass, scenario};
 use duolog_state::EntryKind;
 use duolog_state::command::{Command, GroupCommand};
 use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, LeaderEpoch, Offset, TimestampMs, TopicPartition};
@@ -348,4 +349,25 @@ fn id_not_encodable_as_kafka_string_is_rejected() {
     let edit = ConfigEdit::Replacement(vec![("retry.max.times".to_owned(), "3".to_owned())]);
     let altered = node.runtime.block_on(node.broker.controller().alter_group_config(GroupId(id), edit, false));
     assert!(matches!(altered, Err(BrokerError::InvalidRequest(_))), "{altered:?}");
+}
+
+#[scenario]
+fn offset_expiry_reads_each_offset_once_per_check() {
+    const PERIOD: Duration = Duration::from_secs(2);
+    let rows_per_group = rows_per_item(|count| {
+        let node = Node::start_with(|settings, options| {
+            quiet(settings, options);
+            settings.offsets_retention_check_interval = PERIOD;
+        });
+        node.create_topic("t", &[]);
+        [0, 1].map(|partition| {
+            for group in 0..count {
+                node.commit_offsets(&group.to_string(), None, &[("t", partition, 0)]).remove(0).unwrap();
+            }
+            pass(PERIOD / 4);
+            rows_read_in(&node, PERIOD)
+        })
+    });
+    // A group takes three lookups: of its pending offsets, its committed offsets and its metadata.
+    assert_eq!(rows_per_group, [3 + 1, 3 + 2]);
 }

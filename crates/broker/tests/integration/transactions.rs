@@ -9,7 +9,7 @@ use duolog_broker::api::{
     TransactionalProducer,
 };
 use duolog_record::{BatchBuilder, RecordBatch, RecordHeader};
-use duolog_simulator::scenario;
+use duolog_simulator::{pass, scenario};
 use duolog_types::TransactionOutcome::{Abort, Commit};
 use duolog_types::TransactionVersion::{V1, V2};
 use duolog_types::{
@@ -17,7 +17,8 @@ use duolog_types::{
 };
 use futures_util::future::join_all;
 
-use crate::common::{Node, TIMEOUT, batch_at, fetch_request, pull_request, topic, until};
+use crate::background::{quiet, rows_per_item, rows_read_in};
+use crate::common::{Node, TIMEOUT, batch_at, copy_dir, fetch_request, pull_request, topic, until};
 use crate::pop::node::values;
 use crate::pop::share::Member;
 
@@ -421,4 +422,40 @@ fn idle_ids_expire_but_a_producer_with_an_open_transaction_does_not() {
     until("the idle producer has expired", || ids() == ["open"] && producers() == [open.of.identity.id]);
     open.end(&node, Commit);
     assert_visible(&node, &["open", "idle"]);
+}
+
+#[scenario]
+fn expiry_and_the_check_for_hanging_transactions_read_each_row_once() {
+    /// Also the interval of the check for hanging transactions.
+    const PERIOD: Duration = Duration::from_secs(2);
+    let one_period = |node: &Node| {
+        pass(Duration::from_secs(5));
+        rows_read_in(node, PERIOD)
+    };
+    let [expiry, with_suspect, without_suspect] = rows_per_item(|count| {
+        let node = Node::start_with(|settings, options| {
+            quiet(settings, options);
+            settings.producer_id_expiration_check_interval = PERIOD;
+        });
+        node.create_topic("t", &[]);
+        for number in 0..count {
+            let mut idle = Producer::new(&node, &number.to_string(), V2, 600_000);
+            idle.commit_offset(&node, number).unwrap();
+            idle.end(&node, Commit);
+        }
+        let expiry = one_period(&node);
+        let mut open = Producer::new(&node, "open", V2, 600_000);
+        open.write(&node, "of the old term", 1);
+        let dir = node.stop();
+        let node = Node::start_with(|settings, options| {
+            quiet(settings, options);
+            copy_dir(dir.path(), &options.data_dir);
+        });
+        let with_suspect = one_period(&node);
+        open.end(&node, Commit);
+        open.write(&node, "of the new term", 2);
+        [expiry, with_suspect, one_period(&node)]
+    });
+    // Each id has a row at its coordinator, and one as a producer of offsets.
+    assert_eq!((expiry, with_suspect, without_suspect), (2, 2, 0));
 }

@@ -1,5 +1,7 @@
 //! Check-back for Kafka producers on a real node.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use duolog_broker::OverdueKind;
 use duolog_broker::api::messages::{DELIVER_AT_HEADER, DeferredHandle, Delivery, Resolution};
@@ -7,13 +9,14 @@ use duolog_broker::api::{ConfigChange, ConfigEdit, ItemResult, TopicRef};
 use duolog_broker::{BrokerError, TransactionState};
 use duolog_record::check_back::{COMMIT_HEADER as COMMIT, PREPARE_HEADER as PREPARE, ROLLBACK_HEADER as ROLLBACK};
 use duolog_record::{BatchBuilder, Compression, Record, RecordBatch, RecordHeader};
-use duolog_simulator::scenario;
+use duolog_simulator::{pass, scenario};
 use duolog_state::rows::CheckBackCounts;
 use duolog_types::{ProducerEpoch, ProducerId};
 
 use super::is_invalid;
 use super::kafka_producers::{produce, values};
-use super::node::{Node, TOPIC, batch_with, now, value};
+use super::node::{Node, TOPIC, after, batch_with, now, value};
+use crate::background::{quiet, rows_per_item, rows_read_by};
 use crate::common::{fetch_request, until};
 
 const PLAIN: &str = "plain";
@@ -168,4 +171,38 @@ fn check_has_only_the_start_of_a_huge_key() {
     builder.push_with_headers(now(), Some(key.as_slice()), None, &[RecordHeader::text(PREPARE, "a")]).unwrap();
     produce(&node, &builder.build().unwrap().into_bytes()).unwrap();
     assert_eq!(first_check(&node).key.unwrap().len(), 32 << 10);
+}
+
+#[scenario]
+fn publication_and_checks_read_no_more_rows_with_more_waiting_records() {
+    /// A round that has a due record reads up to this many timers.
+    const ROUND: i64 = 256;
+    let rows = rows_per_item(|count| {
+        let node = Node::start_with(quiet);
+        node.create_topic_of(TOPIC, 1, &[("duolog.check.topic", "checks"), ("duolog.check.interval.ms", "3600000")]);
+        node.create_topic_of("checks", 1, &[]);
+        let ids: Vec<_> = (0..ROUND + 2 * count).map(|id| id.to_string()).collect();
+        for (header, ids) in [(PREPARE, &ids[..]), (COMMIT, &ids[..count as usize])] {
+            send(&node, &ids.iter().map(|id| (header, id.as_str())).collect::<Vec<_>>());
+        }
+        node.send_all(ids.iter().map(|id| (id.clone(), Delivery::OnCommit { check_at: after(600_000) })).collect());
+        set(&node, "duolog.check.interval.ms", "1000");
+        pass(Duration::from_secs(1));
+
+        let publication = rows_read_by(&node, || {
+            send(&node, &[(COMMIT, ids[count as usize].as_str())]);
+            assert_eq!(node.fetch(count, 10_000).len(), 1);
+        });
+        let half_check = rows_read_by(&node, || {
+            node.hide("due", Delivery::OnCommit { check_at: now() });
+            pass(Duration::from_secs(1));
+            assert_eq!(node.due_checks().len(), 1);
+        });
+        let prepared_check = rows_read_by(&node, || {
+            send(&node, &[(PREPARE, "due")]);
+            assert_eq!(value(&first_check(&node)), "due");
+        });
+        [publication, half_check, prepared_check]
+    });
+    assert_eq!(rows, [0; 3]);
 }

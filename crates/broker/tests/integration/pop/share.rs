@@ -11,10 +11,11 @@ use duolog_broker::api::share::{
 };
 use duolog_broker::api::{MemberId, TopicRef};
 use duolog_record::{BatchBuilder, Compression, RecordBatch};
-use duolog_simulator::scenario;
+use duolog_simulator::{pass, scenario};
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 use futures_util::FutureExt;
 
+use crate::background::{quiet, rows_per_item, rows_read_by};
 use crate::common::{Node, TIMEOUT, fetch_request, topic, until};
 use crate::pop::node::{HOUR_MS, group, values};
 
@@ -242,4 +243,27 @@ fn large_dead_letter_is_compressed() {
     assert!(batch.size_bytes() < 1 << 20);
     let letter = batch.records(4 << 20).unwrap().next().unwrap().unwrap();
     assert_eq!(letter.value.unwrap().len(), value.len());
+}
+
+#[scenario]
+fn lock_timer_reads_no_row_of_other_records() {
+    let rows = rows_per_item(|count| {
+        let node = Node::start_with(quiet);
+        node.create_topic("t", &[]);
+        node.configure(&[LONG_LOCK, ("share.auto.offset.reset", "earliest")]).unwrap();
+        let mut member = Member::new(&node, "a");
+        let mut acquire = |offset: i64| {
+            node.send_each(&["x"]);
+            assert_eq!(member.fetch(1, TIMEOUT), [(offset, 1)]);
+        };
+        (0..count).for_each(&mut acquire);
+        node.configure(&[("share.record.lock.duration.ms", "1000"), ("share.delivery.count.limit", "2")]).unwrap();
+        acquire(count);
+        assert_eq!(member.fetch(1, TIMEOUT), [(count, 2)]);
+        [rows_read_by(&node, || {
+            until("the timer has fired", || node.broker.pop().share_counts().exhausted == 1);
+            pass(Duration::from_secs(1));
+        })]
+    });
+    assert_eq!(rows, [0]);
 }
