@@ -103,7 +103,12 @@ impl Scheduler {
 
     /// Records that records were written or read for a client. It takes no lock and reads no clock.
     pub fn note_client_activity(&self) {
-        self.slots.note_client_activity();
+        self.slots.clients.note();
+    }
+
+    /// As [`Self::note_client_activity`], for records that were read from a pack. Cleaning and scrubbing then rest longer.
+    pub fn note_catch_up(&self) {
+        self.slots.catch_ups.note();
     }
 
     /// Runs one short piece of local work. It must not contain another step or wait for a peer.
@@ -171,18 +176,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn optional_work_rests_only_while_clients_are_active() {
-        for (work, has_clients, step_ms, rest_ratio) in [
-            (Work::Cleaning, false, 20, 0),
-            (Work::Cleaning, true, 20, 4),
-            (Work::Scrubbing, true, 1, 4),
-            (Work::UrgentCleaning, true, 20, 0),
-            (Work::Transfer, true, 20, 0),
+        let [idle, clients, catch_up]: [fn(&Scheduler); 3] =
+            [|_| {}, Scheduler::note_client_activity, Scheduler::note_catch_up];
+        for (work, note, step_ms, rest_ratio) in [
+            (Work::Cleaning, idle, 20, 0),
+            (Work::Cleaning, clients, 20, 4),
+            (Work::Scrubbing, clients, 1, 4),
+            (Work::UrgentCleaning, clients, 20, 0),
+            (Work::Transfer, clients, 20, 0),
+            (Work::Cleaning, catch_up, 20, 16),
+            (Work::Upload, catch_up, 20, 4),
         ] {
             let scheduler = Scheduler::default();
             for _ in 0..100 {
-                if has_clients {
-                    scheduler.note_client_activity();
-                }
+                note(&scheduler);
                 scheduler.step(work, work_for(step_ms)).await;
             }
             let usage = scheduler.usage(work);

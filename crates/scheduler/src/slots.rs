@@ -18,6 +18,8 @@ use crate::shares::Shares;
 
 /// A rest lasts this many times as long as its steps.
 const REST_FACTOR: u32 = 4;
+/// The same for cleaning and scrubbing while a consumer reads old records, which need the disk too.
+const CATCH_UP_REST_FACTOR: u32 = 16;
 /// Shorter rests add up, which saves wake-ups.
 const REST_MIN: Duration = Duration::from_millis(10);
 /// A longer step loses its slot, so that a hanging read does not stop other work.
@@ -35,7 +37,8 @@ pub(crate) struct Slots {
     /// By kind. The holder competes for the next slot.
     queues: [tokio::sync::Mutex<()>; Work::ALL.len()],
     released: Notify,
-    has_new_activity: AtomicBool,
+    pub(crate) clients: Activity,
+    pub(crate) catch_ups: Activity,
     state: Mutex<State>,
 }
 
@@ -45,7 +48,30 @@ struct State {
     shares: Shares,
     /// By kind, when the head of the queue last tried to get a slot.
     attempted_at: [Option<Instant>; Work::ALL.len()],
-    clients_active_until: Option<Instant>,
+}
+
+/// Whether something has happened lately.
+#[derive(Debug, Default)]
+pub(crate) struct Activity {
+    is_new: AtomicBool,
+    until: Mutex<Option<Instant>>,
+}
+
+impl Activity {
+    pub(crate) fn note(&self) {
+        // Most calls only read, so the cores share the cache line.
+        if !self.is_new.load(Ordering::Relaxed) {
+            self.is_new.store(true, Ordering::Relaxed);
+        }
+    }
+
+    fn is_recent(&self, now: Instant) -> bool {
+        let mut until = self.until.lock();
+        if self.is_new.swap(false, Ordering::Relaxed) {
+            *until = Some(now + ACTIVITY_WINDOW);
+        }
+        until.is_some_and(|until| now < until)
+    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -68,20 +94,13 @@ pub(crate) struct Turn<'a> {
 
 impl Slots {
     pub(crate) fn new(count: usize) -> Self {
-        let (queues, released, has_new_activity) = Default::default();
+        let (queues, released, clients, catch_ups) = Default::default();
         let state = Mutex::new(State { slots: vec![Slot::default(); count], ..State::default() });
-        Self { queues, released, has_new_activity, state }
+        Self { queues, released, clients, catch_ups, state }
     }
 
     pub(crate) fn count(&self) -> usize {
         self.state.lock().slots.len()
-    }
-
-    pub(crate) fn note_client_activity(&self) {
-        // Most calls only read, so the cores share the cache line.
-        if !self.has_new_activity.load(Ordering::Relaxed) {
-            self.has_new_activity.store(true, Ordering::Relaxed);
-        }
     }
 
     /// Waits for a slot.
@@ -139,15 +158,14 @@ impl Slots {
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         let (mut state, now) = (self.slots.state.lock(), Instant::now());
-        if self.slots.has_new_activity.swap(false, Ordering::Relaxed) {
-            state.clients_active_until = Some(now + ACTIVITY_WINDOW);
-        }
-        let has_clients = state.clients_active_until.is_some_and(|until| now < until);
+        let rest_factor = match (self.slots.clients.is_recent(now), self.slots.catch_ups.is_recent(now), self.work) {
+            (false, false, _) => 0,
+            (_, true, Work::Cleaning | Work::Scrubbing) => CATCH_UP_REST_FACTOR,
+            _ => REST_FACTOR,
+        };
         state.shares.finish(self.work, (now - self.started_at).min(HOLD_MAX));
         let slot = &mut state.slots[self.index];
-        if has_clients {
-            slot.owed_rest = (slot.owed_rest + (now - self.started_at) * REST_FACTOR).min(HOLD_MAX * REST_FACTOR);
-        }
+        slot.owed_rest = (slot.owed_rest + (now - self.started_at) * rest_factor).min(HOLD_MAX * REST_FACTOR);
         if slot.turn == self.number {
             let rest = if slot.owed_rest >= REST_MIN { std::mem::take(&mut slot.owed_rest) } else { Duration::ZERO };
             slot.free_at = Some(now + rest);

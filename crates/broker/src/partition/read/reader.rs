@@ -300,7 +300,7 @@ impl PartitionReader {
             let (batches, end) = match self.next_batches(next..offsets.end, left, rows, tries_pack) {
                 Ok((Page::Located(batches), end)) => (batches, end),
                 Ok((Page::Packed { batches, volume, ended_by }, end)) => {
-                    self.replica.group().scheduler().note_client_activity();
+                    self.replica.group().scheduler().note_catch_up();
                     total += volume.bytes as usize;
                     read.volume = read.volume.plus(volume);
                     read.records.extend(batches);
