@@ -68,8 +68,8 @@ pub struct Cleaner {
     pub(crate) turns: Arc<Semaphore>,
     /// Held while files are replaced, and by a backup, which needs the batches of an earlier state.
     pub files: Mutex<()>,
-    /// Each waiting caller of [`Cleaner::pause`] holds a clone.
-    waiters: Arc<()>,
+    /// Each waiting caller of [`Cleaner::pause`] holds a receiver.
+    pub(crate) waiters: watch::Sender<()>,
     pub(crate) status: watch::Sender<CleanerStatus>,
     pub(crate) request: Notify,
     /// Why live batches that were missing at startup are not restored yet.
@@ -87,12 +87,8 @@ impl Cleaner {
 
     /// Locks [`Cleaner::files`]. The round that holds the lock stops yielding to clients.
     pub async fn pause(&self) -> MutexGuard<'_, ()> {
-        let _waiting = self.waiters.clone();
+        let _waiting = self.waiters.subscribe();
         self.files.lock().await
-    }
-
-    pub(crate) fn has_waiters(&self) -> bool {
-        Arc::strong_count(&self.waiters) > 1
     }
 
     /// Requests a full cleaning, and returns the number of the request.

@@ -15,6 +15,7 @@ use duolog_types::{BatchLocation, LogIndex, TopicPartition};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::storage::scrub::Scrub;
 use crate::storage::state_dir::StateFiles;
@@ -55,6 +56,8 @@ pub struct LiveBatches {
     pub sources: BatchSources,
     /// What the scheduler takes its reads for.
     pub(crate) work: Work,
+    /// While this has a receiver, a backup or a repair waits for the reads.
+    pub(crate) waiters: watch::Sender<()>,
     /// Shared by clones. They make the search for the same or the next range cheap.
     pub(crate) cursors: Arc<Mutex<Cursors>>,
 }
@@ -62,7 +65,12 @@ pub struct LiveBatches {
 impl LiveBatches {
     /// Keep the result while going through a log: its first search costs more than those of the following ranges.
     pub fn new(state: Arc<dyn StateFiles>, sources: BatchSources, work: Work) -> Self {
-        Self { state, sources, work, cursors: Arc::default() }
+        Self { state, sources, work, waiters: watch::Sender::default(), cursors: Arc::default() }
+    }
+
+    /// The kind of the next step.
+    pub(crate) fn work(&self) -> Work {
+        if self.waiters.receiver_count() > 0 { Work::UrgentCleaning } else { self.work }
     }
 
     /// Runs a short piece of blocking work when the scheduler allows it.
@@ -71,7 +79,7 @@ impl LiveBatches {
         run: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let live = self.clone();
-        self.sources.scheduler.step(self.work, blocking(move || run(&live))).await
+        self.sources.scheduler.step(self.work(), blocking(move || run(&live))).await
     }
 
     /// Blocks.

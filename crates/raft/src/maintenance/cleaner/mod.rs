@@ -232,11 +232,13 @@ impl Task<'_> {
     async fn round(&mut self, steps: &[&Step], work: Work) {
         let (group, cleaner) = (self.group, &self.group.cleaner);
         let _files = cleaner.files.lock().await;
-        let current_work = || if cleaner.has_waiters() { Work::UrgentCleaning } else { work };
-        let mut live = LiveBatches { cursors: self.cursors.clone(), ..live_batches(group, work) };
+        let live = LiveBatches {
+            cursors: self.cursors.clone(),
+            waiters: cleaner.waiters.clone(),
+            ..live_batches(group, work)
+        };
         let mut copied = Vec::new();
         for step in steps {
-            live.work = current_work();
             match copy_step(group, &live, step, self.early.caching()).await {
                 Ok(packs) => copied.push((step, packs)),
                 Err(error) => self.fail(step, &error),
@@ -246,7 +248,6 @@ impl Task<'_> {
             return copied.iter().for_each(|(step, _)| self.fail(step, &error));
         }
         for (step, packs) in copied {
-            live.work = current_work();
             if let Err(error) = self.replace(&live, step, packs).await {
                 self.fail(step, &error);
             }
@@ -371,10 +372,10 @@ async fn write_pack(
             page.retain(|(_, batch)| batch.first() != Some(&u8::MAX));
         }
         let bytes = page_bytes(&page);
-        writer = scheduler.step(live.work, write_page(writer, page)).await?;
-        scheduler.pace(live.work, bytes, || cleaner.options.bytes_per_second).await;
+        writer = scheduler.step(live.work(), write_page(writer, page)).await?;
+        scheduler.pace(live.work(), bytes, || cleaner.options.bytes_per_second).await;
     }
-    scheduler.step(live.work, finish_pack(writer)).await
+    scheduler.step(live.work(), finish_pack(writer)).await
 }
 
 fn no_room(needed_bytes: u64) -> io::Error {
