@@ -186,7 +186,7 @@ fn some_retention_check_reaches_a_late_partition_first() {
         while !seen.contains(&[true, true]) {
             assert!(seen.len() < 200, "no check has emptied both partitions");
             // This takes the only slot between two steps of the check.
-            let starts = node.run(group.scheduler().step(Work::Cleaning, async {
+            let starts = node.run(group.scheduler().step(Work::Expiry, async {
                 tokio::time::sleep(SECOND / 4).await;
                 [log_start(&node, 0).await, log_start(&node, LATE).await]
             }));
