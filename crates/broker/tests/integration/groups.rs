@@ -364,7 +364,8 @@ fn offset_expiry_reads_each_offset_once_per_check() {
             for group in 0..count {
                 node.commit_offsets(&group.to_string(), None, &[("t", partition, 0)]).remove(0).unwrap();
             }
-            pass(PERIOD / 4);
+            // The first check also looks up the groups that have committed.
+            pass(PERIOD + PERIOD / 4);
             rows_read_in(&node, PERIOD)
         })
     });
