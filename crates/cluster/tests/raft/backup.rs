@@ -88,14 +88,14 @@ fn an_incremental_backup_reads_few_of_the_stored_rows() {
     assert!((1..STORED / 4).contains(&rows), "{rows} rows");
 }
 
-/// From now on, each step that yields to clients must wait on this node.
-fn occupy_scheduler(nodes: &Nodes, id: u64) {
+/// From now on, each step of this kind must wait on this node.
+fn occupy_scheduler(nodes: &Nodes, id: u64, work: Work) {
     let group = nodes.group(id);
     for _ in 0..group.scheduler().slots() {
         let scheduler = group.scheduler().clone();
         group.spawn("other work", async move {
             loop {
-                scheduler.step(Work::Scrubbing, async { sleep(Duration::from_millis(20)).await }).await;
+                scheduler.step(work, async { sleep(Duration::from_millis(20)).await }).await;
             }
         });
     }
@@ -110,7 +110,7 @@ fn a_backup_waits_for_no_other_work_while_it_pauses_the_cleaner() {
     let mut backup = nodes.node(1).write_backup(BackupRequest::default(), Arc::default());
     assert!(nodes.process(1).block_on(async { timeout(Duration::from_secs(2), &mut backup).await }).is_err());
 
-    nodes.running().into_iter().for_each(|id| occupy_scheduler(&nodes, id));
+    nodes.running().into_iter().for_each(|id| occupy_scheduler(&nodes, id, Work::Upload));
     nodes.write_everywhere("late");
     let waited = || groups.iter().map(|group| group.scheduler().usage(Work::Upload).waited).sum::<Duration>();
     let before = waited();
@@ -128,7 +128,7 @@ fn a_round_of_the_cleaner_becomes_urgent_when_a_backup_or_a_repair_waits() {
         load(&nodes, 1, &format!("short {round}"), 3);
         load(&nodes, 1, &format!("kept {round}"), 1);
     }
-    occupy_scheduler(&nodes, 1);
+    occupy_scheduler(&nodes, 1, Work::Cleaning);
     nodes.recorder(1).release("short");
     let group = nodes.group(1);
     let copied_bytes = |work| group.scheduler().usage(work).bytes;
