@@ -29,6 +29,8 @@ pub enum Work {
     Expiry,
     /// The verification of logs and states.
     Scrubbing,
+    /// Scrubbing that would otherwise miss its period, or that a repair waits for. Its bytes count as [`Work::Scrubbing`].
+    UrgentScrubbing,
     /// Uploads to the bucket.
     Upload,
     /// Copies to other replicas. They restore redundancy, so only their byte rate limits them.
@@ -37,12 +39,13 @@ pub enum Work {
 
 impl Work {
     /// Every kind.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Cleaning,
         Self::UrgentCleaning,
         Self::Compaction,
         Self::Expiry,
         Self::Scrubbing,
+        Self::UrgentScrubbing,
         Self::Upload,
         Self::Transfer,
     ];
@@ -56,6 +59,7 @@ impl Work {
             Self::Compaction => "compaction",
             Self::Expiry => "expiry",
             Self::Scrubbing => "scrubbing",
+            Self::UrgentScrubbing => "urgent_scrubbing",
             Self::Upload => "upload",
             Self::Transfer => "transfer",
         }
@@ -95,7 +99,7 @@ impl Scheduler {
         Self { slots: Slots::new((cores / 2).max(1)), limiters: Default::default(), usage: Default::default() }
     }
 
-    /// How many steps run at a time, apart from urgent cleaning and transfers.
+    /// How many steps run at a time, apart from urgent work and transfers.
     #[must_use]
     pub fn slots(&self) -> usize {
         self.slots.count()
@@ -120,7 +124,7 @@ impl Scheduler {
     /// Dropping the future frees its slot.
     pub async fn step<T>(&self, work: Work, future: impl Future<Output = T>) -> T {
         let queued_at = Instant::now();
-        let is_urgent = matches!(work, Work::UrgentCleaning | Work::Transfer);
+        let is_urgent = matches!(work, Work::UrgentCleaning | Work::UrgentScrubbing | Work::Transfer);
         let _turn = if is_urgent { None } else { Some(self.slots.acquire(work).await) };
         self.record_wait(work, 0, queued_at);
         let started_at = Instant::now();
@@ -183,6 +187,7 @@ mod tests {
             (Work::Cleaning, clients, 20, 4),
             (Work::Scrubbing, clients, 1, 4),
             (Work::UrgentCleaning, clients, 20, 0),
+            (Work::UrgentScrubbing, clients, 20, 0),
             (Work::Transfer, clients, 20, 0),
             (Work::Cleaning, catch_up, 20, 16),
             (Work::Upload, catch_up, 20, 4),

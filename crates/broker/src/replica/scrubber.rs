@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_cluster::{ScrubPass, ScrubPosition, ScrubTarget, blocking};
-use duolog_scheduler::Work;
 use duolog_state::TableId;
 use tokio::time::sleep;
 
@@ -44,7 +43,7 @@ async fn verify_tables(replica: &Arc<Replica>, pass: &mut ScrubPass<'_>) -> io::
         let (ScrubPosition { index, key }, owner) = (position, replica.clone());
         // If a snapshot has replaced the tables, the pass continues on the new ones.
         let read = blocking(move || owner.tables().verify(table, &key, CHUNK_BYTES).map_err(io::Error::other));
-        let (bytes, next) = replica.group().scheduler().step(Work::Scrubbing, read).await?;
+        let (bytes, next) = replica.group().scheduler().step(pass.work(), read).await?;
         position = match next {
             Some(key) => ScrubPosition { index, key },
             None => ScrubPosition { index: index + 1, key: Vec::new() },

@@ -140,7 +140,7 @@ impl Scrubber {
     async fn verify_file(&self, mut range: Range<u64>, pass: &mut ScrubPass<'_>) {
         while !range.is_empty() {
             let (log, from) = (self.log.clone(), range.clone());
-            let step = self.schedule.scheduler.step(Work::Scrubbing, blocking(move || verify(&log, &from)));
+            let step = self.schedule.scheduler.step(pass.work(), blocking(move || verify(&log, &from)));
             let (bytes, next, corrupt) = match step.await {
                 Ok(Some(verified)) => verified,
                 // The cleaner has replaced the file.
@@ -176,7 +176,7 @@ impl Scrubber {
 
     /// Without a pass, it verifies for a repair and does not pause.
     async fn verify_pack(&self, pack: &SegmentInfo, mut pass: Option<&mut ScrubPass<'_>>) -> io::Result<()> {
-        let work = if pass.is_some() { Work::Scrubbing } else { Work::UrgentCleaning };
+        let work = pass.as_ref().map_or(Work::UrgentScrubbing, |pass| pass.work());
         let (scheduler, log, path) = (&self.schedule.scheduler, self.log.clone(), pack.path.clone());
         let mut scan = scheduler.step(work, blocking(move || log.scan_pack(&path).map_err(io::Error::other))).await?;
         // A scan may take hours, and its handle would keep the space of a deleted pack.

@@ -1,7 +1,7 @@
 //! The pace and the stored positions of a replica's two scrubbers.
 //!
 //! A pass is spread over two fifths of the period. Data that one pass verifies first and the next one last is then still
-//! verified twice within the period, and a fifth remains for delays.
+//! verified twice within the period, and a fifth remains for delays. In that fifth, the pass no longer yields to clients.
 //!
 //! A position is only a hint. If its file is missing or invalid, a new pass starts.
 
@@ -179,6 +179,12 @@ impl ScrubPass<'_> {
         position
     }
 
+    /// The kind of its next step.
+    pub fn work(&self) -> Work {
+        let is_late = self.schedule.now_ms() >= self.progress.verified_at_ms + 2 * self.schedule.pass_ms();
+        if is_late { Work::UrgentScrubbing } else { Work::Scrubbing }
+    }
+
     /// Waits for the share of the remaining time that belongs to these verified bytes.
     pub async fn pace(&mut self, bytes: u64) {
         let (schedule, verified_bytes) = (self.schedule, self.progress.verified_bytes);
@@ -271,6 +277,15 @@ mod tests {
                 assert_eq!(schedule.now_ms() / DAY_MS, end_day);
                 assert!(!schedule.is_overdue());
             }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pass_stops_yielding_in_the_last_fifth_of_the_period() {
+        let dir = tempfile::tempdir().unwrap();
+        for (day, work) in [(0, Work::Scrubbing), (7, Work::Scrubbing), (8, Work::UrgentScrubbing)] {
+            let schedule = open(dir.path(), day);
+            assert_eq!(schedule.resume(ScrubTarget::Log, empty_log()).await.unwrap().work(), work, "day {day}");
         }
     }
 
