@@ -45,6 +45,9 @@ const HOLD_MAX: Duration = Duration::from_millis(20);
 /// again, for at most half of that time. Otherwise producers with one request in flight split into two halves, and each
 /// waits for the other's round. The timer is too coarse for faster rounds.
 const SLOW_ROUND: Duration = Duration::from_millis(2);
+/// A round that mostly waits for the network holds requests only until the local flush. That is checked this often per
+/// round trip, which limits the rounds in flight. It applies to round trips above [`SLOW_ROUND`].
+const ROUNDS_PER_ROUND_TRIP: u32 = 4;
 
 /// Events from the log and the state.
 #[derive(Debug)]
@@ -91,6 +94,14 @@ struct Round {
     hold_until: Instant,
     /// Whether it is acknowledged, and the next round waits for its producers. See [`SLOW_ROUND`].
     awaits_producers: bool,
+    /// When to check whether the next round may overlap this one. See [`ROUNDS_PER_ROUND_TRIP`].
+    overlap_check_at: Option<Instant>,
+}
+
+impl Round {
+    fn deadline(&self) -> Instant {
+        self.overlap_check_at.map_or(self.hold_until, |at| at.min(self.hold_until))
+    }
 }
 
 /// Runs until the broker group stops. `events` is bounded by what is in flight.
@@ -125,7 +136,7 @@ pub(crate) async fn run(
         // During a leadership transfer, items wait. They are then rejected with a definite failure.
         let is_paused = *transferring_leadership.borrow_and_update();
         let is_holding = task.run_rounds(is_paused).await;
-        let hold_until = task.round.as_ref().filter(|_| is_holding).map(|round| round.hold_until);
+        let hold_until = task.round.as_ref().filter(|_| is_holding).map(Round::deadline);
         let deadlines = [task.reopen_at, task.lease_check_at, hold_until];
         let deadline = deadlines.into_iter().flatten().min();
         if let Some(deadline) = deadline.filter(|deadline| *deadline != timer.deadline()) {
@@ -184,7 +195,12 @@ impl Task {
                 return false;
             }
             let started_at = Instant::now();
-            self.round = Some(Round { started_at, hold_until: started_at + HOLD_MAX, awaits_producers: false });
+            self.round = Some(Round {
+                started_at,
+                hold_until: started_at + HOLD_MAX,
+                awaits_producers: false,
+                overlap_check_at: self.next_overlap_check(started_at, started_at),
+            });
         }
     }
 
@@ -208,9 +224,33 @@ impl Task {
         }
     }
 
+    /// `None` if the quorum is near, or if the local flush takes about as long as the round trip.
+    fn next_overlap_check(&self, started_at: Instant, now: Instant) -> Option<Instant> {
+        let round_trip = self.replica.group().quorum_round_trip();
+        let at = now + round_trip / ROUNDS_PER_ROUND_TRIP;
+        (round_trip > SLOW_ROUND && at < started_at + round_trip).then_some(at)
+    }
+
+    /// Whether held requests wait for a flush that this node has not completed.
+    fn awaits_local_flush(&self) -> bool {
+        let (held, group) = (self.held(), self.replica.group());
+        (held[position(AckPoint::Flushed)] || held[position(AckPoint::Committed)])
+            && group.log().last() != group.log().flushed()
+    }
+
+    /// Ends the hold of a round that waits only for the network.
+    fn check_overlap(&mut self, now: Instant) {
+        let Some(round) = &self.round else { return };
+        if round.overlap_check_at.is_some_and(|at| at <= now) {
+            let overlap_check_at = self.next_overlap_check(round.started_at, now);
+            self.round = self.awaits_local_flush().then_some(Round { overlap_check_at, ..*round });
+        }
+    }
+
     async fn on_timer(&mut self) {
         let now = Instant::now();
         self.round.take_if(|round| round.hold_until <= now);
+        self.check_overlap(now);
         if self.reopen_at.take_if(|at| *at <= now).is_some() {
             let output = self.sequencer.reopen();
             self.execute(output).await;

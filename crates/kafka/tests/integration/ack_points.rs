@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use duolog_broker::api::{ConfigChange, ConfigEdit};
-use duolog_simulator::scenario;
+use duolog_simulator::{links, scenario};
 use futures_util::future::join_all;
 use kafka_protocol::messages::fetch_response::PartitionData;
 
@@ -54,6 +54,34 @@ async fn each_mode_waits_for_its_own_ack_point() {
             speeds
         }));
         assert_eq!(speeds.await, expected.map(|speed| [speed; RECORDS]), "slow nodes: {slow_nodes:?}");
+        server.stop().await;
+    }
+}
+
+#[scenario]
+async fn rounds_overlap_if_they_mostly_wait_for_the_network() {
+    let ms = Duration::from_millis;
+    for (mode, one_way, flush, entries) in
+        [(MODES[0], ms(10), ms(0), 2), (MODES[1], ms(10), ms(0), 2), (MODES[0], ms(10), ms(30), 1)]
+    {
+        let (nodes, server) = start(&[], false).await;
+        nodes[1..].iter().for_each(|follower| set_distance(&nodes[0], follower, one_way));
+        let (mut first, mut second) = (server.client().await, server.client().await);
+        latency(&mut first, mode).await;
+        // The heartbeats measure the round trip.
+        tokio::time::sleep(ms(3_000)).await;
+        nodes[0].disk.timing.slow_down(flush);
+        let before = log_end(&nodes[0]);
+        let later = async {
+            tokio::time::sleep(ms(6)).await;
+            latency(&mut second, mode).await
+        };
+        let during_first_round = async {
+            tokio::time::sleep(ms(18)).await;
+            log_end(&nodes[0]) - before
+        };
+        let (_, _, appended) = tokio::join!(latency(&mut first, mode), later, during_first_round);
+        assert_eq!(appended, entries, "{mode}, flushes of {flush:?}");
         server.stop().await;
     }
 }
@@ -100,11 +128,25 @@ async fn start(slow_nodes: &[usize], drops_marks: bool) -> ([Rc<TestNode>; 3], T
     (nodes, server)
 }
 
-async fn send(client: &mut Client, topic: &str) -> Speed {
+fn set_distance(a: &TestNode, b: &TestNode, one_way: Duration) {
+    links().set_latency_between(a.runtime().process().host(), b.runtime().process().host(), Some(one_way));
+}
+
+/// The last index in the node's log of the data group.
+fn log_end(node: &TestNode) -> u64 {
+    let group = node.replication().groups().find(|group| !group.id().is_system()).unwrap();
+    group.log().last().map_or(0, |(_, index)| index.0)
+}
+
+async fn latency(client: &mut Client, topic: &str) -> Duration {
     let (mut request, sent_at) = (produce(-1, 0, "value"), Instant::now());
     request.topic_data[0].name = name(topic);
     assert_eq!(client.call(9, request).await.responses[0].partition_responses[0].error_code, 0);
-    match sent_at.elapsed() {
+    sent_at.elapsed()
+}
+
+async fn send(client: &mut Client, topic: &str) -> Speed {
+    match latency(client, topic).await {
         latency if latency <= FAST_MAX => Fast,
         latency if latency >= SLOW_FLUSH => Slow,
         latency => panic!("{topic} took {latency:?}"),

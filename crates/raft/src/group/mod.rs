@@ -334,6 +334,12 @@ impl RaftGroup {
         self.has_support(term, Support::TakesEntries)
     }
 
+    /// The network's round trip from this leader to its nearest quorum. Zero during the first heartbeats of a term.
+    #[must_use]
+    pub fn quorum_round_trip(&self) -> Duration {
+        self.lease.quorum_round_trip()
+    }
+
     fn has_support(&self, term: Term, support: Support) -> bool {
         let leadership = *self.leadership.borrow();
         leadership.is_self

@@ -40,6 +40,11 @@ impl Process {
         Self { local: Some(LocalSet::new()), runtime, host: id, links, span, is_paused: Cell::new(false) }
     }
 
+    /// Its number in [`Links`].
+    pub fn host(&self) -> u32 {
+        self.host
+    }
+
     pub fn handle(&self) -> &Handle {
         self.runtime.handle()
     }

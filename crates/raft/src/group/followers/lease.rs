@@ -18,6 +18,7 @@
 //! - Every effective configuration needs a quorum.
 //! - A leadership transfer ends the lease for the rest of the term, because votes for the successor ignore leases.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ use crate::types::watermarks::quorum_of;
 
 /// Followers with full disks get records after this time without another quorum. By then, the leader rejects new ones.
 const FULL_QUORUM_DELAY: Duration = Duration::from_secs(1);
+/// The round trip to a follower is the shortest of this many heartbeats, so that a busy node does not seem distant.
+const ROUND_TRIP_SAMPLES: usize = 32;
 
 /// The level of confirmation in a follower's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +66,9 @@ struct Inner {
     configurations: Vec<BTreeSet<u64>>,
     following: Responses,
     taking_entries: Responses,
+    /// The durations of the last heartbeats by follower, newest first. They start as zero.
+    round_trips: BTreeMap<u64, [Duration; ROUND_TRIP_SAMPLES]>,
+    quorum_round_trip: Duration,
 }
 
 /// The leader lease. Meaningless while this node is not the leader.
@@ -98,6 +104,25 @@ impl Lease {
             }
             inner.count(self.own);
         }
+    }
+
+    /// Records how long `node` took to respond to a heartbeat.
+    pub(crate) fn note_round_trip(&self, node: u64, round_trip: Duration) {
+        let mut inner = self.inner.lock();
+        let samples = inner.round_trips.entry(node).or_insert([Duration::ZERO; ROUND_TRIP_SAMPLES]);
+        samples.rotate_right(1);
+        samples[0] = round_trip;
+        let nearest = quorum_of(&inner.configurations, |id| {
+            if id == self.own {
+                return Some(Reverse(Duration::ZERO));
+            }
+            inner.round_trips.get(&id)?.iter().copied().min().map(Reverse)
+        });
+        inner.quorum_round_trip = nearest.map_or(Duration::ZERO, |Reverse(round_trip)| round_trip);
+    }
+
+    pub(crate) fn quorum_round_trip(&self) -> Duration {
+        self.inner.lock().quorum_round_trip
     }
 
     /// When the last request of this term that `node` has confirmed was sent.
@@ -291,6 +316,23 @@ mod tests {
         ] {
             lease.confirmed(1, node, start + Duration::from_millis(at_ms), support);
             assert_eq!([2, 3].map(|node| lease.withholds_records(node)), withheld, "at {at_ms} ms");
+        }
+    }
+
+    #[test]
+    fn round_trip_is_the_shortest_recent_one_of_the_nearest_quorum() {
+        let lease = Lease::new(0);
+        lease.lead(1, &[BTreeSet::from([0, 1, 2])]);
+        for (case, node, took_ms, count, expected_ms) in [
+            ("too few samples", 1, 30, ROUND_TRIP_SAMPLES - 1, 0),
+            ("one follower", 1, 30, 1, 30),
+            ("a nearer one", 2, 10, ROUND_TRIP_SAMPLES, 10),
+            ("a learner", 9, 1, ROUND_TRIP_SAMPLES, 10),
+            ("a busy follower", 2, 20, ROUND_TRIP_SAMPLES - 1, 10),
+            ("a slower link", 2, 20, 1, 20),
+        ] {
+            (0..count).for_each(|_| lease.note_round_trip(node, Duration::from_millis(took_ms)));
+            assert_eq!(lease.quorum_round_trip(), Duration::from_millis(expected_ms), "{case}");
         }
     }
 }

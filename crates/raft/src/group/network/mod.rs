@@ -229,6 +229,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             .send(self.shared.group, self.target, self.shared.in_sync.clone(), rpc)
             .await;
         let response = response.inspect_err(|_| self.shared.in_sync.disconnected(self.target)).map_err(unreachable)?;
+        self.shared.lease.note_round_trip(self.target, sent_at.elapsed());
         if let Some(id) = response.received.filter(|id| id.term == term) {
             self.shared.marks.update(self.target, Mark { term, index: id.index });
         }
