@@ -114,6 +114,28 @@ async fn acknowledged_record_is_invisible_until_a_follower_has_it() {
     assert!(sent_at.elapsed() >= SLOW_FLUSH, "visible after {:?}", sent_at.elapsed());
 }
 
+#[scenario]
+async fn spare_follower_gets_few_appends_until_the_needed_one_stalls() {
+    let (nodes, server) = start(&[], false).await;
+    set_distance(&nodes[0], &nodes[2], Duration::from_millis(4));
+    let (topic, mut client) = (MODES[0], server.client().await);
+    for _ in 0..10 {
+        latency(&mut client, topic).await;
+    }
+    let (started_at, mut ends) = (Instant::now(), vec![log_end(&nodes[2])]);
+    // The loop ends just after an append, so most of the next hold remains.
+    while ends.len() <= 5 {
+        latency(&mut client, topic).await;
+        ends.push(log_end(&nodes[2]));
+        ends.dedup();
+    }
+    assert!(started_at.elapsed() >= Duration::from_millis(120), "five appends in {:?}", started_at.elapsed());
+    nodes[1].disk.hold_flushes();
+    let stalled = latency(&mut client, topic).await;
+    assert!(stalled <= Duration::from_millis(10 + 8 + 10), "{stalled:?} exceeds the hedge, a round trip and the hops");
+    nodes[1].disk.release_flushes();
+}
+
 fn configs(mode: &str) -> [(&str, &str); 2] {
     let (replication, flush) = mode.split_once('-').unwrap();
     [("duolog.replication", replication), ("duolog.flush", flush)]

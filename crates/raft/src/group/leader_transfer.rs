@@ -105,6 +105,7 @@ impl RaftGroup {
     /// transfer.
     async fn wait_replicated(&self, to: ReplicaId) -> bool {
         let last = self.log().last().map(|(_, index)| index.0);
+        self.marks.end_hold();
         let mut metrics = self.raft.data_metrics();
         let has_all = async {
             loop {

@@ -17,11 +17,17 @@ pub(crate) struct ReceivedMarks {
     marks: Mutex<BTreeMap<u64, Mark>>,
     changed: watch::Sender<()>,
     all_awaited_at: Mutex<Option<Instant>>,
+    hold_ended: watch::Sender<()>,
 }
 
 impl ReceivedMarks {
     pub(crate) fn new() -> Self {
-        Self { marks: Mutex::new(BTreeMap::new()), changed: watch::channel(()).0, all_awaited_at: Mutex::default() }
+        Self {
+            marks: Mutex::new(BTreeMap::new()),
+            changed: watch::channel(()).0,
+            all_awaited_at: Mutex::default(),
+            hold_ended: watch::channel(()).0,
+        }
     }
 
     /// Records a follower's received position. A flushed position also counts as received.
@@ -42,6 +48,17 @@ impl ReceivedMarks {
     /// Notes that a producer waits for more marks than a quorum.
     pub(crate) fn await_all(&self, now: Instant) {
         *self.all_awaited_at.lock() = Some(now);
+        self.end_hold();
+    }
+
+    /// Makes the sessions send the entries that they hold.
+    pub(crate) fn end_hold(&self) {
+        self.hold_ended.send_replace(());
+    }
+
+    /// Watches the calls of [`Self::end_hold`].
+    pub(crate) fn hold_ended(&self) -> watch::Receiver<()> {
+        self.hold_ended.subscribe()
     }
 
     /// Whether producers are expected to wait for more marks than a quorum.

@@ -131,6 +131,7 @@ pub(super) struct Session<S> {
     in_flight: VecDeque<Sent>,
     pacer: CommitPacer,
     coalescer: Coalescer,
+    hold_ended: watch::Receiver<()>,
     /// Expires when the pacer or the coalescer is due.
     timer: Pin<Box<Sleep>>,
     /// The leader's commit index, as of openraft's last request.
@@ -169,6 +170,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
         let now = Instant::now();
         let mut session = Self {
             pacer: CommitPacer::new(BrokerGroupId(shared.group).is_system(), &first, now),
+            hold_ended: shared.marks.hold_ended(),
             shared,
             target,
             lane,
@@ -211,7 +213,8 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
     }
 
     async fn step(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, RPCError<TypeConfig>> {
-        let due = self.pacer.due().into_iter().chain(self.coalescer.due()).min();
+        let held_until = self.coalescer.due(self.committed);
+        let due = self.pacer.due().into_iter().chain(held_until).min();
         if let Some(due) = due.filter(|due| *due != self.timer.deadline()) {
             self.timer.as_mut().reset(due);
         }
@@ -232,10 +235,11 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
             },
             () = &mut self.timer, if due.is_some() => {
                 self.release_commit();
-                if due == self.coalescer.due() {
+                if due == held_until {
                     self.release_entries();
                 }
             }
+            Ok(()) = self.hold_ended.changed(), if held_until.is_some() => self.release_entries(),
             () = left_behind(&mut self.purging, self.acknowledged) => {
                 return Err(network_error(format!("node {} is behind the purge mark and needs a snapshot", ReplicaId(self.target).node())));
             }

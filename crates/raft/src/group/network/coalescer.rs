@@ -8,6 +8,7 @@
 //! ```
 //!
 //! Entries 1 and 5 leave for all followers at once, so a spare follower that has become faster is needed again.
+//! Held entries are also sent when one of them is not committed after [`HEDGE_AFTER`].
 //!
 //! Invariant: the replicas that made the latest commit are not spare, so a quorum gets each entry at once.
 
@@ -18,8 +19,10 @@ use tokio::time::Instant;
 
 use crate::types::type_config::{RaftLogId, TypeConfig, entry_bytes};
 
-/// The longest time that an entry is held. If a needed replica stalls, one commit takes this much longer.
-const HOLD_MAX: Duration = Duration::from_millis(10);
+/// The longest time that an entry is held.
+const HOLD_MAX: Duration = Duration::from_millis(50);
+/// The longest time that an uncommitted entry is held. If a needed replica stalls, one commit takes this much longer.
+const HEDGE_AFTER: Duration = Duration::from_millis(10);
 /// This many held bytes are sent at once. A larger append would save little.
 const HELD_BYTES_MAX: usize = 128 << 10;
 
@@ -33,11 +36,13 @@ pub(super) struct Coalescer {
     /// The held requests as one, and when to send it.
     held: Option<(Request, Instant)>,
     held_bytes: usize,
+    /// The last entry of each held request and its arrival, in log order.
+    arrivals: Vec<(RaftLogId, Instant)>,
 }
 
 impl Coalescer {
     pub(super) fn new(now: Instant) -> Self {
-        Self { is_spare: false, undelayed_at: now, held: None, held_bytes: 0 }
+        Self { is_spare: false, undelayed_at: now, held: None, held_bytes: 0, arrivals: Vec::new() }
     }
 
     /// Returns what to send now in place of `request`. `may_wait` means that it matters only for its own commit.
@@ -47,6 +52,7 @@ impl Coalescer {
     pub(super) fn push(&mut self, request: Request, may_wait: bool, now: Instant) -> Option<Request> {
         let has_entries = !request.entries.is_empty();
         self.held_bytes += request.entries.iter().map(entry_bytes).sum::<usize>();
+        self.arrivals.extend(request.entries.last().map(|entry| (entry.log_id, now)));
         match &mut self.held {
             Some((held, _)) => {
                 let (last, prev) = (held.entries.last().map(|entry| entry.log_id), request.prev_log_id);
@@ -74,13 +80,16 @@ impl Coalescer {
         if self.is_spare { None } else { self.take() }
     }
 
-    /// When to call [`Coalescer::take`].
-    pub(super) fn due(&self) -> Option<Instant> {
-        self.held.as_ref().map(|(_, due)| *due)
+    /// When to call [`Coalescer::take`], if the leader's commit index stays at `committed`.
+    pub(super) fn due(&self, committed: Option<RaftLogId>) -> Option<Instant> {
+        let due = self.held.as_ref()?.1;
+        let uncommitted = self.arrivals.get(self.arrivals.partition_point(|(last, _)| Some(*last) <= committed));
+        Some(uncommitted.map_or(due, |(_, arrival)| due.min(*arrival + HEDGE_AFTER)))
     }
 
     pub(super) fn take(&mut self) -> Option<Request> {
         self.held_bytes = 0;
+        self.arrivals.clear();
         self.held.take().map(|(request, _)| request)
     }
 }
@@ -137,13 +146,13 @@ mod tests {
         let at = |halves: u32| start + HOLD_MAX / 2 * halves;
         let mut coalescer = holding(start);
         assert!(coalescer.push(append(4, 1), true, at(1)).is_none());
-        assert_eq!(coalescer.due(), Some(at(2)));
+        assert_eq!(coalescer.due(id(4)), Some(at(2)));
         assert_eq!(indexes(coalescer.push(append(5, 1), true, at(2))), (2, vec![3, 4, 5], 4));
-        assert_eq!(coalescer.due(), None);
+        assert_eq!(coalescer.due(id(4)), None);
         assert_eq!(indexes(coalescer.push(commit(5), true, at(2))), (5, vec![], 5));
         assert!(coalescer.push(append(6, 1), true, at(3)).is_none());
         assert!(coalescer.push(commit(6), true, at(4)).is_none());
-        assert_eq!(coalescer.due(), Some(at(5)));
+        assert_eq!(coalescer.due(id(6)), Some(at(5)));
         assert_eq!(indexes(coalescer.take()), (5, vec![6], 6));
         assert_eq!(indexes(coalescer.push(append(7, 1), true, at(5))), (6, vec![7], 6), "it gets a new chance");
     }
@@ -166,5 +175,15 @@ mod tests {
             let now = Instant::now();
             assert_eq!(indexes(holding(now).push(request, may_wait, now)), (2, entries, 3));
         }
+    }
+
+    #[test]
+    fn the_oldest_uncommitted_entry_limits_the_hold() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut coalescer = holding(start);
+        assert!(coalescer.push(append(4, 1), true, at(7)).is_none());
+        assert!(coalescer.push(append(5, 1), true, at(45)).is_none());
+        assert_eq!([2, 3, 4, 5].map(|index| coalescer.due(id(index))), [10, 17, 50, 50].map(|ms| Some(at(ms))));
     }
 }
