@@ -1,16 +1,17 @@
-//! A replica moves away from a node, is freed there, and returns.
+//! The replicas of a broker group: their moves between nodes, and when followers apply.
 
 use std::cell::OnceCell;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use duolog_broker::BrokerError;
 use duolog_simulator::scenario;
 use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, move_group, until};
 use duolog_types::TopicPartition;
 use futures_util::FutureExt;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::common::fetch_request;
 use crate::pop::node::group;
@@ -58,4 +59,27 @@ fn replica_moves_away_is_freed_and_returns() {
     assert_eq!(fetched.records.len(), 3);
     assert_eq!(lock("second").unwrap(), [], "the first owner still has the lock");
     retry(offsets).unwrap();
+}
+
+#[scenario]
+fn followers_apply_in_long_runs_until_they_are_read() {
+    let nodes: [TestNode; 3] = TestNode::cluster(&|_, _| {});
+    let (leader, followers) = (&nodes[0], &nodes[1..]);
+    leader.create_topic("t", 1, &[]);
+    let log_end = || leader.replication().group(DATA_GROUP).unwrap().log().last().unwrap().1;
+    let is_applied_soon = || {
+        leader.produce("t", 0, batch("record"));
+        let index = log_end();
+        leader.run(async { sleep(Duration::from_millis(20)).await });
+        // A spare follower may not have the entry yet.
+        followers.iter().any(|node| node.replication().group(DATA_GROUP).unwrap().applied_next() > index)
+    };
+    assert!((0..10).filter(|_| is_applied_soon()).count() < 10);
+
+    for node in followers {
+        let mut request = fetch_request(0, 0, 1 << 20, 0);
+        request.partitions[0].epoch.allows_follower = true;
+        node.run(node.partitions().fetch(request)).remove(0).unwrap();
+    }
+    assert_eq!((0..10).filter(|_| is_applied_soon()).count(), 10);
 }

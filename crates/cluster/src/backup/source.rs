@@ -177,6 +177,7 @@ impl Source {
     }
 
     async fn until_applied(&self, applied_next: u64) -> io::Result<()> {
+        self.group.note_read();
         let mut applied = self.group.applied();
         let reached = applied.wait_for(|mark| mark.map_or(0, |mark| mark.index + 1) >= applied_next);
         if !matches!(tokio::time::timeout(APPLY_LIMIT, reached).await, Ok(Ok(_))) {

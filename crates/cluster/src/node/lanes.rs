@@ -193,7 +193,8 @@ async fn serve_appends(
             Some((response, bytes)) = in_flight.next() => {
                 in_flight_bytes -= bytes;
                 let response: Result<_, Status> = response;
-                send(lane, Kind::Reply(reply(shared, &response?)));
+                let has_readers = group.has_readers();
+                send(lane, Kind::Reply(proto::AppendReply { has_readers, ..reply(shared, &response?) }));
             }
             event = lane.next(in_flight_bytes < IN_FLIGHT_BYTES_MAX) => {
                 let Event::Frame(proto::LaneRequest { append: Some(request) }, bodies) = event? else { continue };

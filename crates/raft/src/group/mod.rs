@@ -51,6 +51,9 @@ use crate::types::watermarks::{Mark, Watermarks};
 use crate::util::tasks::Tasks;
 use crate::util::thread_safe::ThreadSafe;
 
+/// After a read of a follower's state, further reads are expected for this long.
+const READS_EXPECTED_FOR: Duration = Duration::from_secs(60);
+
 pub(crate) type GroupRaft = Raft<TypeConfig, StateMachine>;
 
 /// This node's view of a broker group's leadership.
@@ -87,6 +90,8 @@ pub struct RaftGroup {
     pub(crate) lease_length: Duration,
     /// When the Raft core last accepted a heartbeat.
     pub leader_heard_at: Mutex<Option<tokio::time::Instant>>,
+    /// See [`RaftGroup::note_read`].
+    read_at: Mutex<Option<tokio::time::Instant>>,
     pub(crate) watermarks: watch::Receiver<Watermarks>,
     marks: Arc<ReceivedMarks>,
     /// Which replicas are in sync.
@@ -247,6 +252,17 @@ impl RaftGroup {
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<Option<Mark>> {
         self.cell.applied()
+    }
+
+    /// Notes that a reader needs a recent state of this follower. From the next append on, it applies entries in short runs.
+    pub fn note_read(&self) {
+        *self.read_at.lock() = Some(tokio::time::Instant::now());
+    }
+
+    /// Whether [`RaftGroup::note_read`] was called recently.
+    #[must_use]
+    pub fn has_readers(&self) -> bool {
+        self.read_at.lock().is_some_and(|at| at.elapsed() < READS_EXPECTED_FOR)
     }
 
     /// Number of snapshots installed since startup.

@@ -210,6 +210,7 @@ impl RaftGroup {
             lease,
             lease_length: Duration::from_millis(options.times.election_timeout_min_ms),
             leader_heard_at: Mutex::default(),
+            read_at: Mutex::default(),
             watermarks,
             marks,
             in_sync,

@@ -172,6 +172,7 @@ impl PartitionReader {
                     && !self.replica.is_closed()
                     && check.current_leader_epoch.is_none_or(|found| Some(found) == epoch && self.follows_leader()) =>
             {
+                self.replica.group().note_read();
                 self.applied_offsets()
             }
             result => result,

@@ -2,6 +2,7 @@
 //!
 //! openraft sends a request for each move of the commit index. Here the commit index rides on a later append instead,
 //! at most once per [`COMMIT_INTERVAL`]. That saves two messages per entry, and followers apply entries in runs.
+//! If nothing waits for a follower's apply, the interval is [`LONG_RUN_INTERVAL`].
 //! Each request then passes the [`Coalescer`].
 
 use std::collections::VecDeque;
@@ -22,15 +23,21 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::coalescer::Coalescer;
 use super::{GroupNetwork, unreachable};
+use crate::storage::state_machine::applied_entry;
 use crate::transport::codec::{self, proto};
 use crate::transport::lane::{Event, Lane};
-use crate::types::type_config::{RaftEntry, RaftLogId, TypeConfig, term_of};
+use crate::types::type_config::{RaftEntry, RaftLogId, TypeConfig, entry_bytes, term_of};
 use crate::types::watermarks::Mark;
 
 /// The least time between two appends that advance the follower's commit index.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(4);
 /// A commit index that no append has carried is sent alone after this time.
 const COMMIT_DELAY_MAX: Duration = Duration::from_millis(5);
+/// Replaces both times for a long run. Heartbeats carry the commit index too, so they usually end the run earlier.
+const LONG_RUN_INTERVAL: Duration = Duration::from_millis(100);
+/// A long run ends at this size. So the follower applies it on its shard and from its tail cache, and a new leader has
+/// little to catch up on.
+const RUN_SIZE_MAX: RunSize = RunSize { batches: 128, bytes: 256 << 10 };
 /// The pause after a session with a full follower has failed. Any successful request resets openraft's own backoff.
 const FULL_DISK_BACKOFF: Duration = Duration::from_millis(250);
 
@@ -46,6 +53,27 @@ struct Sent {
     at: Instant,
 }
 
+/// The size of consecutive entries.
+#[derive(Clone, Copy, Default)]
+struct RunSize {
+    batches: u64,
+    bytes: usize,
+}
+
+impl RunSize {
+    fn of(entry: &RaftEntry) -> Self {
+        Self { batches: applied_entry(entry).slot_count().map_or(0, u64::from), bytes: entry_bytes(entry) }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self { batches: self.batches + other.batches, bytes: self.bytes + other.bytes }
+    }
+
+    fn is_full(self) -> bool {
+        self.batches >= RUN_SIZE_MAX.batches || self.bytes >= RUN_SIZE_MAX.bytes
+    }
+}
+
 /// Decides when the follower learns of a commit.
 struct CommitPacer {
     is_system_group: bool,
@@ -53,7 +81,13 @@ struct CommitPacer {
     sent: (Option<RaftLogId>, Instant),
     /// The last change of the cluster's metadata. Every node serves metadata, so its commit is sent at once.
     urgent: Option<RaftLogId>,
-    /// A request with the newest commit index and no entries, and when to send it.
+    /// The end of the last request that had anything but a few batches. No long run begins before its commit is sent.
+    prompt: Option<RaftLogId>,
+    /// The entries since the commit index last advanced.
+    run: RunSize,
+    /// Whether the follower's last response said that its state is being read.
+    has_readers: bool,
+    /// A request with the newest commit index and no entries, and since when a commit index is delayed.
     delayed: Option<(Request, Instant)>,
 }
 
@@ -75,7 +109,15 @@ impl CommitPacer {
     fn new(is_system_group: bool, first: &Request, now: Instant) -> Self {
         // The entries before the session may be changes of metadata too.
         let urgent = last_of(first).filter(|_| is_system_group);
-        Self { is_system_group, sent: (first.leader_commit, now), urgent, delayed: None }
+        Self {
+            is_system_group,
+            sent: (first.leader_commit, now),
+            urgent,
+            prompt: last_of(first),
+            run: RunSize::default(),
+            has_readers: false,
+            delayed: None,
+        }
     }
 
     /// Returns what to send now in place of `request`.
@@ -85,11 +127,18 @@ impl CommitPacer {
         {
             self.urgent = Some(entry.log_id);
         }
+        let size = request.entries.iter().map(RunSize::of).fold(RunSize::default(), RunSize::plus);
+        if size.is_full() || !request.entries.iter().all(has_batches) {
+            self.prompt = last_of(&request);
+        }
+        self.run = self.run.plus(size);
         let (sent, sent_at) = self.sent;
         if request.leader_commit <= sent {
             return Some(request);
         }
-        if self.is_urgent() || !request.entries.is_empty() && now >= sent_at + COMMIT_INTERVAL {
+        let interval = if self.is_in_long_run() { LONG_RUN_INTERVAL } else { COMMIT_INTERVAL };
+        if self.is_urgent() || !request.entries.is_empty() && now >= sent_at + interval {
+            self.run = size;
             self.delayed = None;
             self.sent = (request.leader_commit, now);
             return Some(request);
@@ -100,7 +149,7 @@ impl CommitPacer {
             leader_commit: std::mem::replace(&mut request.leader_commit, sent),
             entries: Vec::new(),
         };
-        self.delayed = Some((alone, self.due().unwrap_or(now + COMMIT_DELAY_MAX)));
+        self.delayed = Some((alone, self.delayed.as_ref().map_or(now, |(_, since)| *since)));
         (!request.entries.is_empty()).then_some(request)
     }
 
@@ -109,12 +158,19 @@ impl CommitPacer {
         self.sent.0 < self.urgent
     }
 
+    /// Whether the follower has only a few batches to apply, and nothing waits for them.
+    fn is_in_long_run(&self) -> bool {
+        !self.has_readers && self.sent.0 >= self.prompt && !self.run.is_full()
+    }
+
     fn due(&self) -> Option<Instant> {
-        self.delayed.as_ref().map(|(_, due)| *due)
+        let delay = if self.is_in_long_run() { LONG_RUN_INTERVAL } else { COMMIT_DELAY_MAX };
+        self.delayed.as_ref().map(|(_, since)| *since + delay)
     }
 
     fn take_delayed(&mut self, now: Instant) -> Option<Request> {
         let (request, _) = self.delayed.take()?;
+        self.run = RunSize::default();
         self.sent = (request.leader_commit, now);
         Some(request)
     }
@@ -213,7 +269,8 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
     }
 
     async fn step(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, RPCError<TypeConfig>> {
-        let held_until = self.coalescer.due(self.committed);
+        // A follower's readers need the committed entries too.
+        let held_until = self.coalescer.due(self.committed.filter(|_| !self.pacer.has_readers));
         let due = self.pacer.due().into_iter().chain(held_until).min();
         if let Some(due) = due.filter(|due| *due != self.timer.deadline()) {
             self.timer.as_mut().reset(due);
@@ -295,6 +352,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
                 return Ok(None);
             }
         };
+        self.pacer.has_readers = reply.has_readers;
         let Sent { prev, last, term, at } =
             self.in_flight.pop_front().ok_or_else(|| network_error("response without a matching request"))?;
         let response = self.shared.decode_response(self.target, &reply, term, at)?;
@@ -345,6 +403,7 @@ mod tests {
         let at = |ms| start + Duration::from_millis(ms);
         let batches = Some(EntryKind::Batches);
         let mut pacer = CommitPacer::new(false, &request(0, batches, 0), start);
+        pacer.has_readers = true;
         assert_eq!(indexes(pacer.pace(request(1, None, 1), at(1))), None);
         assert_eq!(indexes(pacer.pace(request(1, batches, 1), at(2))), Some((2, 0)));
         assert_eq!(pacer.due(), Some(at(1) + COMMIT_DELAY_MAX));
@@ -353,6 +412,40 @@ mod tests {
         assert_eq!(indexes(pacer.pace(request(3, None, 3), at(5))), None);
         assert_eq!(indexes(pacer.pace(request(3, batches, 3), at(6))), Some((4, 2)));
         assert_eq!(indexes(pacer.take_delayed(at(10))), Some((4, 3)), "it follows the last append");
+    }
+
+    #[test]
+    fn a_long_run_ends_by_time_or_size_or_with_a_command() {
+        // An entry every 10 ms. The last column is the first entry that carries a commit index.
+        for (kind, batches, bytes, expected) in [
+            (EntryKind::Batches, 1_u32, 100, 10),
+            (EntryKind::Batches, 32, 100, 4),
+            (EntryKind::Batches, 1, 100 << 10, 3),
+            (EntryKind::Command, 0, 100, 2),
+        ] {
+            let start = Instant::now();
+            let mut pacer = CommitPacer::new(false, &request(0, None, 0), start);
+            let mut body = vec![0_u8; bytes];
+            body[4..8].copy_from_slice(&batches.to_be_bytes());
+            let found = (1..20_u64).find(|&index| {
+                let mut append = request(index - 1, Some(kind), index - 1);
+                append.entries[0].payload =
+                    EntryPayload::Normal(Proposal { kind, flush: FlushPolicy::Now, body: body.clone().into() });
+                indexes(pacer.pace(append, start + Duration::from_millis(10 * index))) != Some((index, 0))
+            });
+            assert_eq!(found, Some(expected), "{kind:?} {batches} {bytes}");
+        }
+    }
+
+    #[test]
+    fn a_reader_shortens_the_delay_of_a_commit_index() {
+        let now = Instant::now();
+        let mut pacer = CommitPacer::new(false, &request(0, None, 0), now);
+        assert!(pacer.pace(request(0, Some(EntryKind::Batches), 0), now).is_some());
+        assert!(pacer.pace(request(1, None, 1), now).is_none());
+        assert_eq!(pacer.due(), Some(now + LONG_RUN_INTERVAL));
+        pacer.has_readers = true;
+        assert_eq!(pacer.due(), Some(now + COMMIT_DELAY_MAX));
     }
 
     #[test]
