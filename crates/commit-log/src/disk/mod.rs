@@ -1,5 +1,6 @@
 //! The file system abstraction of the log, which the simulation replaces.
 
+pub(crate) mod direct;
 mod hooked;
 mod real;
 mod removal;

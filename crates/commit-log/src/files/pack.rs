@@ -21,13 +21,13 @@ use bytes::{Buf, BufMut, Bytes};
 use duolog_checksum::crc32c;
 use duolog_types::{BatchLocation, LogIndex, TopicId, TopicPartition};
 
+use crate::disk::direct::DirectWriter;
 use crate::disk::{DIRECT_ALIGNMENT_BYTES, Disk, DiskFile};
 use crate::entry::Caching;
 use crate::error::LogError;
 use crate::files::atomic_file::{TEMPORARY_SUFFIX, remove_if_exists};
 use crate::files::format::Invalid;
 use crate::files::segment::{BatchRead, corrupt, range_path, read_error};
-use crate::write::direct::DirectWriter;
 
 pub(crate) const SUFFIX: &str = ".pack";
 const MAGIC: u32 = u32::from_le_bytes(*b"DLPK");

@@ -1,6 +1,5 @@
 //! The write path: the writer and the flusher, on threads or step by step.
 
-pub(crate) mod direct;
 pub(crate) mod flusher;
 pub(crate) mod options;
 pub(crate) mod shared;

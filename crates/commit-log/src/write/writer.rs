@@ -7,12 +7,12 @@ use bytes::Bytes;
 use duolog_types::LogIndex;
 
 use crate::disk::DiskFile;
+use crate::disk::direct::DirectWriter;
 use crate::entry::{Caching, LogEntry, LogId};
 use crate::error::LogError;
 use crate::files::format::{Extent, Position, RecordHeader, RecordKind, SegmentHeader, record_bytes};
 use crate::files::index_file::Row;
 use crate::files::segment::{Segment, segment_path};
-use crate::write::direct::DirectWriter;
 use crate::write::shared::{
     Command, FlushCallback, FlushDeadline, Front, InFlight, Phase, Queued, SealedSegment, Shared, Space, complete,
     lesser,
