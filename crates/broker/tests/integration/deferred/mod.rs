@@ -19,7 +19,7 @@ use duolog_simulator::{assert_elapsed, directory_bucket, pass, scenario};
 use duolog_types::{BrokerGroupId, LogIndex, Offset};
 use node::*;
 
-use crate::background::rows_read_in;
+use crate::background::{quiet, rows_read_in};
 use crate::common::{TIMEOUT, until};
 
 fn is_invalid(result: Result<(), BrokerError>) -> bool {
@@ -64,7 +64,7 @@ fn delayed_message_is_visible_only_when_due() {
 #[scenario]
 fn timers_read_no_more_rows_with_four_times_the_waiting_messages() {
     let [small, large] = [20, 80].map(|count| {
-        let node = Node::start_with(|_, options| (options.broker_groups, options.cleaner.interval_ms) = (2, 0));
+        let node = Node::start_with(quiet);
         node.create_topic_of(TOPIC, 1, &[]);
         for _ in 0..count {
             node.hide("delayed", Delivery::At(after(600_000)));
