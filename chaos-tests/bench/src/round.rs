@@ -124,7 +124,7 @@ pub fn compare<'a, B: Bench>(
 }
 
 /// Each round begins with the next side, so that a load tool that is still warming up favours none.
-fn in_order<T>(sides: &[T], round: u32) -> impl Iterator<Item = &T> {
+pub fn in_order<T>(sides: &[T], round: u32) -> impl Iterator<Item = &T> {
     sides.iter().cycle().skip(round as usize).take(sides.len())
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::process::Command;
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
@@ -18,11 +17,12 @@ use crate::figures::Figures;
 use crate::load::LoadProcess;
 use crate::measure::{self, Sample};
 use crate::proxy::Proxy;
-use crate::report::{DUOLOG, Report};
+use crate::report::Report;
+use crate::round::{self, Against};
 use crate::script::Script;
 use crate::side::{Side, send_signal};
 use crate::table::{CPU, RATE};
-use crate::{Lab, page_cache, round};
+use crate::{Lab, page_cache};
 
 const TOPIC: &str = "backlog";
 /// The topic configs with which every record leaves the local disk at the next retention check.
@@ -69,15 +69,22 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     let program = go::build("kafka", "load", &lab.dir)?;
     let store = Side::Peer { script: script.clone(), nodes: 1 };
     let mut cases = lab.selected(CASES.map(|(name, case)| (name.to_owned(), case)).into());
-    for _ in 0..lab.rounds {
+    for index in 0..lab.rounds {
         round::while_running(&store, || {
-            cases.iter().try_for_each(|(name, case)| {
-                let figures = measure(*case, script, &store, lab, &program).with_context(|| format!("case {name}"))?;
-                report.add(name, DUOLOG, figures)
-            })
+            for (name, case) in &cases {
+                let (setup, proxy) = prepare(*case, script)?;
+                let sides = round::sides(lab, Against::Baseline, script, 3, setup);
+                for (side_name, side) in round::in_order(&sides, index) {
+                    let loads = HotPath { side, lab, program: &program };
+                    let bench = BucketBench { loads: &loads, cluster: loads.duolog()?, store: &store, proxy: &proxy };
+                    let figures = round::while_running(side, || bench.measure(*case));
+                    report.add(name, side_name, figures.with_context(|| format!("case {name}, {side_name}"))?)?;
+                }
+            }
+            Ok(())
         })?;
-        // Only rates need several rounds.
-        cases.retain(|(_, case)| matches!(case, Case::Produce(_) | Case::Read { .. }));
+        // Counts of requests and bytes need only one round.
+        cases.retain(|(_, case)| !matches!(case, Case::SlowPartitions | Case::SecondBackup));
         if cases.is_empty() {
             break;
         }
@@ -85,8 +92,8 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// Runs a case on an empty cluster.
-fn measure(case: Case, script: &Script, store: &Side, lab: &Lab, program: &Path) -> Result<Figures> {
+/// Returns the setup of a case's clusters, and a proxy in front of the store.
+fn prepare(case: Case, script: &Script) -> Result<(Setup, Proxy)> {
     let environment = script.call(&["environment"])?;
     let environment: BTreeMap<&str, &str> = environment.lines().filter_map(|line| line.split_once('=')).collect();
     let server: SocketAddr = environment["AWS_ENDPOINT"].trim_start_matches("http://").parse()?;
@@ -110,17 +117,7 @@ fn measure(case: Case, script: &Script, store: &Side, lab: &Lab, program: &Path)
     if matches!(case, Case::Memory) {
         config["bucket"]["cache_bytes"] = json!(SMALL_CACHE_MIB << 20);
     }
-    let setup = Setup { config: Some(config), ..Setup::default() };
-    let side = Side::Duolog(Duolog::new(&lab.server, lab.dir.join(DUOLOG), 0..3, setup));
-    let loads = HotPath { side: &side, lab, program };
-    let bench = BucketBench { loads: &loads, cluster: loads.duolog()?, store, proxy };
-    round::while_running(&side, || match case {
-        Case::Produce(load) => bench.produce(load),
-        Case::Read { .. } => bench.read(),
-        Case::SlowPartitions => bench.slow_partitions(),
-        Case::SecondBackup => bench.second_backup(),
-        Case::Memory => bench.memory(),
-    })
+    Ok((Setup { config: Some(config), ..Setup::default() }, proxy))
 }
 
 /// The sums over some slices of a load.
@@ -150,10 +147,21 @@ struct BucketBench<'a> {
     loads: &'a HotPath<'a>,
     cluster: &'a Duolog,
     store: &'a Side,
-    proxy: Proxy,
+    proxy: &'a Proxy,
 }
 
 impl BucketBench<'_> {
+    fn measure(&self, case: Case) -> Result<Figures> {
+        self.proxy.take();
+        match case {
+            Case::Produce(load) => self.produce(load),
+            Case::Read { .. } => self.read(),
+            Case::SlowPartitions => self.slow_partitions(),
+            Case::SecondBackup => self.second_backup(),
+            Case::Memory => self.memory(),
+        }
+    }
+
     /// A load on a tiered topic beside a first backup. A paused store stalls all uploads, which gives the rate without them.
     fn produce(&self, load: Load) -> Result<Figures> {
         let _backlog = self.fill(8, "")?;
@@ -228,7 +236,6 @@ impl BucketBench<'_> {
 
     /// 1,000 partitions with 1 KiB/s each, in accelerated time.
     fn slow_partitions(&self) -> Result<Figures> {
-        self.proxy.take();
         let _backlog = self.fill(1_000, &format!("-rate {} -configs {}", 1_000 * TIME_FACTOR, TIERED.join(",")))?;
         self.wait_until_tiered()?;
         let (sent, gib) = (self.proxy.take(), self.backlog_records(1_000) as f64 / MIB);

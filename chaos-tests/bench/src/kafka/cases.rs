@@ -140,7 +140,7 @@ fn data_groups(count: u32) -> Suite {
     let loads = [("idle", IDLE), ("calls-64", CALLS_64), ("all-groups", "-partitions 24 -producers 64 calls")];
     let cases =
         loads.map(|(name, load)| (format!("data-groups-{count:02}-{name}"), Case::HotPath(HotPath::Load(load))));
-    Suite { data_groups: Some(count), ..suite(Against::Itself, cases) }
+    Suite { data_groups: Some(count), ..suite(Against::Baseline, cases) }
 }
 
 fn modes(disk: &'static str) -> impl Iterator<Item = (String, Case)> {

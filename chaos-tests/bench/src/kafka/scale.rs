@@ -11,7 +11,7 @@ use crate::duolog::{Duolog, Setup};
 use crate::figures::Figures;
 use crate::load::LoadProcess;
 use crate::measure::Sample;
-use crate::report::{BASELINE, DUOLOG, Report};
+use crate::report::{DUOLOG, Report};
 use crate::round::{self, Against};
 use crate::script::Script;
 use crate::side::Side;
@@ -36,12 +36,12 @@ pub fn run(script: &Script, lab: &Lab, program: &Path, report: &mut Report) -> R
                 .with_context(|| format!("case {case}"))
         };
         let alone = |nodes, measure| on(&sides(Against::Itself, nodes)[0].1, measure);
-        for _ in 0..lab.rounds {
+        for index in 0..lab.rounds {
             match case {
                 SIX_NODES => report.add(case, DUOLOG, relate(&alone(3, work)?, alone(6, work)?)?)?,
                 MOVE_LATENCY => report.add(case, DUOLOG, alone(3, move_latency)?)?,
                 _ => {
-                    for (name, side) in sides(Against::FreshPeer, 3).iter().filter(|(name, _)| *name != BASELINE) {
+                    for (name, side) in round::in_order(&sides(Against::FreshPeer, 3), index) {
                         report.add(case, name, on(side, rebalance)?)?;
                     }
                 }
