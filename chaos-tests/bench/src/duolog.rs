@@ -8,8 +8,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use duolog_local_cluster::{Config, Node, Ports, READY_LIMIT, SecurityFiles, address_list, client_command, wait_ready};
+use duolog_local_cluster::{
+    Config, Node, Ports, READY_LIMIT, SecurityFiles, address, address_list, client_command, wait_ready,
+};
 use parking_lot::Mutex;
+
+use super::proxy::{Delay, Proxy};
 
 /// A new cluster spreads its leaders within this time.
 const BALANCE_LIMIT: Duration = Duration::from_secs(20);
@@ -39,6 +43,8 @@ pub struct Setup {
     /// A library for the nodes' `LD_PRELOAD`.
     pub preload: Option<PathBuf>,
     pub data_groups: Option<u32>,
+    /// The round trip that proxies add between the nodes.
+    pub round_trip_ms: Option<u32>,
     /// Further keys of `node.toml`.
     pub config: Option<serde_json::Value>,
 }
@@ -62,9 +68,10 @@ impl Duolog {
     pub fn start(&self) -> Result<()> {
         self.stop()?;
         self.ports().try_for_each(Ports::check_free)?;
-        let members: Vec<(u64, Ports)> = (0..).zip(self.ports()).collect();
-        for (id, ports) in &members {
-            let mut node = Node::create(&self.binary, &self.dir, *id, *ports)?;
+        let advertised = self.ports().map(|ports| self.advertise(ports)).collect::<Result<Vec<_>>>()?;
+        let members: Vec<(u64, Ports)> = (0..).zip(advertised).collect();
+        for (id, ports) in (0..).zip(self.ports()) {
+            let mut node = Node::create(&self.binary, &self.dir, id, ports)?;
             let mut config = Config::new("local", &node, &members);
             if let Some(secure) = &self.setup.secure {
                 config.merge(secure.config()?);
@@ -95,7 +102,7 @@ impl Duolog {
         let (members, ports) = (Vec::from_iter(self.ports()), Ports::default_of(self.port_ids.end));
         ports.check_free()?;
         let mut node = Node::create(&self.binary, &self.dir, members.len() as u64, ports)?;
-        self.write_config(Config::joining("local", &node, ports, &members), &node)?;
+        self.write_config(Config::joining("local", &node, self.advertise(ports)?, &members), &node)?;
         self.start_node(&mut node, &[])?;
         self.nodes.lock().push(node);
         self.wait_ready()
@@ -239,6 +246,14 @@ impl Duolog {
     pub fn packed_bytes_per_node(&self) -> Result<f64> {
         let bytes = self.metrics()?.mean_of_nodes("duolog_broker_group_cleaner_repacked_bytes_total");
         bytes.context("the metrics have no repacked bytes")
+    }
+
+    /// Returns the ports that a node advertises. With a round trip, the other nodes reach it through a new proxy.
+    fn advertise(&self, ports: Ports) -> Result<Ports> {
+        let Some(round_trip_ms @ 1..) = self.setup.round_trip_ms else { return Ok(ports) };
+        let one_way = Duration::from_millis(round_trip_ms.into()) / 2;
+        let proxy = Proxy::start(address(ports.grpc), Delay { to_server: one_way, to_client: one_way })?;
+        Ok(Ports { grpc: proxy.address.port(), ..ports })
     }
 
     /// Adds the keys of the setup. Omits the memory limit for a binary that does not know the key.

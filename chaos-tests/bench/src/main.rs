@@ -51,6 +51,9 @@ struct Options {
     /// Start no peer, and compare only with --baseline, if any. The first rounds also warm up the Java load tools.
     #[arg(long)]
     no_peer: bool,
+    /// Add this round trip between the Duolog nodes. Clients are not delayed. `modes` and `distance` keep their own.
+    #[arg(long, value_name = "MS", requires = "no_peer")]
+    round_trip_ms: Option<u32>,
     /// The JSON file of the results. Its cases are kept unless they are measured again. Default: a new file in the cache.
     #[arg(long, value_name = "FILE")]
     results: Option<PathBuf>,
@@ -97,6 +100,8 @@ struct Lab {
     server: PathBuf,
     baseline: Option<PathBuf>,
     has_peer: bool,
+    /// For the cases that set none.
+    round_trip_ms: Option<u32>,
     dir: PathBuf,
     rounds: u32,
     seconds: u32,
@@ -184,6 +189,7 @@ fn measure(options: &Options, dir: PathBuf, report: &mut Report) -> Result<()> {
         server,
         baseline: options.baseline.as_ref().map(std::path::absolute).transpose()?,
         has_peer: !options.no_peer,
+        round_trip_ms: options.round_trip_ms,
         dir,
         rounds: options.rounds,
         seconds: options.seconds,

@@ -50,7 +50,7 @@ impl Sample {
     /// Adds the resource usage to the figures of a load. The CPU time per record needs the figure `records`.
     pub fn add_use_since(&self, before: &Sample, figures: &mut Figures) {
         let tools_s = |sample: &Sample| sample.tool.work_s() + sample.exited_tools_cpu_s;
-        // Near 0 on a quiet machine, except for the kernel's own threads.
+        // Near 0 on a quiet machine, except for the kernel's own threads and the driver's proxies.
         let other_s = |sample: &Sample| {
             sample.machine_cpu_s - sample.brokers.all_s - sample.tool.all_s - sample.exited_tools_cpu_s
         };

@@ -71,6 +71,7 @@ pub trait Bench {
 
 /// Returns the clusters to compare and their names. The peer is first, so its warm-up also warms a shared load tool.
 pub fn sides(lab: &Lab, against: Against, script: &Script, nodes: u16, setup: Setup) -> Vec<(&'static str, Side)> {
+    let setup = Setup { round_trip_ms: setup.round_trip_ms.or(lab.round_trip_ms), ..setup };
     let duolog = |name: &'static str, binary: &Path, first: u16| {
         (name, Side::Duolog(Duolog::new(binary, lab.dir.join(name), first..first + nodes, setup.clone())))
     };

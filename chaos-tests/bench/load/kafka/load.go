@@ -7,7 +7,7 @@
 //	stream  one batching producer
 //	keyed   stream, with each record in the next partition, as with evenly spread keys
 //	behind  keyed, beside a consumer that stays five seconds behind it
-//	paced   -producers producers send 2,000 records per second in all to three consumer groups; latencies end at the consumer
+//	paced   -producers producers send -rate records per second in all to -groups consumer groups; latencies end at the consumer
 //	mixed   calls, beside a group with one consumer per partition that commits its offset after every poll
 //	spread  -producers producers; each sends -batch records to the next of all partitions and waits for the acknowledgement
 //	idle    no requests, on -connections open connections
@@ -53,9 +53,7 @@ const (
 	// A load that takes this much longer than planned has stalled.
 	overtime = 2 * time.Minute
 
-	consumerLag         = 5 * time.Second
-	pacedRecordsPerS    = 2000
-	pacedConsumerGroups = 3
+	consumerLag = 5 * time.Second
 )
 
 var (
@@ -68,7 +66,8 @@ var (
 	durability      = flag.String("durability", "", "Duolog's replication and flush, such as sync-async")
 	batchRecords    = flag.Int("batch", 1, "the records in a batch of spread")
 	connectionCount = flag.Int("connections", 0, "the connections of idle")
-	backlogRate     = flag.Int("rate", 0, "the records per second of large-batches; 0 is unlimited")
+	recordsPerS     = flag.Int("rate", 0, "the records per second of paced, and of large-batches, where 0 is unlimited")
+	groupCount      = flag.Int("groups", 1, "the consumer groups of paced")
 	configs         = flag.String("configs", "", "the configs of the topic, as KEY=VALUE,KEY=VALUE")
 )
 
@@ -273,11 +272,14 @@ func behind() {
 
 // A record's key is the time at which it was due, so a stalled producer does not hide a stall.
 func paced() {
+	if *recordsPerS <= 0 {
+		log.Fatal("paced needs -rate")
+	}
 	// The deliveries that have not happened yet. The first records have no key, and show that the groups have formed.
 	var undelivered sync.WaitGroup
-	undelivered.Add(pacedConsumerGroups * *partitionCount)
+	undelivered.Add(*groupCount * *partitionCount)
 	writeEach(0, 1, 1)
-	for group := range pacedConsumerGroups {
+	for group := range *groupCount {
 		consumer := newClient(kgo.ConsumerGroup(fmt.Sprint(topic, "-", group)), kgo.ConsumeTopics(topic))
 		go func() {
 			for {
@@ -297,9 +299,9 @@ func paced() {
 	}
 	running.Go(func() {
 		for sent, begin := 0, time.Now(); !isOver.Load(); sent++ {
-			due := begin.Add(time.Duration(sent) * time.Second / pacedRecordsPerS)
+			due := begin.Add(time.Duration(sent) * time.Second / time.Duration(*recordsPerS))
 			time.Sleep(time.Until(due))
-			undelivered.Add(pacedConsumerGroups)
+			undelivered.Add(*groupCount)
 			record := &kgo.Record{Key: binary.BigEndian.AppendUint64(nil, uint64(due.UnixNano())), Value: value}
 			producers[sent%len(producers)].Produce(ctx, record, acknowledged)
 		}
@@ -312,8 +314,8 @@ func largeBatches(count int) {
 	defer producer.Close()
 	begin := time.Now()
 	for index := range count {
-		if *backlogRate > 0 {
-			time.Sleep(time.Until(begin.Add(time.Duration(index) * time.Second / time.Duration(*backlogRate))))
+		if *recordsPerS > 0 {
+			time.Sleep(time.Until(begin.Add(time.Duration(index) * time.Second / time.Duration(*recordsPerS))))
 		}
 		producer.Produce(ctx, &kgo.Record{Value: value, Partition: int32(index % *partitionCount)}, acknowledged)
 	}

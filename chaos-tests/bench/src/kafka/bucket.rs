@@ -16,7 +16,7 @@ use crate::duolog::{Duolog, Setup};
 use crate::figures::Figures;
 use crate::load::LoadProcess;
 use crate::measure::{self, Sample};
-use crate::proxy::Proxy;
+use crate::proxy::{Delay, Proxy};
 use crate::report::Report;
 use crate::round::{self, Against};
 use crate::script::Script;
@@ -98,7 +98,7 @@ fn prepare(case: Case, script: &Script) -> Result<(Setup, Proxy)> {
     let environment: BTreeMap<&str, &str> = environment.lines().filter_map(|line| line.split_once('=')).collect();
     let server: SocketAddr = environment["AWS_ENDPOINT"].trim_start_matches("http://").parse()?;
     let delay_ms = if let Case::Read { delay_ms } = case { delay_ms } else { 0 };
-    let proxy = Proxy::start(server, Duration::from_millis(delay_ms))?;
+    let proxy = Proxy::start(server, Delay { to_server: Duration::from_millis(delay_ms), to_client: Duration::ZERO })?;
     // The proxy costs CPU.
     let needs_proxy = delay_ms > 0 || matches!(case, Case::SlowPartitions | Case::SecondBackup);
     let options = json!({

@@ -52,6 +52,8 @@ pub struct Suite {
     pub has_slow_flushes: bool,
     /// Duolog's data groups, if not the default.
     pub data_groups: Option<u32>,
+    /// The round trip between Duolog's nodes, if not that of `--round-trip-ms`.
+    pub round_trip_ms: Option<u32>,
     pub cases: Vec<(String, Case)>,
 }
 
@@ -93,6 +95,7 @@ pub fn suites() -> Vec<Suite> {
         hot_path(WarmPeer, &table),
         suite(Baseline, modes(DISKS[0].0).chain(async_streams)),
         Suite { has_slow_flushes: true, ..suite(Itself, modes(DISKS[1].0)) },
+        Suite { round_trip_ms: Some(10), ..hot_path(Baseline, &[("distance", HotPath::PacedToLone)]) },
         hot_path(Baseline, &[("read-behind", HotPath::Stream("behind"))]),
         hot_path(Itself, &[("packing", HotPath::Packing)]),
         hot_path(
@@ -132,7 +135,15 @@ pub fn suites() -> Vec<Suite> {
 /// Three nodes without TLS.
 fn suite(against: Against, cases: impl IntoIterator<Item = (impl Into<String>, Case)>) -> Suite {
     let cases = cases.into_iter().map(|(name, case)| (name.into(), case)).collect();
-    Suite { against, nodes: 3, is_secure: false, has_slow_flushes: false, data_groups: None, cases }
+    Suite {
+        against,
+        nodes: 3,
+        is_secure: false,
+        has_slow_flushes: false,
+        data_groups: None,
+        round_trip_ms: None,
+        cases,
+    }
 }
 
 /// The cost of more broker groups. The 8 partitions of `calls-64` do not reach all groups, and those of `all-groups` do.

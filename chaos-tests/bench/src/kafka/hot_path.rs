@@ -25,7 +25,8 @@ pub const CALLS_64: Load = "-producers 64 calls";
 pub const STREAM_1K: Load = "stream";
 pub const STREAM_100B: Load = "-bytes 100 stream";
 pub const KEYED_1000: Load = "-partitions 1000 -bytes 200 keyed";
-pub const PACED: Load = "-partitions 100 -producers 4 paced";
+pub const PACED: Load = "-partitions 100 -producers 4 -rate 2000 -groups 3 paced";
+const PACED_LIGHT: Load = "-producers 32 -rate 600 paced";
 const SHARE: Load = "-partitions 4 -consumers 16 share";
 
 /// About what all replicas of a stream write.
@@ -42,6 +43,8 @@ pub enum Case {
     StreamAndDisk,
     /// A load on a topic with this durability, such as `sync-async`.
     Mode(Load, &'static str),
+    /// The latency of independent senders to their consumer, relative to that of [`CALLS_1`].
+    PacedToLone,
     /// Reads of large batches from the page cache. The first read after the write has figures of its own.
     ReadWarm,
     /// 16 share consumers drain 4 partitions, with these further flags.
@@ -82,6 +85,7 @@ impl Bench for HotPath<'_> {
             Case::StreamAndDisk => self.stream_and_disk(),
             Case::Mode(STREAM_1K, mode) => self.stream(&format!("-durability {mode} {STREAM_1K}")),
             Case::Mode(load, mode) => self.run(&format!("-durability {mode} {load}")),
+            Case::PacedToLone => self.run(PACED_LIGHT)?.relative_to(&self.run(CALLS_1)?, "lone", &["p50_ms"]),
             Case::ReadWarm => self.read_warm(),
             Case::Share(flags) => self.run(&format!("{flags} -records 600000 {SHARE}")),
             Case::Packing => self.packing(),

@@ -63,7 +63,7 @@ pub fn install() -> Result<Script> {
 
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     let program = go::build("kafka", "load", &lab.dir)?;
-    for Suite { against, nodes, is_secure, has_slow_flushes, data_groups, cases } in cases::suites() {
+    for Suite { against, nodes, is_secure, has_slow_flushes, data_groups, round_trip_ms, cases } in cases::suites() {
         let cases = lab.selected(cases);
         if cases.is_empty() {
             continue;
@@ -78,7 +78,8 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
         }
         let tools = Tools::new(script.clone(), &lab.dir)?;
         let preload = has_slow_flushes.then(|| disk::build_slow_flush(&lab.dir)).transpose()?;
-        let sides = round::sides(lab, against, &script, nodes, Setup { secure, preload, data_groups, config: None });
+        let setup = Setup { secure, preload, data_groups, round_trip_ms, config: None };
+        let sides = round::sides(lab, against, &script, nodes, setup);
         let prepare = |side| Ok(KafkaBench { side, lab, tools: &tools, program: &program });
         round::compare(lab, against, &sides, &cases, report, prepare)?;
     }
