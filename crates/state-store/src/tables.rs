@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use duolog_state::rows::Applied;
 use duolog_state::tables::{Row, Visitor};
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, codec, keys};
+use duolog_types::blocking::{is_on_worker, may_block};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
 use rocksdb::{
@@ -352,12 +353,17 @@ impl TableReader for RocksReader {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
         let store = &self.store;
         store.rows_read.fetch_add(1, Ordering::Relaxed);
-        Ok(store.db.get_cf(store.handle(table), key).map_err(|error| store.error("read", error))?)
+        cache_first(ReadOptions::default, |options| {
+            Ok(store.db.get_cf_opt(store.handle(table), key, &options).map_err(|error| store.error("read", error))?)
+        })
     }
 
     fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        let mut rows = self.store.db.raw_iterator_cf_opt(self.store.handle(table), bounded_below(from));
-        last(&self.store, &mut rows, to_exclusive)
+        let store = &self.store;
+        cache_first(
+            || bounded_below(from),
+            |options| last(store, &mut store.db.raw_iterator_cf_opt(store.handle(table), options), to_exclusive),
+        )
     }
 
     fn scan(
@@ -367,13 +373,17 @@ impl TableReader for RocksReader {
         to_exclusive: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>, StateError> {
-        let mut rows = self.store.db.raw_iterator_cf_opt(self.store.handle(table), bounded_above(to_exclusive));
-        scan(&self.store, &mut rows, from, limit)
+        let store = &self.store;
+        cache_first(
+            || bounded_above(to_exclusive),
+            |options| scan(store, &mut store.db.raw_iterator_cf_opt(store.handle(table), options), from, limit),
+        )
     }
 
     fn visit(&self, table: TableId, from: &[u8], to_exclusive: &[u8], each: Visitor<'_>) -> Result<(), StateError> {
         let mut rows = self.store.db.raw_iterator_cf_opt(self.store.handle(table), bounded_above(Some(to_exclusive)));
-        visit(&self.store, &mut rows, from, each)
+        // A visit cannot be repeated after a miss.
+        may_block(|| visit(&self.store, &mut rows, from, each))
     }
 
     fn rows_read(&self) -> u64 {
@@ -430,6 +440,21 @@ impl TableWriter for RocksTables {
         }
         Ok(())
     }
+}
+
+/// On an async worker, first tries `read` with only the memtables and the block cache. A miss fails that attempt.
+fn cache_first<T>(
+    options: impl Fn() -> ReadOptions,
+    read: impl Fn(ReadOptions) -> Result<T, StateError>,
+) -> Result<T, StateError> {
+    if is_on_worker() {
+        let mut cached = options();
+        cached.set_read_tier(ReadTier::BlockCache);
+        if let Ok(found) = read(cached) {
+            return Ok(found);
+        }
+    }
+    may_block(|| read(options()))
 }
 
 /// Read options that end before a key.

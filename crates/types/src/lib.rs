@@ -8,6 +8,7 @@ compile_error!("Duolog builds and runs only on Linux. On this system, use its co
 
 mod access;
 pub mod allocation;
+pub mod blocking;
 mod broker_switch;
 pub mod bucket;
 mod config;

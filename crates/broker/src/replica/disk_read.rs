@@ -1,5 +1,6 @@
 //! Keeps reads that may touch the disk from stalling the async workers (ADR 0030).
 
+use duolog_types::blocking;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
@@ -17,6 +18,20 @@ pub(crate) async fn cold<T>(read: impl FnOnce() -> T) -> T {
     }
     let _permit = COLD_READS.acquire().await.expect("the semaphore is never closed");
     tokio::task::block_in_place(read)
+}
+
+/// As [`cold`], for a short read whose data is probably cached. It gives up the worker only when it misses a cache.
+pub(crate) async fn warm<T>(read: impl FnOnce() -> T) -> T {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return read();
+    }
+    // A read cannot wait for the permit at its miss.
+    let _permit = COLD_READS.acquire().await.expect("the semaphore is never closed");
+    blocking::on_worker(block_in_place, read)
+}
+
+fn block_in_place(step: &mut dyn FnMut()) {
+    tokio::task::block_in_place(step);
 }
 
 /// As [`cold`], for a caller that bounds the threads itself.

@@ -5,6 +5,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use duolog_types::blocking::may_block;
+
 use super::{Disk, DiskFile, DiskUsage};
 
 /// Test hooks for a disk. The default methods keep the disk's behaviour.
@@ -128,11 +130,13 @@ struct HookedFile {
 impl DiskFile for HookedFile {
     fn read_exact_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
         self.inner.read_exact_at(buffer, position_bytes)?;
-        self.hook.after_read(buffer)
+        may_block(|| self.hook.after_read(buffer))
     }
 
-    fn prefetch(&self, ranges: &[Range<u64>]) {
+    /// The hook may delay any read.
+    fn prefetch(&self, ranges: &[Range<u64>]) -> bool {
         self.inner.prefetch(ranges);
+        false
     }
 
     fn evict(&self, range: Range<u64>) {

@@ -13,6 +13,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use duolog_types::blocking::may_block;
+use parking_lot::{Mutex, MutexGuard};
 
 pub use hooked::{DiskHook, HookedDisk};
 pub use real::RealDisk;
@@ -86,7 +88,7 @@ pub struct DiskUsage {
     pub free_bytes: u64,
 }
 
-/// An open file. Reads and writes are positional and may run concurrently.
+/// An open file. Reads and writes are positional and may run concurrently. A read MUST wait only within [`may_block`].
 pub trait DiskFile: Send + Sync {
     /// Fills `buffer` from `position_bytes` on.
     ///
@@ -104,8 +106,11 @@ pub trait DiskFile: Send + Sync {
         Ok(bytes.into())
     }
 
-    /// Announces reads of these byte ranges, so that the disk can work on all of them at once. Only a hint.
-    fn prefetch(&self, _ranges: &[Range<u64>]) {}
+    /// Announces reads of these byte ranges, so that the disk can work on all of them at once. Only a hint. Returns
+    /// whether they seem to be cached already.
+    fn prefetch(&self, _ranges: &[Range<u64>]) -> bool {
+        false
+    }
 
     /// Announces that this flushed byte range will not be read soon, so that the page cache can drop it. Only a hint.
     fn evict(&self, _range: Range<u64>) {}
@@ -155,4 +160,9 @@ pub trait DiskFile: Send + Sync {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
+}
+
+/// Takes a lock whose holder may be waiting for the disk.
+pub(crate) fn lock_slow<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.try_lock().unwrap_or_else(|| may_block(|| mutex.lock()))
 }

@@ -12,6 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use duolog_types::blocking::{is_on_worker, may_block};
 use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, fadvise};
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2, retry_on_intr};
@@ -86,17 +87,43 @@ impl Disk for RealDisk {
 
 struct RealFile(File);
 
+impl RealFile {
+    /// Reads the leading bytes that the page cache has, and returns their number.
+    fn read_cached(&self, buffer: &mut [u8], position_bytes: u64) -> Result<usize, Errno> {
+        preadv2(&self.0, &mut [IoSliceMut::new(buffer)], position_bytes, ReadWriteFlags::NOWAIT)
+    }
+
+    /// As [`Self::read_cached`], into spare capacity. It appends nothing after a failure.
+    fn append_cached(&self, bytes: &mut Vec<u8>, position_bytes: u64) {
+        let Ok(position) = libc::off_t::try_from(position_bytes) else { return };
+        let spare = bytes.spare_capacity_mut();
+        let slice = libc::iovec { iov_base: spare.as_mut_ptr().cast(), iov_len: spare.len() };
+        // SAFETY: the slice is valid for writes of its length, and the descriptor is open.
+        let read = unsafe { libc::preadv2(self.0.as_raw_fd(), &raw const slice, 1, position, libc::RWF_NOWAIT) };
+        let length_bytes = bytes.len() + usize::try_from(read).unwrap_or(0);
+        // SAFETY: the kernel has written that many bytes of the spare capacity.
+        unsafe { bytes.set_len(length_bytes) };
+    }
+}
+
 impl DiskFile for RealFile {
     fn read_exact_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
-        self.0.read_exact_at(buffer, position_bytes)
+        let cached_bytes = if is_on_worker() { self.read_cached(buffer, position_bytes).unwrap_or(0) } else { 0 };
+        if cached_bytes == buffer.len() {
+            return Ok(());
+        }
+        may_block(|| self.0.read_exact_at(&mut buffer[cached_bytes..], position_bytes + cached_bytes as u64))
     }
 
     /// The buffer is not zeroed. Its length grows only by the bytes that the kernel has written.
     fn read_bytes_at(&self, position_bytes: u64, length_bytes: usize) -> io::Result<Bytes> {
         let mut bytes = Vec::<u8>::with_capacity(length_bytes);
+        if is_on_worker() {
+            self.append_cached(&mut bytes, position_bytes);
+        }
         while bytes.len() < length_bytes {
             let next_bytes = position_bytes + bytes.len() as u64;
-            if retry_on_intr(|| pread(&self.0, spare_capacity(&mut bytes), next_bytes))? == 0 {
+            if may_block(|| retry_on_intr(|| pread(&self.0, spare_capacity(&mut bytes), next_bytes)))? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
@@ -105,16 +132,18 @@ impl DiskFile for RealFile {
     }
 
     /// The advice costs a system call per range. It is skipped if the page cache has the first and the last range.
-    fn prefetch(&self, ranges: &[Range<u64>]) {
-        let is_on_disk = |range: &Range<u64>| {
-            preadv2(&self.0, &mut [IoSliceMut::new(&mut [0])], range.start, ReadWriteFlags::NOWAIT) == Err(Errno::AGAIN)
-        };
-        if [ranges.last(), ranges.first()].into_iter().flatten().any(is_on_disk) {
-            for range in ranges {
-                // The read that follows reports a failure.
-                let _ = fadvise(&self.0, range.start, NonZeroU64::new(range.end - range.start), Advice::WillNeed);
-            }
+    fn prefetch(&self, ranges: &[Range<u64>]) -> bool {
+        let mut ends = [ranges.last(), ranges.first()].into_iter().flatten();
+        let failure = ends.find_map(|range| self.read_cached(&mut [0], range.start).err());
+        if failure == Some(Errno::AGAIN) {
+            may_block(|| {
+                for range in ranges {
+                    // The read that follows reports a failure.
+                    let _ = fadvise(&self.0, range.start, NonZeroU64::new(range.end - range.start), Advice::WillNeed);
+                }
+            });
         }
+        failure.is_none()
     }
 
     /// Linux keeps a folio that is partly outside the range. Both ends are rounded down, so that adjacent ranges leave none
@@ -194,7 +223,36 @@ fn pwritev(file: &File, slices: &[IoSlice<'_>], position_bytes: u64) -> io::Resu
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use duolog_types::blocking::on_worker;
+
     use super::*;
+
+    #[test]
+    fn read_leaves_its_worker_only_for_bytes_that_are_not_cached() {
+        static LEFT: AtomicUsize = AtomicUsize::new(0);
+        fn leave(step: &mut dyn FnMut()) {
+            LEFT.fetch_add(1, Ordering::Relaxed);
+            step();
+        }
+        let file = RealFile(tempfile::tempfile().unwrap());
+        file.write_all_at(&[IoSlice::new(b"abcdef")], 0).unwrap();
+        // Some file systems cannot read without waiting.
+        let unsupported = usize::from(file.read_cached(&mut [0], 0).is_err());
+        on_worker(leave, || {
+            let mut buffer = [0; 3];
+            file.read_exact_at(&mut buffer, 2).unwrap();
+            assert_eq!(&buffer, b"cde");
+            assert_eq!(file.read_bytes_at(1, 3).unwrap(), "bcd");
+            assert_eq!(LEFT.swap(0, Ordering::Relaxed), 2 * unsupported);
+            // No cache has the byte after the end.
+            assert_eq!(file.read_exact_at(&mut buffer, 4).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+            assert_eq!(file.read_bytes_at(4, 3).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+            assert_eq!(LEFT.load(Ordering::Relaxed), 2 + unsupported);
+        });
+        assert!(!is_on_worker());
+    }
 
     #[test]
     fn read_returns_all_requested_bytes_or_fails() {

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use duolog_types::blocking::may_block;
 use duolog_types::{BatchLocation, LogIndex};
 use parking_lot::Mutex;
 
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, lock_slow};
 use crate::entry::LogEntry;
 use crate::error::LogError;
 use crate::files::format::{Invalid, RECORD_HEADER_BYTES, RecordHeader, RecordKind};
@@ -51,31 +52,31 @@ impl Segment {
 
     /// Closes the file and drops the rows. Both are reloaded on demand.
     pub(crate) fn unload(&self) {
-        *self.cache.lock() = Cache::default();
+        *lock_slow(&self.cache) = Cache::default();
     }
 
     /// The handle, opened on first use.
     pub(crate) fn file(&self, disk: &dyn Disk) -> Result<Arc<dyn DiskFile>, LogError> {
-        let mut cache = self.cache.lock();
+        let mut cache = lock_slow(&self.cache);
         if let Some(file) = &cache.file {
             return Ok(file.clone());
         }
-        let file = disk.open(&self.path).map_err(|e| LogError::io("open", &self.path, e))?;
+        let file = may_block(|| disk.open(&self.path)).map_err(|e| LogError::io("open", &self.path, e))?;
         cache.file = Some(file.clone());
         Ok(file)
     }
 
     /// The rows of a sealed segment, from its sidecar, or from a scan if the sidecar is corrupt.
     pub(crate) fn rows(&self, disk: &dyn Disk, count: u64) -> Result<Rows, LogError> {
-        if let Some(rows) = &self.cache.lock().rows {
+        if let Some(rows) = &lock_slow(&self.cache).rows {
             return Ok(rows.clone());
         }
-        let rows = match index_file::read_rows(disk, &self.path, count) {
+        let rows = match may_block(|| index_file::read_rows(disk, &self.path, count)) {
             Some(rows) => rows,
-            None => scan::rows_of(&self.file(disk)?, &self.path)?,
+            None => may_block(|| scan::rows_of(&self.file(disk)?, &self.path))?,
         };
         let rows = Arc::new(rows);
-        self.cache.lock().rows = Some(rows.clone());
+        lock_slow(&self.cache).rows = Some(rows.clone());
         Ok(rows)
     }
 
@@ -129,29 +130,31 @@ impl Segment {
             .collect();
         let spans: Vec<_> =
             chunks.iter().map(|chunk| extent(&chunk[0]).start..extent(&chunk[chunk.len() - 1]).end).collect();
-        if let (2.., Ok(file)) = (spans.len(), self.file(disk)) {
-            file.prefetch(&spans);
-        }
-        let mut reads = Vec::with_capacity(batches.len());
-        let mut gathered = self.gather(disk, &spans);
-        for (chunk, span) in chunks.into_iter().zip(spans) {
-            let together = match &mut gathered {
-                Some(rest) => Some(Ok(rest.split_to((span.end - span.start) as usize))),
-                None => (chunk.len() > 1).then(|| self.read_bytes(disk, &span, chunk[0].1)),
-            };
-            reads.extend(chunk.iter().map(|batch| {
-                let own = extent(batch);
-                body_range(&batch.0, batch.1.body_bytes)?;
-                match &together {
-                    Some(Ok(bytes)) => {
-                        Ok(Some(bytes.slice((own.start - span.start) as usize..(own.end - span.start) as usize)))
+        let has_misses = spans.len() > 1 && self.file(disk).is_ok_and(|file| !file.prefetch(&spans));
+        let read = || {
+            let mut reads = Vec::with_capacity(batches.len());
+            let mut gathered = self.gather(disk, &spans);
+            for (chunk, span) in chunks.into_iter().zip(spans) {
+                let together = match &mut gathered {
+                    Some(rest) => Some(Ok(rest.split_to((span.end - span.start) as usize))),
+                    None => (chunk.len() > 1).then(|| self.read_bytes(disk, &span, chunk[0].1)),
+                };
+                reads.extend(chunk.iter().map(|batch| {
+                    let own = extent(batch);
+                    body_range(&batch.0, batch.1.body_bytes)?;
+                    match &together {
+                        Some(Ok(bytes)) => {
+                            Ok(Some(bytes.slice((own.start - span.start) as usize..(own.end - span.start) as usize)))
+                        }
+                        // An unreadable sector must not hide the other batches.
+                        Some(Err(_)) | None => self.read_bytes(disk, &own, batch.1).map(Some),
                     }
-                    // An unreadable sector must not hide the other batches.
-                    Some(Err(_)) | None => self.read_bytes(disk, &own, batch.1).map(Some),
-                }
-            }));
-        }
-        reads
+                }));
+            }
+            reads
+        };
+        // The worker is given up once, and not for each span.
+        if has_misses { may_block(read) } else { read() }
     }
 
     /// Reads small spans into one buffer, because an allocation costs as much as their read. `None` for large spans or on a failure.

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use duolog_types::LogIndex;
+use duolog_types::blocking::may_block;
 
 use crate::cold::{ColdFile, Content};
-use crate::disk::Disk;
+use crate::disk::{Disk, lock_slow};
 use crate::error::LogError;
 use crate::files::archive::{self, Archive};
 use crate::files::atomic_file::remove_if_exists;
@@ -26,12 +27,16 @@ impl CommitLog {
     /// Opens a cold file unless it is open, and closes the least recently used ones beyond the limits.
     pub(crate) fn load(&self, file: &Arc<ColdFile>) -> Result<Content, LogError> {
         let disk = &*self.shared().disk;
-        let content = match &mut *file.content.lock() {
+        let content = match &mut *lock_slow(&file.content) {
             Some(content) => content.clone(),
             empty if file.role == SegmentRole::Pack => {
-                empty.insert(Content::Pack(Arc::new(Pack::open(disk, &file.path, Copies::Any)?))).clone()
+                let pack = may_block(|| Pack::open(disk, &file.path, Copies::Any))?;
+                empty.insert(Content::Pack(Arc::new(pack))).clone()
             }
-            empty => empty.insert(Content::Archive(Arc::new(Archive::open(disk, &file.path, &file.range)?))).clone(),
+            empty => {
+                let archive = may_block(|| Archive::open(disk, &file.path, &file.range))?;
+                empty.insert(Content::Archive(Arc::new(archive))).clone()
+            }
         };
         let bytes = match &content {
             Content::Archive(archive) => archive.memory_bytes(),
@@ -40,7 +45,7 @@ impl CommitLog {
         let loaded = self.shared().cold.read().loaded.clone();
         let evicted = loaded.lock().touch(file, bytes as u64, LOADED_FILES_MAX, LOADED_BYTES_MAX);
         for oldest in evicted {
-            *oldest.content.lock() = None;
+            *lock_slow(&oldest.content) = None;
         }
         Ok(content)
     }

@@ -1,6 +1,7 @@
 //! Goal: RocksDB meets the table contract, and its files always hold the state at one applied index.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -10,6 +11,7 @@ use duolog_state::{
     AppliedEntry, Machine, MemoryTables, TableId, TableReader, TableWriter, WriteSet, codec, keys, reader, state_hash,
 };
 use duolog_state_store::{RocksTables, StoreBudget, StoreError};
+use duolog_types::blocking::on_worker;
 use duolog_types::{FeatureLevel, LogIndex, Offset, Term, TopicId, TopicPartition};
 use rocksdb::perf::{self, PerfContext, PerfMetric, PerfStatsLevel};
 use tempfile::TempDir;
@@ -47,6 +49,35 @@ fn rocksdb_conforms() {
         RocksTables::open(&path, &StoreBudget::default()).unwrap()
     })
     .unwrap();
+}
+
+#[test]
+fn read_leaves_its_worker_only_for_blocks_that_are_not_cached() {
+    const TABLE: TableId = TableId::ConsumeQueue;
+    static LEFT: AtomicUsize = AtomicUsize::new(0);
+    fn leave(step: &mut dyn FnMut()) {
+        LEFT.fetch_add(1, Ordering::Relaxed);
+        step();
+    }
+    let directory = TempDir::new().unwrap();
+    let mut tables = RocksTables::open(directory.path(), &StoreBudget::default()).unwrap();
+    let rows: Vec<_> = (0..200_u8).map(|number| (vec![number; 32], vec![number; 1_000])).collect();
+    let mut changes = WriteSet::default();
+    for (key, value) in rows.iter().cloned() {
+        changes.put(TABLE, key, value);
+    }
+    tables.write(&changes).unwrap();
+    tables.flush().unwrap();
+    for misses in [3, 0] {
+        on_worker(leave, || {
+            assert_eq!(tables.get(TABLE, &rows[0].0).unwrap().as_ref(), Some(&rows[0].1));
+            assert_eq!(tables.last(TABLE, &rows[0].0, &rows[100].0).unwrap().as_ref(), Some(&rows[99]));
+            // The scan begins in a cached block.
+            assert_eq!(tables.scan(TABLE, &rows[0].0, None, usize::MAX).unwrap(), rows);
+        });
+        assert_eq!(LEFT.swap(0, Ordering::Relaxed), misses);
+    }
+    assert_eq!(tables.reader().corruption(), None);
 }
 
 #[test]

@@ -30,6 +30,8 @@ use crate::tiering::cache::{Access, LOAD_WAIT, Miss, ReadError};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum batches per partition in a response. Small batches are costly and delay other requests.
 const BATCHES_MAX: usize = 1_024;
+/// Beyond this size, a fetch gives up its worker even for cached files. This much takes a few milliseconds.
+const WARM_BYTES_MAX: usize = 8 << 20;
 
 /// One partition of a fetch request.
 #[derive(Debug, Clone)]
@@ -248,7 +250,12 @@ async fn read_missing(
                 access: if origin == Origin::Operator { Access::Lookup } else { Access::Sequential },
             };
             let read = || read_partition(origin, reader, request, fetch.isolation, offsets, limits);
-            let read = if is_cold { disk_read::cold(read).await } else { read() };
+            let is_short = total_bytes + allowed_bytes <= WARM_BYTES_MAX;
+            let read = match (is_cold, is_short) {
+                (false, _) => read(),
+                (true, true) => disk_read::warm(read).await,
+                (true, false) => disk_read::cold(read).await,
+            };
             let fetched = read.as_ref().ok().and_then(|read| read.response.as_ref().ok());
             if offsets.is_follower && fetched.is_none_or(|fetched| fetched.diverging.is_some()) {
                 // The leader would name this follower again, so it first waits for the offset or for a repair.
@@ -256,8 +263,8 @@ async fn read_missing(
                     || matches!(read, Err(BrokerError::Storage(_)) | Ok(PartitionRead { miss: Some(_), .. }));
                 return Err(service.replicas.not_leader(reader.replica.id()));
             }
-            if !is_cold && fetched.is_some_and(|fetched| fetched.records.len() > FIRST_ROWS) {
-                // Many small batches are slow to read. Unlike a cold read, this one has kept the worker from its other tasks.
+            if (!is_cold || is_short) && fetched.is_some_and(|fetched| fetched.records.len() > FIRST_ROWS) {
+                // Many small batches are slow to read. Unlike a cold read, this one may have kept the worker from its other tasks.
                 tokio::task::yield_now().await;
             }
             read

@@ -234,9 +234,9 @@ impl PartitionReader {
     }
 
     /// Runs `read`, which reads from `offset` on: inline if those batches are in memory, otherwise as
-    /// [`disk_read::cold`], whose cancel safety it has.
+    /// [`disk_read::warm`], whose cancel safety it has.
     pub(crate) async fn run<T>(&self, offset: Offset, read: impl FnOnce() -> T) -> T {
-        if self.is_in_memory(offset) { read() } else { disk_read::cold(read).await }
+        if self.is_in_memory(offset) { read() } else { disk_read::warm(read).await }
     }
 
     pub(super) fn is_in_memory(&self, offset: Offset) -> bool {

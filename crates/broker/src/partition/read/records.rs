@@ -10,6 +10,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use duolog_record::{BatchError, Record, RecordBatch, RecordHeader};
 use duolog_state::reader;
+use duolog_types::blocking::may_block;
 use duolog_types::{Offset, TopicPartition};
 
 use crate::error::{BrokerError, ItemResult};
@@ -23,6 +24,8 @@ use crate::tiering::cache::{Access, ReadResult, until_loaded};
 const READ_BYTES: usize = 256 << 10;
 /// Maximum bytes per poll of a partition; a filter may match one message in a million.
 const SCAN_BYTES_MAX: usize = 8 << 20;
+/// A longer scan gives up its worker, even if its data is cached.
+const WARM_BYTES_MAX: usize = 1 << 20;
 /// Minimum records per read.
 const RECORDS_MIN: usize = 16;
 /// Minimum batches per read with a filter.
@@ -92,8 +95,9 @@ impl<'a> RecordScan<'a> {
             CompiledFilter::All => capacity.max(RECORDS_MIN) + 1,
             CompiledFilter::Tags(..) | CompiledFilter::Sql(_) => capacity.max(BATCHES_MIN_FILTERED),
         };
-        let page =
-            read_page(reader, start..stable_end, stable_end, batches_max, records_max, self.page_bytes_max, access)?;
+        let read =
+            || read_page(reader, start..stable_end, stable_end, batches_max, records_max, self.page_bytes_max, access);
+        let page = if self.scanned_bytes > WARM_BYTES_MAX { may_block(read)? } else { read()? };
         self.scanned_bytes += page.records.len() * filter.cost_bytes();
         // If no batch has records, continue after them.
         Ok((if page.records.is_empty() { page.end } else { start }, page.records))

@@ -20,6 +20,7 @@ use crate::partition::PartitionService;
 use crate::partition::read::list_offsets::OffsetQuery;
 use crate::partition::read::reader::PartitionReader;
 use crate::partition::read::records::{self, RecordScan};
+use crate::replica::disk_read;
 use crate::tiering::cache::{Part, until_loaded};
 
 /// The offsets in the first window.
@@ -191,7 +192,7 @@ async fn scan(
         }
         let capacity = if candidate > from { 1 } else { UNFILTERED_RECORDS };
         let read = || RecordScan::new(reader, &CompiledFilter::All, stable_end).read_whole_batches(candidate, capacity);
-        let (reached, records) = until_loaded(|| reader.run(candidate, read)).await?;
+        let (reached, records) = until_loaded(|| disk_read::cold(read)).await?;
         from = records.last().map_or(reached, |last| Offset(last.offset.0 + 1));
         if from <= candidate {
             // The remaining range is deleted or has no records.
