@@ -60,6 +60,9 @@ struct Options {
     /// Write the plot of the table to this SVG file.
     #[arg(long, value_name = "FILE")]
     plot: Option<PathBuf>,
+    /// Write the plot of the cases `modes` to this SVG file.
+    #[arg(long, value_name = "FILE")]
+    modes_plot: Option<PathBuf>,
     /// Measure nothing: print and plot the file of --results.
     #[arg(long, requires = "results")]
     no_run: bool,
@@ -171,6 +174,9 @@ fn run(options: &Options) -> Result<()> {
     if let Some(path) = &options.plot {
         fs::write(path, plot::draw(&report)?).with_context(|| format!("cannot write {}", path.display()))?;
     }
+    if let Some(path) = &options.modes_plot {
+        fs::write(path, plot::draw_modes(&report)?).with_context(|| format!("cannot write {}", path.display()))?;
+    }
     Ok(())
 }
 
@@ -260,6 +266,7 @@ mod tests {
         let default: BTreeSet<String> =
             select(names.clone(), &Options::parse_from(["bench"]).cases)?.into_iter().collect();
         assert_eq!(default, table::ROWS.iter().map(|row| row.case.to_owned()).collect());
+        assert_eq!(select(names.clone(), &["modes".into()])?.len(), 48);
         assert_eq!(select(names.clone(), &["long".into()])?, kafka::long::NAMES);
         assert!(select(names.clone(), &["calls".into()])?.iter().all(|name| !name.starts_with("long")));
         assert_eq!(select(names, &["idle".into(), "counts".into()])?, ["idle", "counts-calls-1", "counts-calls-64"]);

@@ -45,8 +45,32 @@ pub const ROWS: [Row; 18] = [
 
 /// Replication, then flush.
 pub const MODES: [&str; 4] = ["sync-sync", "sync-async", "async-sync", "async-async"];
-/// The name in a case, and the label.
-pub const DISKS: [(&str, &str); 2] = [("disk", "this disk"), ("4ms", "4 ms")];
+/// The clusters on which the modes are measured.
+pub const ENVIRONMENTS: [Environment; 6] = [
+    Environment { has_slow_flushes: false, round_trip_ms: 0 },
+    Environment { has_slow_flushes: false, round_trip_ms: 2 },
+    Environment { has_slow_flushes: false, round_trip_ms: 20 },
+    Environment { has_slow_flushes: true, round_trip_ms: 0 },
+    Environment { has_slow_flushes: true, round_trip_ms: 2 },
+    Environment { has_slow_flushes: true, round_trip_ms: 20 },
+];
+
+/// The disks of a cluster, and the network between its nodes.
+#[derive(Clone, Copy)]
+pub struct Environment {
+    pub has_slow_flushes: bool,
+    pub round_trip_ms: u32,
+}
+
+impl Environment {
+    pub fn disk(self) -> &'static str {
+        if self.has_slow_flushes { "slow" } else { "fast" }
+    }
+
+    pub fn case(self, load: &str, mode: &str) -> String {
+        format!("modes-{}-{}ms-{load}-{mode}", self.disk(), self.round_trip_ms)
+    }
+}
 
 const fn row(case: &'static str, label: &'static str) -> Row {
     Row { case, label, speed: (RATE, ""), cpu: Some((CPU, " µs")) }
@@ -73,15 +97,11 @@ impl Row {
     }
 }
 
-pub fn mode_case(disk: &str, load: &str, mode: &str) -> String {
-    format!("modes-{disk}-{load}-{mode}")
-}
-
-fn mode_line(report: &Report, (disk, label): (&str, &str), mode: &str) -> Option<String> {
-    let median = |load: &str, figure: &str| report.median(&mode_case(disk, load, mode), DUOLOG, figure).map(rounded);
+fn mode_line(report: &Report, environment: Environment, mode: &str) -> Option<String> {
+    let median = |load: &str, figure: &str| report.median(&environment.case(load, mode), DUOLOG, figure).map(rounded);
     let latency = |load: &str| Some(format!("{} / {}", median(load, "p50_ms")?, median(load, "p99_ms")?));
     let cells = [median("calls-1", RATE), latency("calls-1"), median("calls-64", RATE), latency("calls-64")];
-    line(&format!("{label} | `{}`", mode.replace('-', "/")), cells)
+    line(&format!("{}, {} ms | `{}`", environment.disk(), environment.round_trip_ms, mode.replace('-', "/")), cells)
 }
 
 /// None if all cells are empty.
@@ -104,8 +124,8 @@ pub fn print(report: &Report) {
         ROWS.iter().map(|row| row.line(report)),
     );
     print_table(
-        "flushes | durability | 1 producer: records/s | p50 / p99 ms | 64 producers: records/s | p50 / p99 ms",
-        DISKS.into_iter().flat_map(|disk| MODES.map(|mode| mode_line(report, disk, mode))),
+        "disk, round trip | durability | 1 producer: records/s | p50 / p99 ms | 64 producers: records/s | p50 / p99 ms",
+        ENVIRONMENTS.into_iter().flat_map(|environment| MODES.map(|mode| mode_line(report, environment, mode))),
     );
     for Row { case, .. } in ROWS {
         if let Some(percent) = report.median(case, PEER, "jit_cpu_percent").filter(|used| *used > COLD_JIT_CPU_PERCENT)

@@ -1,6 +1,6 @@
 // The Kafka load of `cargo xtask bench`: load [FLAGS] LOAD. It is built with chaos-tests/go.mod.
 //
-// It creates a topic, starts the load, and prints "measuring leader=NODE" after a second; NODE leads partition 0. After -seconds it
+// It creates a topic, starts the load, and prints "measuring leader=NODE" after -lead-in; NODE leads partition 0. After -seconds it
 // prints "RESULT NAME=VALUE …". When standard input is closed, it deletes the topic and exits. The loads are:
 //
 //	calls   -producers producers; each sends one record to its partition and waits for the acknowledgement
@@ -47,7 +47,6 @@ import (
 )
 
 const (
-	leadIn = time.Second
 	// The defaults of franz-go would hide a fail-over of less than a few seconds.
 	backoff = 50 * time.Millisecond
 	// A load that takes this much longer than planned has stalled.
@@ -59,6 +58,7 @@ const (
 var (
 	bootstrap       = flag.String("bootstrap", "127.0.0.1:9092", "the addresses of all nodes, separated by commas")
 	seconds         = flag.Int("seconds", 4, "the duration of the measurement; 0 measures until standard input has a line")
+	leadIn          = flag.Duration("lead-in", time.Second, "the duration of the load before the measurement")
 	partitionCount  = flag.Int("partitions", 8, "the partitions of the topic")
 	valueBytes      = flag.Int("bytes", 1024, "the size of a record's value")
 	producerCount   = flag.Int("producers", 1, "the number of producers")
@@ -123,7 +123,7 @@ func main() {
 		return
 	}
 	starting.Wait()
-	time.Sleep(leadIn)
+	time.Sleep(*leadIn)
 	measure(duration)
 	awaitEndOfInput()
 }

@@ -20,7 +20,7 @@ func init() { verifiedLoads["check-back"] = checkBack }
 // The topic needs duolog.check.topic in -configs.
 func checkBack(duration time.Duration) {
 	producer := newClient(kgo.ProducerLinger(0), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	prepareAndCommit(producer, leadIn)
+	prepareAndCommit(producer, *leadIn)
 	awaitPublication()
 	latencies.ms = nil
 

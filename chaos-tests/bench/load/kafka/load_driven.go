@@ -178,7 +178,7 @@ func (sent *history) start() {
 		})
 	}
 	starting.Wait()
-	time.Sleep(leadIn)
+	time.Sleep(*leadIn)
 	sent.lapBounds = []time.Duration{time.Since(sent.begin)}
 }
 

@@ -91,7 +91,7 @@ func startWellBehaved() {
 		check(producer.ProduceSync(ctx, &kgo.Record{Value: []byte("x"), Partition: int32(partition)}).FirstErr())
 	})
 	starting.Wait()
-	time.Sleep(leadIn)
+	time.Sleep(*leadIn)
 }
 
 func slowUplinks(duration time.Duration) {

@@ -7,7 +7,7 @@ use super::side::{KafkaFlush, Topic};
 use super::transactions::{self, TransactionLoad};
 use crate::duolog::Durability;
 use crate::round::Against;
-use crate::table::{DISKS, MODES, mode_case};
+use crate::table::{ENVIRONMENTS, Environment, MODES};
 
 /// Records per second of the latency cases.
 pub const LATENCY_RECORDS_PER_SECOND: u32 = 3_000;
@@ -84,17 +84,16 @@ pub fn suites() -> Vec<Suite> {
     ];
     let secure = [("tls-scram-1k-sync-sync", Case::Tool(ToolLoad::Produce, KIB, TOPIC))];
     let async_streams = ["sync-async", "async-async"]
-        .map(|mode| (mode_case(DISKS[0].0, "stream-1k", mode), Case::HotPath(HotPath::Mode(STREAM_1K, mode))));
+        .map(|mode| (format!("stream-1k-{mode}"), Case::HotPath(HotPath::Mode(STREAM_1K, mode))));
     let beside = [
         ("wait-consumers", neighbours::CONSUMERS),
         ("wait-slow-uplinks", neighbours::SLOW_UPLINKS),
         ("wait-recompression", neighbours::RECOMPRESSION),
     ]
     .map(|(name, load)| (name, Case::Neighbours(Neighbours::Beside(load))));
-    vec![
+    let mut suites = vec![
         hot_path(WarmPeer, &table),
-        suite(Baseline, modes(DISKS[0].0).chain(async_streams)),
-        Suite { has_slow_flushes: true, ..suite(Itself, modes(DISKS[1].0)) },
+        suite(Baseline, async_streams),
         Suite { round_trip_ms: Some(10), ..hot_path(Baseline, &[("distance", HotPath::PacedToLone)]) },
         hot_path(Baseline, &[("read-behind", HotPath::Stream("behind"))]),
         hot_path(Itself, &[("packing", HotPath::Packing)]),
@@ -129,7 +128,9 @@ pub fn suites() -> Vec<Suite> {
         suite(FreshPeer, [("create-topics-at-once", Case::CreateTopics { per_request: 2_000 })]),
         suite(FreshPeer, [("create-topics-one-by-one", Case::CreateTopics { per_request: 1 })]),
         Suite { nodes: 1, ..suite(WarmPeer, one_node()) },
-    ]
+    ];
+    suites.extend(ENVIRONMENTS.map(modes));
+    suites
 }
 
 /// Three nodes without TLS.
@@ -154,10 +155,12 @@ fn data_groups(count: u32) -> Suite {
     Suite { data_groups: Some(count), ..suite(Against::Baseline, cases) }
 }
 
-fn modes(disk: &'static str) -> impl Iterator<Item = (String, Case)> {
-    [("calls-1", CALLS_1), ("calls-64", CALLS_64)].into_iter().flat_map(move |(name, load)| {
-        MODES.map(|mode| (mode_case(disk, name, mode), Case::HotPath(HotPath::Mode(load, mode))))
-    })
+fn modes(environment: Environment) -> Suite {
+    let cases = [("calls-1", CALLS_1), ("calls-64", CALLS_64)].into_iter().flat_map(|(name, load)| {
+        MODES.map(|mode| (environment.case(name, mode), Case::HotPath(HotPath::Mode(load, mode))))
+    });
+    let Environment { has_slow_flushes, round_trip_ms } = environment;
+    Suite { has_slow_flushes, round_trip_ms: Some(round_trip_ms), ..suite(Against::Baseline, cases) }
 }
 
 fn java_tools() -> Vec<(String, Case)> {

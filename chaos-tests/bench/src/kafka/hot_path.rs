@@ -84,7 +84,7 @@ impl Bench for HotPath<'_> {
             Case::Stream(load) => self.stream(load),
             Case::StreamAndDisk => self.stream_and_disk(),
             Case::Mode(STREAM_1K, mode) => self.stream(&format!("-durability {mode} {STREAM_1K}")),
-            Case::Mode(load, mode) => self.run(&format!("-durability {mode} {load}")),
+            Case::Mode(load, mode) => self.run(&format!("-lead-in 300ms -durability {mode} {load}")),
             Case::PacedToLone => self.run(PACED_LIGHT)?.relative_to(&self.run(CALLS_1)?, "lone", &["p50_ms"]),
             Case::ReadWarm => self.read_warm(),
             Case::Share(flags) => self.run(&format!("{flags} -records 600000 {SHARE}")),
