@@ -44,7 +44,8 @@ pub fn start_core(
     }
     on_open(group.clone());
     let _shard = group.shard.runtime.enter();
-    group.raft.run();
+    // The core would inherit the caller's span, and enter it in every poll.
+    tracing::dispatcher::with_default(&tracing::Dispatch::none(), || group.raft.run());
 }
 
 /// Starts the heartbeats and the maintenance. The replicas of a node share `epoch`, from which they time their heartbeats.
