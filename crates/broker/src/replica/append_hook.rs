@@ -9,7 +9,7 @@ use duolog_record::entry::{EntryView, Slot, SlotKind};
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::run::{LogEnds, RunBarrier, Verdict};
 use duolog_state::{EntryKind, StateError, TableReader, reader};
-use duolog_types::{AckPoint, LogIndex, Offset, Term, TimestampMs, TopicPartition};
+use duolog_types::{Durability, LogIndex, Offset, Term, TimestampMs, TopicPartition};
 
 use crate::replica::leader_log::{ExposedBatch, LeaderLog, TailBatch, TailReference};
 use crate::replica::sequencer::SequencerEvent;
@@ -62,9 +62,7 @@ impl AppendListener for AppendHook {
     /// Checks every batch: an entry that is flushed at once for one batch may hold another that is acknowledged
     /// earlier.
     fn is_acked_unflushed(&self, kind: EntryKind, body: &Bytes) -> bool {
-        kind == EntryKind::Batches
-            && EntryView::parse(body.clone())
-                .map_or(true, |view| view.slots().any(|slot| slot.durability.ack_point() != AckPoint::Committed))
+        kind == EntryKind::Batches && !EntryView::has_only(body, Durability::SYNC_SYNC)
     }
 }
 
@@ -74,24 +72,26 @@ impl AppendHook {
         let Some(log) = leader.as_mut().filter(|log| log.term() == term) else { return };
         let Ok(view) = EntryView::parse(body.clone()) else { return };
         let header = view.header();
+        let slots: Vec<Slot> = view.slots().collect();
         let mut validator = self.0.validator().lock();
-        let verdict = validator.batches(term, header, view.slots(), &mut Ends { log, tables: self.0.tables() });
+        let verdict =
+            validator.batches(term, header, slots.iter().copied(), &mut Ends { log, tables: self.0.tables() });
         drop(validator);
         let event = match verdict {
             Ok(Verdict::Accepted { skipped_slots }) => {
                 let (now_ms, arrival) = (self.0.now_ms(), view.arrival());
                 let accepted = || {
-                    let slots = view.slots().zip(0_u32..);
+                    let slots = slots.iter().zip(0_u32..);
                     slots.filter(|(_, number)| skipped_slots.binary_search(number).is_err()).map(|(slot, _)| slot)
                 };
-                accepted().for_each(|slot| log.transactions.appended(index, &slot));
+                accepted().for_each(|slot| log.transactions.appended(index, slot));
                 log.deferred(
                     index,
-                    accepted().filter_map(|slot| Some((slot.partition, deferred_exposure(index, &slot, now_ms)?))),
+                    accepted().filter_map(|slot| Some((slot.partition, deferred_exposure(index, slot, now_ms)?))),
                 );
                 log.appended(
                     index,
-                    accepted().filter_map(|slot| Some((slot.partition, tail_batch(index, &slot, arrival, now_ms)?))),
+                    accepted().filter_map(|slot| Some((slot.partition, tail_batch(index, slot, arrival, now_ms)?))),
                 );
                 SequencerEvent::Appended(header, index)
             }

@@ -162,7 +162,7 @@ impl Slot {
             start: range_start + kind.head_bytes(),
             end,
             max_timestamp: TimestampMs(i64::from_be_bytes(field(row, 40))),
-            durability: Durability::from_bits(row[48]).ok_or("unknown durability bits")?,
+            durability: Self::read_durability(row).ok_or("unknown durability bits")?,
             flags: row[49] & !KIND_BITS,
             producer_id: ProducerId(i64::from_be_bytes(field(row, 50))),
             producer_epoch: ProducerEpoch(i16::from_be_bytes(field(row, 58))),
@@ -170,6 +170,10 @@ impl Slot {
         };
         slot.check()?;
         Ok(slot)
+    }
+
+    pub(super) fn read_durability(row: &[u8; SLOT_BYTES]) -> Option<Durability> {
+        Durability::from_bits(row[48])
     }
 
     /// Checks the fields that each kind fixes. A batch's base offset and count are checked against its header.

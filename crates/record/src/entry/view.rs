@@ -1,7 +1,7 @@
 //! The parser of entry bodies.
 
 use bytes::Bytes;
-use duolog_types::{Term, TimestampMs};
+use duolog_types::{Durability, Term, TimestampMs};
 
 use super::slot::Slot;
 use super::{ENTRY_HEADER_BYTES, EntryError, EntryHeader, SLOT_BYTES, VERSION, field};
@@ -49,6 +49,15 @@ impl EntryView {
     pub fn peek_slot_count(body: &[u8]) -> Option<u32> {
         let header: &[u8; ENTRY_HEADER_BYTES] = body.first_chunk()?;
         Some(u32::from_be_bytes(field(header, 4)))
+    }
+
+    /// Whether a body has a complete table in which every slot has this durability. It reads no batch.
+    #[must_use]
+    pub fn has_only(body: &[u8], durability: Durability) -> bool {
+        let Some(count) = Self::peek_slot_count(body).filter(|_| body[0] == VERSION) else { return false };
+        let (rows, _) = body[ENTRY_HEADER_BYTES..].as_chunks::<SLOT_BYTES>();
+        rows.get(..count as usize)
+            .is_some_and(|rows| rows.iter().all(|row| Slot::read_durability(row) == Some(durability)))
     }
 
     fn check_slots(&self, table_end: u64) -> Result<(), EntryError> {

@@ -33,6 +33,21 @@ fn entry() -> Bytes {
 }
 
 #[test]
+fn one_durability_needs_every_row_of_the_table() {
+    for (partitions, is_sync) in [([0, 4], true), ([0, 1], false), ([2, 0], false)] {
+        let mut builder = EntryBuilder::new(HEADER);
+        for partition in partitions {
+            builder.push(meta(partition, 0), &stamped(Compression::None, &[5]));
+        }
+        let body = builder.finish();
+        for end in 0..=body.len() {
+            let expected = is_sync && end >= ENTRY_HEADER_BYTES + 2 * SLOT_BYTES;
+            assert_eq!(EntryView::has_only(&body[..end], Durability::SYNC_SYNC), expected, "{partitions:?} {end}");
+        }
+    }
+}
+
+#[test]
 fn batches_are_stored_in_fetch_format() {
     let view = EntryView::parse(entry()).unwrap();
     assert_eq!((view.header(), view.slot_count()), (HEADER, 2));
