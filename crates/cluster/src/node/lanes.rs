@@ -1,5 +1,6 @@
 //! The follower's side of the lanes. A lane is accepted on the control runtime, and served on its group's shard.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
@@ -15,8 +16,8 @@ use duolog_raft::transport::dialer::CALLS_MAGIC;
 use duolog_raft::transport::lane::{Event, Lane, MAGIC};
 use duolog_raft::types::type_config::{RaftVote, TypeConfig, has_records};
 use duolog_types::BrokerGroupId;
-use futures_util::future::BoxFuture;
-use futures_util::stream::{FuturesOrdered, FuturesUnordered};
+use futures_util::future::{BoxFuture, OptionFuture};
+use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::io::AsyncReadExt;
@@ -39,6 +40,9 @@ const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// How often the sender of heartbeats is checked against the membership again.
 const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Raft's response to a submitted request.
+type PendingResponse<'a> = BoxFuture<'a, Result<AppendEntriesResponse<TypeConfig>, Status>>;
 
 /// Why a lane ended.
 enum End {
@@ -175,12 +179,14 @@ async fn serve_appends(
     group: &RaftGroup,
     lane: &mut Lane,
 ) -> Result<Infallible, End> {
-    let mut in_flight = FuturesOrdered::new();
+    // `FuturesOrdered` would wake this task once more for each request.
+    let mut in_flight: VecDeque<(PendingResponse<'_>, usize)> = VecDeque::new();
     let mut in_flight_bytes = 0;
     let mut written = group.progress.written.clone();
     // A new lane begins with the current mark.
     written.mark_changed();
     loop {
+        let oldest = OptionFuture::from(in_flight.front_mut().map(|(response, _)| response));
         tokio::select! {
             biased;
             changed = written.changed(), if !shared.options.drop_received_marks => {
@@ -190,9 +196,8 @@ async fn serve_appends(
                     send(lane, Kind::Received(proto::LogId { term: mark.term, index: mark.index }));
                 }
             }
-            Some((response, bytes)) = in_flight.next() => {
-                in_flight_bytes -= bytes;
-                let response: Result<_, Status> = response;
+            Some(response) = oldest => {
+                in_flight_bytes -= in_flight.pop_front().expect("the oldest request has responded").1;
                 let has_readers = group.has_readers();
                 send(lane, Kind::Reply(proto::AppendReply { has_readers, ..reply(shared, &response?) }));
             }
@@ -206,18 +211,14 @@ async fn serve_appends(
                     check_disk_space(shared, bytes)?;
                 }
                 in_flight_bytes += bytes;
-                let response = submit(group, request);
-                in_flight.push_back(response.map(move |response| (response, bytes)));
+                in_flight.push_back((submit(group, request), bytes));
             }
         }
     }
 }
 
 /// Submits a request to Raft immediately, to preserve the order. The response follows the flush.
-fn submit(
-    group: &RaftGroup,
-    request: AppendEntriesRequest<TypeConfig>,
-) -> BoxFuture<'_, Result<AppendEntriesResponse<TypeConfig>, Status>> {
+fn submit(group: &RaftGroup, request: AppendEntriesRequest<TypeConfig>) -> PendingResponse<'_> {
     let appended = group.raft.append_entries(request);
     let mut response = appended.map(|result| result.map_err(|error| Status::unavailable(error.to_string()))).boxed();
     // The first poll puts the request into the core's queue.
