@@ -112,7 +112,7 @@ pub(crate) async fn run(
     cached_producers_max: usize,
 ) {
     let group = replica.group();
-    let (mut leadership, mut watermarks, mut applied) = (group.leadership(), group.watermarks(), group.applied());
+    let (mut leadership, mut watermarks, applied) = (group.leadership(), group.watermarks(), group.applied());
     let mut transferring_leadership = group.transferring_leadership();
     let mut task = Task {
         replica: replica.clone(),
@@ -130,7 +130,8 @@ pub(crate) async fn run(
     loop {
         let now = *leadership.borrow_and_update();
         task.follow_leadership(now).await;
-        if let Some(mark) = *applied.borrow_and_update() {
+        // The outcome of a proposal follows its apply, and wakes this task.
+        if let Some(mark) = *applied.borrow() {
             task.sequencer.applied(LogIndex(mark.index));
         }
         // During a leadership transfer, items wait. They are then rejected with a definite failure.
@@ -145,14 +146,13 @@ pub(crate) async fn run(
         tokio::select! {
             biased;
             changed = leadership.changed() => if changed.is_err() { break },
-            changed = transferring_leadership.changed() => if changed.is_err() { break },
+            changed = transferring_leadership.changed(), if is_paused => if changed.is_err() { break },
             Some(event) = events.recv() => task.on_event(event).await,
             changed = watermarks.changed() => {
                 if changed.is_err() { break }
                 task.release(*watermarks.borrow_and_update());
             }
             Some(outcome) = task.outcomes.next() => task.on_outcome(outcome).await,
-            changed = applied.changed(), if task.leading.is_some() => if changed.is_err() { break },
             () = &mut timer, if deadline.is_some() => {
                 task.release(*watermarks.borrow_and_update());
                 task.on_timer().await;
