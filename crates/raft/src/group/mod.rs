@@ -230,6 +230,7 @@ impl RaftGroup {
 
     /// Watches the four watermarks; zero while this node does not lead. For entries that are flushed at once and
     /// acknowledged only when committed, `appended` and `received` may move as late as the flush.
+    /// A move of `appended` or `flushed` over them may be announced as late as the commit.
     #[must_use]
     pub fn watermarks(&self) -> watch::Receiver<Watermarks> {
         self.watermarks.clone()

@@ -170,7 +170,7 @@ impl RaftGroup {
         options.tasks.spawn("state-flusher", Some(options.id), state_machine.flusher());
         let log_store = LogStore::new(
             log.clone(),
-            observer,
+            observer.clone(),
             options.append_hook,
             options.guard.clone(),
             scrub.clone(),
@@ -185,6 +185,7 @@ impl RaftGroup {
             replica: options.replica,
             raft: raft.clone(),
             progress: progress.clone(),
+            log_observer: observer,
             marks: marks.clone(),
             lease: lease.clone(),
             transfers: transfers.clone(),

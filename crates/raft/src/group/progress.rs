@@ -12,9 +12,10 @@ use tokio::sync::watch;
 use crate::group::followers::lease::Lease;
 use crate::group::followers::received_marks::ReceivedMarks;
 use crate::group::{GroupRaft, Leadership};
-use crate::storage::log_store::LogProgress;
+use crate::storage::log_store::{LogProgress, ProgressObserver};
 use crate::storage::transfers::Transfers;
 use crate::types::injected_bugs::InjectedBugs;
+use crate::types::type_config::raft_log_id;
 use crate::types::watermarks::{Mark, Watermarks, quorum_received_next};
 
 /// Watches openraft, the log and the received marks, and publishes leadership and watermarks.
@@ -22,6 +23,7 @@ pub(crate) struct ProgressTracker {
     pub(crate) replica: ReplicaId,
     pub(crate) raft: GroupRaft,
     pub(crate) progress: LogProgress,
+    pub(crate) log_observer: Arc<ProgressObserver>,
     pub(crate) marks: Arc<ReceivedMarks>,
     pub(crate) lease: Arc<Lease>,
     pub(crate) transfers: Arc<Transfers>,
@@ -109,10 +111,10 @@ impl ProgressTracker {
             committed_next,
         };
         self.watermarks.send_if_modified(|current| {
-            let next = current.advance(new);
-            let modified = *current != next;
-            *current = next;
-            modified
+            let old = *current;
+            *current = old.advance(new);
+            let is_awaited = |index| self.log_observer.is_awaited(&raft_log_id(term, index));
+            *current != old && current.only_local_progress_since(old).is_none_or(is_awaited)
         });
     }
 }

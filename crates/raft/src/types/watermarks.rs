@@ -51,6 +51,13 @@ impl Watermarks {
             ..new
         }
     }
+
+    /// If only the leader's own log has moved since `old`, and only over uncommitted entries: the first of them.
+    pub(crate) fn only_local_progress_since(self, old: Self) -> Option<u64> {
+        let first = old.appended_next.min(old.flushed_next);
+        let is_local = old == Self { appended_next: old.appended_next, flushed_next: old.flushed_next, ..self };
+        (is_local && first >= self.committed_next).then_some(first)
+    }
 }
 
 /// A position in a log: term and index of its last entry.
@@ -148,6 +155,25 @@ mod tests {
         let old = Watermarks { term: 7, appended_next: 12, flushed_next: 12, received_next: 12, committed_next: 10 };
         assert_eq!(old.advance(Watermarks { appended_next: 0, flushed_next: 0, received_next: 10, ..old }), old);
         old.advance(Watermarks { committed_next: 8, ..old });
+    }
+
+    #[test]
+    fn progress_is_only_local_before_the_commit() {
+        let marks = |[flushed_next, received_next, committed_next]: [u64; 3]| Watermarks {
+            term: 7,
+            appended_next: flushed_next,
+            flushed_next,
+            received_next,
+            committed_next,
+        };
+        for (old, new, expected) in [
+            ([5, 5, 5], [6, 5, 5], Some(5)),
+            ([5, 5, 5], [6, 6, 5], None),
+            ([6, 6, 5], [7, 6, 6], None),
+            ([5, 6, 6], [6, 6, 6], None),
+        ] {
+            assert_eq!(marks(new).only_local_progress_since(marks(old)), expected, "{old:?} to {new:?}");
+        }
     }
 
     #[test]
