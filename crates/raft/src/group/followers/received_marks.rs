@@ -47,8 +47,11 @@ impl ReceivedMarks {
 
     /// Notes that a producer waits for more marks than a quorum.
     pub(crate) fn await_all(&self, now: Instant) {
-        *self.all_awaited_at.lock() = Some(now);
-        self.end_hold();
+        let previous = self.all_awaited_at.lock().replace(now);
+        // No session holds entries while all marks are awaited.
+        if previous.is_none_or(|at| now >= at + ALL_AWAITED_FOR) {
+            self.end_hold();
+        }
     }
 
     /// Makes the sessions send the entries that they hold.
@@ -77,5 +80,21 @@ impl ReceivedMarks {
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_wait_for_all_ends_the_hold() {
+        let (marks, mut now) = (ReceivedMarks::new(), Instant::now());
+        for (pause, ends_hold) in [(Duration::ZERO, true), (ALL_AWAITED_FOR / 2, false), (ALL_AWAITED_FOR, true)] {
+            let ended = marks.hold_ended();
+            now += pause;
+            marks.await_all(now);
+            assert_eq!(ended.has_changed().unwrap(), ends_hold, "after {pause:?}");
+        }
     }
 }
