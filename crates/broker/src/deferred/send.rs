@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_cluster::TimeEstimate;
 use duolog_record::entry::{Deferred, DeferredReason};
-use duolog_record::{RecordBatch, ValidationRules};
+use duolog_record::{CodecCost, RecordBatch, ValidationRules};
 use duolog_types::{Offset, ProducerId, TimestampMs, TopicPartition};
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -98,14 +98,14 @@ pub(crate) async fn send_one(
     let now = replica.clock().estimate();
     let deferred = deferred(message.delivery, now)?;
     let rules = match origin {
-        Origin::Producer => rocketmq_rules(&location.topic.row.name, &location.topic.row.config, now),
+        Origin::Producer => rocketmq_rules(&location.topic.row.name, &location.topic.produce_config, now),
         Origin::Broker => ValidationRules::default(),
     };
     // A message's batch is not compressed, so only the topic's codec can be costly.
     let (mut turn, mut reservation) = (None, None);
     if rules.compression.is_some() {
         turn = Some(service.codecs.turn(location.partition).await);
-        let cost = codecs::cost(&location.topic.row.config, &message.batch);
+        let cost = CodecCost::of(&message.batch, location.topic.produce_config.compression);
         reservation = service.codecs.reserve(service.codecs.reservation_bytes(cost)).await;
     }
     let batch = codecs::run(reservation, || validate_batch(service, &replica, message.batch, &rules))?;

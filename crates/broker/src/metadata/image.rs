@@ -16,6 +16,7 @@ use duolog_types::{
 use rpds::RedBlackTreeMapSync;
 
 use crate::error::BrokerError;
+use crate::metadata::produce_config::ProduceConfig;
 use crate::metadata::queues::Queue;
 use crate::monitoring::activity::TopicCounters;
 use crate::replica::catalog_journal::CatalogDelta;
@@ -49,6 +50,8 @@ pub enum TopicRef {
 pub(crate) struct Topic {
     pub(crate) id: TopicId,
     pub(crate) row: CatalogTopic,
+    /// Derived from the row.
+    pub(crate) produce_config: ProduceConfig,
     /// Shared by all images that have the topic.
     pub(crate) counters: Arc<TopicCounters>,
     /// The row's name, which a [`Queue`] shares.
@@ -70,7 +73,8 @@ impl Topic {
         let access = restrictions(&row, &queues);
         let written = access.iter().zip(0_u32..).filter(|(access, _)| access.rocketmq.may_write);
         let write_partitions = (!access.is_empty()).then(|| written.map(|(_, partition)| partition).collect());
-        Self { id, name: row.name.as_str().into(), row, counters, queues, access, write_partitions }
+        let produce_config = ProduceConfig::new(&row.config);
+        Self { id, name: row.name.as_str().into(), row, produce_config, counters, queues, access, write_partitions }
     }
 
     pub(crate) fn access(&self, partition: u32) -> PartitionAccess {
@@ -101,8 +105,8 @@ impl Topic {
         TopicHead {
             id: self.id,
             partitions: u32::try_from(self.row.partitions.len()).unwrap_or(u32::MAX),
-            message_type: self.row.config.message_type(),
-            timestamp_type: self.row.config.timestamp_type(),
+            message_type: self.produce_config.message_type,
+            timestamp_type: self.produce_config.timestamp_type,
             group_hash: self.row.group_hash(),
         }
     }
@@ -376,9 +380,9 @@ impl PartitionLocation {
     /// The durability mode and flush policy for a batch. Returns the strictest until the configs are current, because a
     /// weaker config may have been replaced by an acknowledged change.
     pub(crate) fn durability(&self) -> (Durability, FlushPolicy) {
-        let config = &self.topic.row.config;
+        let config = &self.topic.produce_config;
         if self.is_settled {
-            (config.durability(), config.flush_policy())
+            (config.durability, config.flush_policy)
         } else {
             (Durability::SYNC_SYNC, FlushPolicy::Now)
         }

@@ -8,6 +8,7 @@ mod health_log;
 pub(crate) mod image;
 pub(crate) mod liveness;
 pub(crate) mod loader;
+pub(crate) mod produce_config;
 pub(crate) mod queues;
 mod readiness;
 pub(crate) mod route_refresh;

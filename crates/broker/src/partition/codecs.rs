@@ -2,9 +2,9 @@
 //!
 //! Costly work needs a reservation in the pool of codecs. Its size also bounds how many threads do such work.
 
-use duolog_record::{CodecCost, Compression};
+use duolog_record::CodecCost;
 use duolog_resources::{Client, PoolKind, Reservation, Resources};
-use duolog_types::{TopicConfig, TopicPartition, fnv1a};
+use duolog_types::{TopicPartition, fnv1a};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::coop::unconstrained;
@@ -20,13 +20,6 @@ pub(crate) struct Codecs {
     client: Client,
     /// They keep the messages of a partition in order while one waits for a codec.
     turns: [Mutex<()>; TURNS],
-}
-
-pub(crate) fn cost(config: &TopicConfig, batch: &[u8]) -> CodecCost {
-    CodecCost::of(
-        batch,
-        config.compression().and_then(|(codec, level)| Some((Compression::from_config(codec)?, level))),
-    )
 }
 
 /// Runs `work`, and then releases the reservation. With one, another thread first takes over this worker's tasks.

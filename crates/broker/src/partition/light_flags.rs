@@ -34,5 +34,5 @@ pub(crate) fn of_message(location: &PartitionLocation, batch: &RecordBatch, has_
 }
 
 fn of_topic(location: &PartitionLocation) -> u8 {
-    if location.topic.row.config.message_type() == MessageType::Lite { Slot::LITE_TOPICS } else { 0 }
+    if location.topic.produce_config.message_type == MessageType::Lite { Slot::LITE_TOPICS } else { 0 }
 }

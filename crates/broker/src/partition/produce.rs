@@ -84,7 +84,9 @@ impl PartitionService {
     #[must_use]
     pub fn codec_bytes(&self, partitions: &[ProducePartition]) -> Option<usize> {
         let catalog = self.metadata.catalog();
-        let cost = |of: &ProducePartition| Some(codecs::cost(&catalog.find(&of.topic).ok()?.row.config, &of.records));
+        let cost = |of: &ProducePartition| {
+            Some(CodecCost::of(&of.records, catalog.find(&of.topic).ok()?.produce_config.compression))
+        };
         self.codecs.reservation_bytes(partitions.iter().filter_map(cost).fold(CodecCost::default(), CodecCost::then))
     }
 
@@ -171,11 +173,11 @@ impl ValidBatch {
         if !location.topic.access(location.partition.partition).kafka.may_write {
             return Err(location.topic.forbids("writing", location.partition.partition));
         }
-        let (replica, config) = (service.replicas.get(location.group)?, &location.topic.row.config);
+        let (replica, config) = (service.replicas.get(location.group)?, &location.topic.produce_config);
         let now = replica.clock().estimate();
         let rules = kafka_rules(&location.topic.row.name, config, now);
         let batch = validate_batch(service, &replica, request.records, &rules)?;
-        let split = split(&batch, config, now)?;
+        let split = split(&batch, &location.topic.row.config, config, now)?;
         let light_flags = light_flags::of_kafka_batch(&location, &batch)?;
         if batch.view().is_transactional() {
             let invalid = |reason: &str| Err(BrokerError::InvalidRecord(reason.to_owned()));
@@ -273,7 +275,7 @@ impl ExtraReplicas {
     /// `NotEnoughReplicas` if too few are in sync. As in Kafka, the requirement is capped at the replica count.
     pub(crate) fn required(location: &PartitionLocation, replica: &Replica) -> ItemResult<Self> {
         // Two replicas or fewer are never more than a quorum.
-        let Some(required) = location.topic.row.config.min_insync_replicas().filter(|required| *required > 2) else {
+        let Some(required) = location.topic.produce_config.min_insync_replicas.filter(|required| *required > 2) else {
             return Ok(Self::NONE);
         };
         // During a move, the quorums of the old and the new voters may be the same nodes.
@@ -347,7 +349,7 @@ pub(crate) fn submit_batch(
     transaction: Option<TransactionalWrite>,
 ) -> ItemResult<PendingResponse> {
     let (Part { batch, deferred, split_position, batch_steps, light_flags }, config, arrival) =
-        (part, &location.topic.row.config, replica.clock().now());
+        (part, &location.topic.produce_config, replica.clock().now());
     let (durability, flush) = effective_durability(location, acks, transaction.is_some() || batch_steps.is_some());
     let size_bytes = batch.size_bytes();
     let item = ProduceItem {
@@ -361,10 +363,10 @@ pub(crate) fn submit_batch(
         transaction,
         arrival,
         durability,
-        allows_sequence_gap: config.durability().replication == ReplicationMode::Async,
+        allows_sequence_gap: config.durability.replication == ReplicationMode::Async,
         flush: flush_policy(flush, deferred),
-        flush_records: config.flush_messages(),
-        log_append_time: (config.timestamp_type() == TimestampType::LogAppendTime).then_some(arrival),
+        flush_records: config.flush_messages,
+        log_append_time: (config.timestamp_type == TimestampType::LogAppendTime).then_some(arrival),
     };
     submit(replica, item.into(), size_bytes)
 }
@@ -380,7 +382,7 @@ pub(crate) fn effective_durability(
         return (Durability::SYNC_SYNC, FlushPolicy::Now);
     }
     let (mut durability, flush) = location.durability();
-    if acks == Acks::Leader && location.is_settled && location.topic.row.config.acks_select_replication() {
+    if acks == Acks::Leader && location.is_settled && location.topic.produce_config.acks_select_replication {
         durability.replication = ReplicationMode::Async;
     }
     (durability, flush)

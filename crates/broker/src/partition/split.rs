@@ -14,6 +14,7 @@ use duolog_types::{MessageType, ProducerId, TimestampMs, TopicConfig, limits};
 
 use crate::error::{BrokerError, ItemResult};
 use crate::message::DELIVER_AT_HEADER;
+use crate::metadata::produce_config::ProduceConfig;
 use crate::partition::steps;
 use crate::partition::validator::batch_error;
 
@@ -40,9 +41,14 @@ pub(crate) struct Part {
 ///
 /// # Errors
 /// `InvalidRecord` if a header is malformed, a delivery time is too far ahead, or the batch is too large to split.
-pub(crate) fn split(batch: &RecordBatch, config: &TopicConfig, now: TimeEstimate) -> ItemResult<Option<Vec<Part>>> {
-    let allows_delay = matches!(config.message_type(), MessageType::Delay | MessageType::Mixed);
-    let has_steps = config.check_topic().is_some() && batch.has_steps().map_err(batch_error)?;
+pub(crate) fn split(
+    batch: &RecordBatch,
+    config: &TopicConfig,
+    parsed: &ProduceConfig,
+    now: TimeEstimate,
+) -> ItemResult<Option<Vec<Part>>> {
+    let allows_delay = matches!(parsed.message_type, MessageType::Delay | MessageType::Mixed);
+    let has_steps = parsed.has_check_back && batch.has_steps().map_err(batch_error)?;
     let has_delay = || batch.has_header(DELIVER_AT_HEADER.as_bytes(), BYTES_MAX).map_err(batch_error);
     if !(has_steps || allows_delay && has_delay()?) {
         return Ok(None);
@@ -122,6 +128,10 @@ mod tests {
 
     fn config(message_type: &str) -> TopicConfig {
         TopicConfig::new([("message.type", message_type)]).unwrap()
+    }
+
+    fn split(batch: &RecordBatch, config: &TopicConfig, now: TimeEstimate) -> ItemResult<Option<Vec<Part>>> {
+        super::split(batch, config, &ProduceConfig::new(config), now)
     }
 
     /// One record per item, with an optional delivery time.

@@ -1,39 +1,39 @@
 //! Applies a topic's configs to the validation of a produced batch.
 
 use duolog_cluster::TimeEstimate;
-use duolog_record::{BatchError, BatchErrorKind, Compression, ValidationRules};
-use duolog_types::{TimestampType, TopicConfig};
+use duolog_record::{BatchError, BatchErrorKind, ValidationRules};
+use duolog_types::TimestampType;
 
 use crate::error::BrokerError;
 use crate::message::properties::holds_copies;
+use crate::metadata::produce_config::ProduceConfig;
 
 /// The rules for a Kafka producer's batch that arrives at `now`.
-pub(crate) fn kafka_rules(topic: &str, config: &TopicConfig, now: TimeEstimate) -> ValidationRules {
-    let (before_ms, after_ms) = config.timestamp_window_ms();
+pub(crate) fn kafka_rules(topic: &str, config: &ProduceConfig, now: TimeEstimate) -> ValidationRules {
+    let (before_ms, after_ms) = config.timestamp_window_ms;
     let (before_ms, after_ms) =
         (before_ms.saturating_add(now.uncertainty_ms), after_ms.saturating_add(now.uncertainty_ms));
-    let has_create_time = config.timestamp_type() == TimestampType::CreateTime;
-    let compression = config.compression();
+    let has_create_time = config.timestamp_type == TimestampType::CreateTime;
     ValidationRules {
-        batch_bytes_max: config.max_message_bytes(),
-        record_bytes_max: config.max_decompressed_message_bytes(),
+        batch_bytes_max: config.max_message_bytes,
+        record_bytes_max: config.max_decompressed_message_bytes,
         create_times: has_create_time
             .then(|| now.time.0.saturating_sub(before_ms)..=now.time.0.saturating_add(after_ms)),
-        compression: compression.and_then(|(codec, _)| Compression::from_config(codec)),
-        compression_level: compression.and_then(|(_, level)| level),
-        requires_keys: config.compacts(),
-        allows_steps: config.check_topic().is_some(),
+        compression: config.compression.map(|(codec, _)| codec),
+        compression_level: config.compression.and_then(|(_, level)| level),
+        requires_keys: config.compacts,
+        allows_steps: config.has_check_back,
         // A resend follows these headers with the permissions of an operator.
-        allows_origins: !holds_copies(topic) && !config.accepts_dead_letters(),
+        allows_origins: !holds_copies(topic) && !config.accepts_dead_letters,
     }
 }
 
 /// The rules for a RocketMQ message. The front end enforces RocketMQ's size limit, so Kafka's default does not apply.
-pub(crate) fn rocketmq_rules(topic: &str, config: &TopicConfig, now: TimeEstimate) -> ValidationRules {
+pub(crate) fn rocketmq_rules(topic: &str, config: &ProduceConfig, now: TimeEstimate) -> ValidationRules {
     // The front ends escape properties with these names, and nothing on their path would hide such a record.
     let rules = ValidationRules { allows_steps: false, ..kafka_rules(topic, config, now) };
     // By value, so that a topic does not change when a tool writes back the configs that it was shown.
-    match rules.batch_bytes_max == TopicConfig::default().max_message_bytes() {
+    match config.has_default_size_limit {
         true => ValidationRules { batch_bytes_max: ValidationRules::default().batch_bytes_max, ..rules },
         false => rules,
     }
@@ -60,7 +60,7 @@ pub(crate) fn batch_error(error: BatchError) -> BrokerError {
 
 #[cfg(test)]
 mod tests {
-    use duolog_types::TimestampMs;
+    use duolog_types::{TimestampMs, TopicConfig};
 
     use super::*;
 
@@ -69,13 +69,14 @@ mod tests {
     #[test]
     fn uncertain_time_widens_the_timestamp_window() {
         let config = TopicConfig::new([("message.timestamp.before.max.ms", "10")]).unwrap();
-        assert_eq!(kafka_rules("t", &config, NOW).create_times, Some(490..=3_601_500));
+        assert_eq!(kafka_rules("t", &ProduceConfig::new(&config), NOW).create_times, Some(490..=3_601_500));
     }
 
     #[test]
     fn default_kafka_size_limit_exempts_rocketmq_even_if_set() {
         let limit = |bytes: &str| {
-            rocketmq_rules("t", &TopicConfig::new([("max.message.bytes", bytes)]).unwrap(), NOW).batch_bytes_max
+            let config = TopicConfig::new([("max.message.bytes", bytes)]).unwrap();
+            rocketmq_rules("t", &ProduceConfig::new(&config), NOW).batch_bytes_max
         };
         assert!(limit("1048588") > 4 << 20);
         assert_eq!(limit("2000"), 2_000);
