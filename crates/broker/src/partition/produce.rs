@@ -206,7 +206,8 @@ impl ValidBatch {
         let log_start = replica.log_start(location.partition)?;
         // As in Kafka, the timeout bounds only the wait for other replicas.
         let (extra_replicas, timeout) = match acks {
-            Acks::All { timeout } if replica.group().voter_count() > 1 => {
+            // The clients' default gives the same result with one voter, which saves a lock that Raft shares.
+            Acks::All { timeout } if timeout == WAIT_MAX || replica.group().voter_count() > 1 => {
                 let timeout = timeout.max(Duration::from_millis(1));
                 (ExtraReplicas::required(&location, &replica)?, timeout)
             }
