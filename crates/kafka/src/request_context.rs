@@ -14,25 +14,35 @@ use crate::protocol::header::RequestHeader;
 use crate::throttle::Throttle;
 
 /// The client end of a connection.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(crate) struct Peer {
-    address: IpAddr,
     pub(crate) session: Arc<Session>,
+    connection: Arc<ConnectionState>,
+}
+
+/// What the requests of a connection share.
+#[derive(Debug)]
+struct ConnectionState {
+    address: IpAddr,
     /// As reported by the client.
-    is_librdkafka: Arc<AtomicBool>,
-    pub(crate) throttle: Arc<Throttle>,
-    share: Arc<ShareConnection>,
+    is_librdkafka: AtomicBool,
+    throttle: Throttle,
+    share: ShareConnection,
 }
 
 impl Peer {
     pub(crate) fn new(address: IpAddr, session: Session) -> Self {
-        Self {
+        let connection = ConnectionState {
             address,
-            session: Arc::new(session),
-            is_librdkafka: Arc::default(),
-            throttle: Arc::default(),
-            share: Arc::default(),
-        }
+            is_librdkafka: AtomicBool::new(false),
+            throttle: Throttle::default(),
+            share: ShareConnection::default(),
+        };
+        Self { session: Arc::new(session), connection: Arc::new(connection) }
+    }
+
+    pub(crate) fn throttle(&self) -> &Throttle {
+        &self.connection.throttle
     }
 }
 
@@ -45,15 +55,11 @@ pub(crate) struct RequestContext {
     pub(crate) added_fields: Vec<u8>,
     /// The least `throttle_time_ms` of the response, for `request_percentage` and `controller_mutation_rate`.
     pub(crate) throttle_ms: i32,
-    /// Closes the connection's share sessions when the connection and its requests have ended.
-    pub(crate) share: Arc<ShareConnection>,
     /// The connection, as the holder of memory.
     pub(crate) client: Client,
     /// The authenticated client.
     pub(crate) session: Arc<Session>,
-    address: IpAddr,
-    is_librdkafka: Arc<AtomicBool>,
-    throttle: Arc<Throttle>,
+    connection: Arc<ConnectionState>,
     /// A slice of the frame.
     client_id: Bytes,
     permit: Option<Reservation>,
@@ -67,18 +73,14 @@ impl RequestContext {
         let client_id = frame.bytes.slice(end.min(10)..end);
         let client = frame.permit.client().clone();
         client.name(|| String::from_utf8_lossy(&client_id));
-        let Peer { address, session, is_librdkafka, throttle, share } = peer.clone();
         Self {
             header,
             body_bytes,
             added_fields: Vec::new(),
             throttle_ms: 0,
-            share,
             client,
-            session,
-            address,
-            is_librdkafka,
-            throttle,
+            session: peer.session.clone(),
+            connection: peer.connection.clone(),
             client_id,
             permit: Some(frame.permit),
         }
@@ -108,12 +110,17 @@ impl RequestContext {
 
     /// The throttle of the request's connection.
     pub(crate) fn throttle(&self) -> &Throttle {
-        &self.throttle
+        &self.connection.throttle
+    }
+
+    /// Closes the connection's share sessions when the connection and its requests have ended.
+    pub(crate) fn share(&self) -> &ShareConnection {
+        &self.connection.share
     }
 
     /// The address in Kafka's format.
     pub(crate) fn host(&self) -> String {
-        format!("/{}", self.address.to_canonical())
+        format!("/{}", self.connection.address.to_canonical())
     }
 
     /// Records the client's software (KIP-511) for the rest of the connection. A library that wraps librdkafka may replace its
@@ -121,10 +128,10 @@ impl RequestContext {
     pub(crate) fn introduce(&self, name: &str, version: &str) {
         let is_librdkafka = name.starts_with("confluent-kafka")
             || [name, version, self.client_id().as_str()].iter().any(|text| text.contains("rdkafka"));
-        self.is_librdkafka.store(is_librdkafka, Ordering::Relaxed);
+        self.connection.is_librdkafka.store(is_librdkafka, Ordering::Relaxed);
     }
 
     pub(crate) fn is_librdkafka(&self) -> bool {
-        self.is_librdkafka.load(Ordering::Relaxed)
+        self.connection.is_librdkafka.load(Ordering::Relaxed)
     }
 }

@@ -217,13 +217,13 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     let mut idle = pin!(sleep(idle_max));
     loop {
         // Backpressure: a client that does not read its responses blocks here.
-        advance_until(responses, |queue| queue.has_room() && !authenticator.peer.throttle.is_held()).await?;
+        advance_until(responses, |queue| queue.has_room() && !authenticator.peer.throttle().is_held()).await?;
         if !next_request(&mut reader, responses, idle.as_mut(), idle_max).await? {
             return Ok(());
         }
         let frame = {
             let read = pin!(async {
-                authenticator.peer.throttle.wait().await;
+                authenticator.peer.throttle().wait().await;
                 read_frame(&mut reader, client, server.config.frame_bytes_max, frame_time_max).await
             });
             advance_during(responses, read).await??

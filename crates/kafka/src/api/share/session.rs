@@ -90,5 +90,5 @@ pub(super) async fn serve(
         }
         result
     };
-    server.broker.pop().share(&context.share, request?, &authorize).await
+    server.broker.pop().share(context.share(), request?, &authorize).await
 }
