@@ -62,7 +62,7 @@ pub(crate) fn topic_id(id: Uuid) -> TopicId {
 
 /// A topic by id when the version has ids, else by name.
 pub(crate) fn topic_ref(by_id: bool, name: &TopicName, id: Uuid) -> TopicRef {
-    if by_id { TopicRef::Id(topic_id(id)) } else { TopicRef::Name(name.to_string()) }
+    if by_id { TopicRef::Id(topic_id(id)) } else { TopicRef::Name(name.as_str().to_owned()) }
 }
 
 /// The replica id with which tools such as `kafka-replica-verification` read from any replica.

@@ -118,7 +118,7 @@ impl Handler for ProduceRequest {
                 };
                 indexes.push((partition.index, outcome));
             }
-            topics.push((TopicName(StrBytes::from_string(topic.name.to_string())), topic.topic_id, indexes));
+            topics.push((TopicName(StrBytes::from_string(topic.name.as_str().to_owned())), topic.topic_id, indexes));
         }
         // Only the records may keep the frame alive, because its reservation ends at their ack point.
         drop((named, request.unknown_tagged_fields));
