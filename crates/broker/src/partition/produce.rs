@@ -14,6 +14,7 @@ use duolog_types::{
     TransactionError,
 };
 use futures_util::future::join_all;
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -147,7 +148,7 @@ impl PartitionService {
 pub(crate) struct PendingBatch {
     replica: Arc<Replica>,
     /// One per batch, or one per record if the batch was split.
-    responses: Vec<PendingResponse>,
+    responses: SmallVec<[PendingResponse; 1]>,
     is_split: bool,
     log_start: Offset,
     extra_replicas: ExtraReplicas,
@@ -217,9 +218,12 @@ impl ValidBatch {
         let (durability, _) =
             effective_durability(&location, acks, transaction.is_some() || has_steps(split.as_deref()));
         let submit = |part| submit_batch(&location, &replica, part, acks, transaction);
-        let responses = match split {
-            Some(parts) => parts.into_iter().map(submit).collect::<ItemResult<Vec<_>>>()?,
-            None => vec![submit(Part { batch, deferred: None, split_position: None, batch_steps: None, light_flags })?],
+        let responses: SmallVec<[PendingResponse; 1]> = match split {
+            Some(parts) => parts.into_iter().map(submit).collect::<ItemResult<SmallVec<_>>>()?,
+            None => {
+                let whole = Part { batch, deferred: None, split_position: None, batch_steps: None, light_flags };
+                SmallVec::from_buf([submit(whole)?])
+            }
         };
         Ok(PendingBatch {
             replica,

@@ -19,6 +19,7 @@ use kafka_protocol::messages::produce_response::{
     TopicProduceResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use smallvec::SmallVec;
 use uuid::Uuid;
 
 use super::produce_legacy;
@@ -84,12 +85,12 @@ impl Handler for ProduceRequest {
         let acks = request.acks;
         let has_id = request.transactional_id.is_some();
         let rejection = validate_request(&request);
-        let mut topics = Vec::with_capacity(request.topic_data.len());
+        let mut topics = RequestedTopics::with_capacity(request.topic_data.len());
         let mut partitions = Vec::new();
         let names_several = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum::<usize>() > 1;
         let mut named = BTreeSet::new();
         for topic in request.topic_data {
-            let mut indexes = Vec::with_capacity(topic.partition_data.len());
+            let mut indexes = RequestedPartitions::with_capacity(topic.partition_data.len());
             let permitted = may_use_id.clone().and_then(|()| match header.version {
                 13.. => server.authorize_topic(context, AclOperation::Write, &TopicRef::Id(topic_id(topic.topic_id))),
                 _ => server.authorize(context, Action::on_topic(AclOperation::Write, &topic.name)),
@@ -167,14 +168,15 @@ fn detach_if_small(records: Bytes, frame_bytes: usize) -> Bytes {
 }
 
 /// A topic's partitions, each with its outcome if the front end has already decided it.
-type RequestedTopic = (TopicName, Uuid, Vec<(i32, Option<Outcome>)>);
+type RequestedPartitions = SmallVec<[(i32, Option<Outcome>); 1]>;
+type RequestedTopics = SmallVec<[(TopicName, Uuid, RequestedPartitions); 1]>;
 
 fn reply(
     server: &ServerState,
     listener: &str,
     header: RequestHeader,
     acks: i16,
-    topics: Vec<RequestedTopic>,
+    topics: RequestedTopics,
     results: Vec<ItemResult<Produced>>,
     throttle_ms: i32,
 ) -> Result<Response, CloseReason> {
