@@ -446,7 +446,7 @@ impl Replica {
 
     /// Entries up to `index` were applied.
     fn applied(&self, index: LogIndex, events: &[StateEvent]) {
-        let mut touched = Vec::new();
+        let mut touched = Vec::with_capacity(events.len());
         let mut deleted = BTreeSet::new();
         // The partitions of the topics that were upserted or deleted.
         let mut changed = Vec::new();

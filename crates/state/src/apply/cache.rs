@@ -21,13 +21,25 @@ const PARTITIONS_MAX: usize = 65_536;
 #[derive(Default)]
 pub(super) struct Caches {
     partitions: BTreeMap<TopicPartition, PartitionEnd>,
-    producers: BTreeMap<(TopicPartition, ProducerId), ProducerRow>,
+    producers: BTreeMap<(TopicPartition, ProducerId), CachedProducer>,
     dirty_producers: BTreeSet<(TopicPartition, ProducerId)>,
     /// `None` for the default.
     pub(super) producers_max: Option<usize>,
     /// The last evicted producer.
     eviction_cursor: Option<(TopicPartition, ProducerId)>,
     pub(super) recent: RecentBatches,
+}
+
+struct CachedProducer {
+    row: ProducerRow,
+    /// Whether it is in `dirty_producers`. This saves a search for each further batch of a chunk.
+    is_dirty: bool,
+}
+
+impl CachedProducer {
+    fn clean(row: ProducerRow) -> Self {
+        Self { row, is_dirty: false }
+    }
 }
 
 /// The end of a partition, for the next batch.
@@ -79,11 +91,16 @@ impl Caches {
         id: ProducerId,
         new: impl FnOnce() -> ProducerRow,
     ) -> Result<&mut ProducerRow, StateError> {
-        self.dirty_producers.insert((tp, id));
-        Ok(match self.producers.entry((tp, id)) {
+        let cached = match self.producers.entry((tp, id)) {
             Entry::Occupied(cached) => cached.into_mut(),
-            Entry::Vacant(vacant) => vacant.insert(reader::producer(tables, tp, id)?.unwrap_or_else(new)),
-        })
+            Entry::Vacant(vacant) => {
+                vacant.insert(CachedProducer::clean(reader::producer(tables, tp, id)?.unwrap_or_else(new)))
+            }
+        };
+        if !std::mem::replace(&mut cached.is_dirty, true) {
+            self.dirty_producers.insert((tp, id));
+        }
+        Ok(&mut cached.row)
     }
 
     /// A producer as the chunk sees it.
@@ -94,7 +111,7 @@ impl Caches {
         id: ProducerId,
     ) -> Result<Option<ProducerRow>, StateError> {
         match self.producers.get(&(tp, id)) {
-            Some(row) => Ok(Some(row.clone())),
+            Some(cached) => Ok(Some(cached.row.clone())),
             None => reader::producer(tables, tp, id),
         }
     }
@@ -116,8 +133,9 @@ impl Caches {
     /// Writes the producers that changed, once each.
     pub(super) fn write_producers(&mut self, tables: &mut Overlay<'_>, level: FeatureLevel) {
         for (tp, id) in std::mem::take(&mut self.dirty_producers) {
-            let row = self.producers.get(&(tp, id)).expect("dirty producers are cached");
-            tables.put(TableId::Producers, keys::producer(tp, id), codec::encode(row, level));
+            let cached = self.producers.get_mut(&(tp, id)).expect("dirty producers are cached");
+            cached.is_dirty = false;
+            tables.put(TableId::Producers, keys::producer(tp, id), codec::encode(&cached.row, level));
         }
     }
 
@@ -151,7 +169,7 @@ mod tests {
         let partitions = 0..PRODUCERS_MAX as u32 + 100;
         for partition in partitions.clone().chain(partitions) {
             let key = (TopicPartition { topic: TopicId([1; 16]), partition }, ProducerId(1));
-            hits += usize::from(caches.producers.insert(key, row.clone()).is_some());
+            hits += usize::from(caches.producers.insert(key, CachedProducer::clean(row.clone())).is_some());
             caches.trim();
         }
         assert_eq!(caches.producers.len(), PRODUCERS_MAX);
