@@ -77,7 +77,7 @@ pub async fn send_heartbeats(
     for (group, replica) in targets {
         let vote = Some(proto::Vote { committed: true, ..Default::default() });
         let append = Some(proto::AppendRequest { group: group.0, replica: replica.0, vote, ..Default::default() });
-        lane.send(&proto::LaneRequest { append }, &[]);
+        lane.send(&proto::LaneRequest { append, renewals: Vec::new() }, &[]);
         reached.push(loop {
             if let Event::Frame(proto::LaneResponse { kind: Some(proto::lane_response::Kind::Reply(reply)) }, _) =
                 lane.next(true).await?
@@ -96,6 +96,8 @@ pub enum Ballot {
     PreVote,
     /// A vote request after a leadership transfer, which ignores leases.
     Vote,
+    /// A vote request that claims no leadership transfer, so a lease rejects it.
+    OrdinaryVote,
     /// A leadership transfer request from the leader of the term.
     Transfer,
 }
@@ -204,12 +206,12 @@ pub async fn request_vote(
         group: group.0,
         vote: Some(vote),
         last,
-        leadership_transfer: true,
+        leadership_transfer: ballot != Ballot::OrdinaryVote,
         replica: view.replica.0,
     };
     let rejected = |status: tonic::Status| status.message().to_owned();
     match ballot {
-        Ballot::PreVote | Ballot::Vote => {
+        Ballot::PreVote | Ballot::Vote | Ballot::OrdinaryVote => {
             let mut request = Request::new(vote_request);
             shared.identity.sign(&mut request, to, &view.member.incarnation);
             let reply = match ballot {

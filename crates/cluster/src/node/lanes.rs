@@ -15,7 +15,7 @@ use duolog_raft::transport::connector::{Connection, Incoming};
 use duolog_raft::transport::dialer::CALLS_MAGIC;
 use duolog_raft::transport::lane::{Event, Lane, MAGIC};
 use duolog_raft::types::type_config::{RaftVote, TypeConfig, has_records};
-use duolog_types::BrokerGroupId;
+use duolog_types::{BrokerGroupId, Term};
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, TryFutureExt};
@@ -202,7 +202,7 @@ async fn serve_appends(
                 send(lane, Kind::Reply(proto::AppendReply { has_readers, ..reply(shared, &response?) }));
             }
             event = lane.next(in_flight_bytes < IN_FLIGHT_BYTES_MAX) => {
-                let Event::Frame(proto::LaneRequest { append: Some(request) }, bodies) = event? else { continue };
+                let Event::Frame(proto::LaneRequest { append: Some(request), .. }, bodies) = event? else { continue };
                 // The lane of a paused leader may be older than the fence.
                 check_fence(shared, caller)?;
                 let bytes = bodies.len();
@@ -243,11 +243,15 @@ async fn serve_heartbeats(shared: &Shared, identity: &MetadataMap, lane: &mut La
                 }
             }
             event = lane.next(true) => {
-                let Event::Frame(proto::LaneRequest { append: Some(request) }, bodies) = event? else { continue };
+                let Event::Frame(proto::LaneRequest { append, renewals }, bodies) = event? else { continue };
                 if verified_at.elapsed() >= VERIFY_INTERVAL {
                     verify_caller(shared, identity)?;
                     verified_at = Instant::now();
                 }
+                if !renewals.is_empty() {
+                    send(lane, Kind::Renewed(renew(shared, &renewals)));
+                }
+                let Some(request) = append else { continue };
                 let (id, group) = (request.id, find_replica(shared, request.group, request.replica));
                 let in_sync = request.in_sync_replicas.iter().copied().collect();
                 let request = codec::append_from_wire(request, bodies)?;
@@ -266,6 +270,15 @@ async fn serve_heartbeats(shared: &Shared, identity: &MetadataMap, lane: &mut La
     }
 }
 
+fn renew(shared: &Shared, renewals: &[proto::Renewal]) -> proto::RenewalReply {
+    let now = Instant::now();
+    let accepts = |renewal: &proto::Renewal| {
+        find_replica(shared, renewal.group, renewal.replica)
+            .is_ok_and(|group| group.accept_renewal(Term(renewal.term), now))
+    };
+    proto::RenewalReply { accepted: renewals.iter().map(accepts).collect(), is_full: shared.disk_monitor.is_full() }
+}
+
 /// Responds as soon as the core has processed the heartbeat, so that a slow disk does not look like a dead node.
 /// Rejections come from Raft.
 async fn heartbeat(
@@ -274,7 +287,7 @@ async fn heartbeat(
     id: u64,
     request: AppendEntriesRequest<TypeConfig>,
 ) -> Result<proto::AppendReply, Status> {
-    let vote = request.vote;
+    let (vote, version) = (request.vote, group.promise.version());
     let response = tokio::select! {
         biased;
         response = submit(&group, request) => response?,
@@ -283,11 +296,14 @@ async fn heartbeat(
     if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
         *group.leader_heard_at.lock() = Some(Instant::now());
     }
+    let is_renewable = matches!(response, AppendEntriesResponse::Success)
+        && group.promise.core_accepted(Term(vote.leader_id.term), version);
     let written = group.progress.written.borrow().filter(|_| !shared.options.drop_received_marks);
     let received = written.map(|mark| proto::LogId { term: mark.term, index: mark.index });
     Ok(proto::AppendReply {
         id,
         received,
+        is_renewable,
         group: group.id().0,
         replica: group.replica_id().0,
         applied_next: group.applied_next().0,

@@ -162,7 +162,9 @@ async fn first_election(shared: Arc<Shared>, group: Arc<RaftGroup>, is_preferred
         // Without a founder, a quorum may still exist.
         let _ = timeout(limit, join_all(founders.iter().map(|view| until_open(&shared, group.id(), view)))).await;
         // A late founder must not depose a leader, hence the pre-vote. Another task reports a stopped core.
-        let _ = group.raft.trigger().elect(founders.len() > 1).await;
+        if let Some(_permit) = group.election_permit() {
+            let _ = group.raft.trigger().elect(founders.len() > 1).await;
+        }
     } else {
         let mut leadership = group.leadership();
         let _ = timeout(2 * limit, leadership.wait_for(|now| now.leader.is_some())).await;

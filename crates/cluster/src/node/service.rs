@@ -16,7 +16,7 @@ use duolog_raft::transport::hooks::Hooks;
 use duolog_raft::transport::tls;
 use duolog_raft::types::type_config::TypeConfig;
 use duolog_raft::util::blocking::blocking;
-use duolog_types::{LogIndex, NodeId};
+use duolog_types::{LogIndex, NodeId, Term};
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use openraft::Snapshot;
@@ -136,7 +136,12 @@ impl proto::cluster_server::Cluster for ClusterService {
         let group = checks::find_replica(&self.0, request.get_ref().group, request.get_ref().replica)?;
         let request = codec::vote_request_from_wire(request.get_ref())?;
         self.may_vote(&group, &request)?;
-        let response = group.raft.vote(request).await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let permit = group.election_permit();
+        let response = if permit.is_some() || request.leadership_transfer {
+            group.raft.vote(request).await.map_err(|error| Status::unavailable(error.to_string()))?
+        } else {
+            group.vote_rejection()
+        };
         Ok(Response::new(codec::vote_reply_to_wire(&response, self.0.clock.report())))
     }
 
@@ -145,7 +150,12 @@ impl proto::cluster_server::Cluster for ClusterService {
         let group = checks::find_replica(&self.0, request.get_ref().group, request.get_ref().replica)?;
         let request = codec::vote_request_from_wire(request.get_ref())?;
         self.may_vote(&group, &request)?;
-        let response = group.raft.pre_vote(request).await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let permit = group.election_permit();
+        let response = if permit.is_some() {
+            group.raft.pre_vote(request).await.map_err(|error| Status::unavailable(error.to_string()))?
+        } else {
+            group.vote_rejection()
+        };
         Ok(Response::new(codec::vote_reply_to_wire(&response, self.0.clock.report())))
     }
 
@@ -160,6 +170,7 @@ impl proto::cluster_server::Cluster for ClusterService {
             return Ok(Response::new(proto::TransferReply { rejection }));
         }
         let request = codec::transfer_from_wire(request.get_ref())?;
+        group.promise.release(Term(request.from_leader().leader_id.term));
         let outcome =
             group.raft.handle_transfer_leader(request).await.map_err(|error| Status::unavailable(error.to_string()))?;
         let rejection = outcome.err().map(|error| error.to_string()).unwrap_or_default();

@@ -18,6 +18,7 @@ mod fitness;
 mod full_disk;
 mod guard;
 mod identity;
+mod idle;
 mod leader_restore;
 mod loss_of_leadership;
 mod missing_files;

@@ -3,7 +3,7 @@
 //! openraft uses its heartbeat interval as the response timeout, and a leader without responses soon rejects proposals.
 //! On a high-latency link an idle broker group would then stall permanently: followers still receive the heartbeats, so
 //! none starts an election. openraft's interval is therefore set to the timeout, and this module triggers the
-//! heartbeats.
+//! heartbeats. An idle broker group sends renewals in place of most heartbeats.
 //!
 //! openraft's ticks only check the election timeout, and each one wakes the shard. They are paused on the leader, and on
 //! a follower that has heard from its leader within the minimum election timeout. No election is due before that time.
@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use duolog_types::Term;
 use duolog_types::topology::ReplicaId;
+use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep_until};
 
 use crate::group::followers::in_sync::{LagChange, Position};
@@ -23,6 +24,10 @@ use crate::types::raft_times::RaftTimes;
 
 /// An unfit node stands for election after this many maximum election timeouts without a leader. A fit node stands within two.
 const UNFIT_TIMEOUTS: u32 = 4;
+/// A broker group is idle after this time without a new entry.
+const IDLE_AFTER: Duration = Duration::from_secs(2);
+/// How often an idle group sends a heartbeat. It shows that the Raft cores work, and repeats the in-sync replicas.
+const CORE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Heartbeat response timeout, in milliseconds: half a lease.
 pub(crate) fn timeout_ms(times: RaftTimes) -> u64 {
@@ -32,33 +37,75 @@ pub(crate) fn timeout_ms(times: RaftTimes) -> u64 {
 /// Runs until the Raft core stops. The groups of a node share `epoch`, so that their timers expire together.
 pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant, times: RaftTimes, fitness: Fitness) {
     let interval = Duration::from_millis(times.heartbeat_interval_ms.max(1));
-    let (mut leadership, mut is_ticking) = (group.leadership(), true);
+    let idle_interval = interval;
+    let mut leadership = group.leadership();
     let unfit_delay = Duration::from_millis(times.election_timeout_max_ms) * UNFIT_TIMEOUTS;
-    let mut had_leader_at = epoch;
+    let round_down =
+        |time: Instant, step: Duration| time - Duration::from_nanos_u128((time - epoch).as_nanos() % step.as_nanos());
+    let mut election_timeout = random_election_timeout(&group);
+    let (mut had_leader_at, mut core_check_at) = (epoch, epoch);
+    let (mut log_end, mut appended_at) = (None, epoch);
     loop {
         let Leadership { term, is_self: is_leader, .. } = *leadership.borrow_and_update();
+        let now = Instant::now();
+        let mut wake_at = round_down(now, interval) + interval;
         if is_leader {
-            decide_in_sync(&group, term);
-            if group.raft.trigger().heartbeat().await.is_err() {
-                return;
+            had_leader_at = now;
+            let log_next = group.log().last().max(group.log().purged()).map_or(0, |(_, index)| index.0 + 1);
+            if log_end.replace((term, log_next)) != Some((term, log_next)) {
+                appended_at = now;
             }
+            if now >= core_check_at {
+                core_check_at = round_down(now, CORE_CHECK_INTERVAL) + CORE_CHECK_INTERVAL;
+                group.renewals.suspend();
+            }
+            if now >= appended_at + IDLE_AFTER && renew(&group, term, log_next) {
+                wake_at = round_down(now, idle_interval) + idle_interval;
+            } else {
+                decide_in_sync(&group, term);
+                if group.raft.trigger().heartbeat().await.is_err() {
+                    return;
+                }
+            }
+        } else if let Some(heard_at) = *group.leader_heard_at.lock() {
+            had_leader_at = had_leader_at.max(heard_at + group.lease_length);
+            wake_at = wake_at.max(round_down(had_leader_at, idle_interval));
         }
         let has_leader = is_leader || group.hears_leader();
-        let now = Instant::now();
-        if has_leader {
-            had_leader_at = now;
-        }
         let waits = has_leader || !fitness.is_fit() && now < had_leader_at + unfit_delay && group.voter_count() > 1;
-        if is_ticking == waits {
-            is_ticking = !waits;
-            group.raft.runtime_config().tick(is_ticking);
+        let is_ticking = group.tick_permit.lock().is_some();
+        if waits && is_ticking {
+            group.raft.runtime_config().tick(false);
+            *group.tick_permit.lock() = None;
+        } else if !waits && !is_ticking {
+            // The core counts from its last heartbeat, so the election timeout after a renewal is kept here.
+            match group.promise.permit(term, election_timeout, now) {
+                Ok(permit) => {
+                    *group.tick_permit.lock() = Some(permit);
+                    group.raft.runtime_config().tick(true);
+                    election_timeout = random_election_timeout(&group);
+                }
+                Err(due) => wake_at = wake_at.min(due),
+            }
         }
-        let phase = Duration::from_nanos_u128((now - epoch).as_nanos() % interval.as_nanos());
         tokio::select! {
-            () = sleep_until(now + (interval - phase)) => {}
+            () = sleep_until(wake_at) => {}
             changed = leadership.changed() => if changed.is_err() { return },
         }
     }
+}
+
+fn random_election_timeout(group: &RaftGroup) -> Duration {
+    Duration::from_millis(group.raft.config().new_rand_election_timeout::<openraft_rt_tokio::TokioRuntime>())
+}
+
+/// Sends renewals. Returns `false` if the group needs a heartbeat instead.
+fn renew(group: &RaftGroup, term: Term, log_next: u64) -> bool {
+    let stored = group.raft.server_metrics().borrow_watched().membership_config.clone();
+    // The core of a sole voter has no lease that could show that it is awake.
+    let needs_followers = matches!(stored.get_joint_config().as_slice(), [voters] if voters.len() > 1);
+    let followers = stored.nodes().map(|(id, _)| *id).filter(|id| *id != group.replica_id().0);
+    needs_followers && group.lease_is_valid(term) && group.renewals.send(term.0, log_next, followers)
 }
 
 fn decide_in_sync(group: &RaftGroup, term: Term) {

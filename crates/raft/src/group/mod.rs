@@ -9,6 +9,7 @@ pub mod membership;
 pub(crate) mod network;
 pub mod open;
 pub(crate) mod progress;
+pub mod promise;
 pub mod proposals;
 pub(crate) mod purge;
 pub(crate) mod repair_source;
@@ -33,6 +34,8 @@ use crate::group::followers::in_sync::InSyncTracker;
 use crate::group::followers::lagging_replicas::LaggingReplicas;
 use crate::group::followers::lease::{Lease, Support};
 use crate::group::followers::received_marks::ReceivedMarks;
+use crate::group::network::renewals::Renewals;
+use crate::group::promise::{ElectionPermit, Promise};
 use crate::group::repair_source::Peers;
 use crate::local::clock::ClusterClock;
 use crate::local::power_loss_guard::PowerLossGuard;
@@ -88,7 +91,12 @@ pub struct RaftGroup {
     pub guard: Arc<PowerLossGuard>,
     pub(crate) lease: Arc<Lease>,
     pub(crate) lease_length: Duration,
-    /// When the Raft core last accepted a heartbeat.
+    renewals: Arc<Renewals>,
+    /// What this replica has promised in response to renewals.
+    pub promise: Promise,
+    /// Held while openraft's ticks run. They run from the start.
+    tick_permit: Mutex<Option<ElectionPermit>>,
+    /// When this replica last accepted a heartbeat or a renewal.
     pub leader_heard_at: Mutex<Option<tokio::time::Instant>>,
     /// See [`RaftGroup::note_read`].
     read_at: Mutex<Option<tokio::time::Instant>>,
@@ -365,7 +373,7 @@ impl RaftGroup {
                 || self.injected_bugs.leases())
     }
 
-    /// Whether this replica has accepted a heartbeat within the minimum election timeout.
+    /// Whether this replica has accepted a heartbeat or a renewal within the minimum election timeout.
     #[must_use]
     pub fn hears_leader(&self) -> bool {
         self.leader_heard_at.lock().is_some_and(|at| at.elapsed() < self.lease_length)

@@ -9,7 +9,7 @@ use std::time::Duration;
 use duolog_commit_log::{CommitLog, Disk, LogOptions};
 use duolog_scheduler::Scheduler;
 use duolog_types::topology::ReplicaId;
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_types::{BrokerGroupId, NodeId, Term};
 use openraft::{Config, EntryPayload, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -18,8 +18,10 @@ use crate::group::followers::in_sync::InSyncTracker;
 use crate::group::followers::lagging_replicas::LaggingReplicas;
 use crate::group::followers::lease::Lease;
 use crate::group::followers::received_marks::ReceivedMarks;
+use crate::group::network::renewals::Renewals;
 use crate::group::network::{GroupNetwork, PeerFactory};
 use crate::group::progress::ProgressTracker;
+use crate::group::promise::Promise;
 use crate::group::repair_source::Peers;
 use crate::group::shards::Shard;
 use crate::group::{GroupRaft, Leadership, RaftGroup, error_text, heartbeat, log_recovery, state_recovery};
@@ -125,6 +127,8 @@ impl RaftGroup {
         let lease = Arc::new(Lease::new(options.replica.0));
         let election_timeout_max = Duration::from_millis(options.times.election_timeout_max_ms);
         let in_sync = Arc::new(InSyncTracker::new(options.replica.0, election_timeout_max));
+        let renewals = Arc::new(Renewals::new(options.id.0, lease.clone(), in_sync.clone()));
+        let promise = Promise::new(election_timeout_max);
         let scrub = Arc::new(Scrub::new());
         let scrub_schedule =
             Arc::new(ScrubSchedule::new(options.scrub, dir, options.scheduler.clone(), options.clock.now()));
@@ -144,6 +148,8 @@ impl RaftGroup {
             marks: marks.clone(),
             lease: lease.clone(),
             in_sync: in_sync.clone(),
+            renewals: renewals.clone(),
+            election_timeout_max_ms: options.times.election_timeout_max_ms,
             log_observer: observer.clone(),
             lease_length: Duration::from_millis(options.times.election_timeout_min_ms),
             snapshots: cell.clone(),
@@ -210,6 +216,9 @@ impl RaftGroup {
             guard: options.guard,
             lease,
             lease_length: Duration::from_millis(options.times.election_timeout_min_ms),
+            renewals,
+            tick_permit: Mutex::new(promise.permit(Term(0), Duration::ZERO, tokio::time::Instant::now()).ok()),
+            promise,
             leader_heard_at: Mutex::default(),
             read_at: Mutex::default(),
             watermarks,

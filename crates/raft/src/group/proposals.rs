@@ -40,8 +40,10 @@ impl RaftGroup {
         term: Term,
         proposal: Proposal,
     ) -> Result<oneshot::Receiver<ProposalResult>, ProposeError> {
-        let held_until = self.held_until.borrow().filter(|until| *until > tokio::time::Instant::now());
-        if let Some(until) = held_until {
+        loop {
+            self.wake_core().await;
+            let held_until = self.held_until.borrow().filter(|until| *until > tokio::time::Instant::now());
+            let Some(until) = held_until else { break };
             drop(tokio::time::timeout_at(until, self.held_until.subscribe().wait_for(Option::is_none)).await);
         }
         let (responder, receiver) = ProgressResponder::complete_only();

@@ -135,7 +135,7 @@ pub(crate) fn append_to_wire(
         in_sync_replicas: Vec::new(),
         replica: 0,
     };
-    (proto::LaneRequest { append: Some(append) }, bodies)
+    (proto::LaneRequest { append: Some(append), renewals: Vec::new() }, bodies)
 }
 
 /// The inverse of [`append_to_wire`]. The entries share the frame's body.

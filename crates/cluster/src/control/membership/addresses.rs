@@ -97,6 +97,7 @@ async fn update(group: &RaftGroup, announced: &BTreeMap<NodeId, Member>) {
     let nodes = duolog_types::list(moved.keys().map(|id| ReplicaId(*id).node()));
     // Applied to a later membership, the change would bring back a removed node.
     let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *stored.log_id() };
+    group.wake_core().await;
     let change = group.raft.change_membership_if(ChangeMembers::SetNodes(moved), true, [unchanged]);
     // A wrong address cannot split the group, because every RPC names its target's id and incarnation. The next check
     // repeats a change that has failed.

@@ -186,6 +186,7 @@ impl Step<'_> {
             Precondition::CommittedLeaderId { committed_leader_id: CommittedLeaderId::new(self.term.0) },
             Precondition::LastMembershipLogId { last_membership_log_id: self.log_id },
         ];
+        self.group.wake_core().await;
         // The system group keeps a former voter as a learner.
         let changed = self.group.raft.change_membership_if(change, self.group.id().is_system(), unchanged);
         let changed = timeout(COMMIT_TIMEOUT, changed).await.map_err(|_| "the membership is not committed yet")?;

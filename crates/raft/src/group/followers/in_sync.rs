@@ -171,6 +171,17 @@ impl InSyncTracker {
         changes
     }
 
+    /// Repeats the decision of `term` for followers that have applied the whole log. Returns `false` unless all are in sync.
+    pub(crate) fn renew(&self, term: u64, now: Instant) -> bool {
+        let mut inner = self.inner.lock();
+        let is_complete = inner.term == term && inner.followers.values().all(|follower| follower.is_in_sync);
+        if is_complete {
+            inner.followers.values_mut().for_each(|follower| follower.target_time = now);
+            inner.decided_at = Some(now);
+        }
+        is_complete
+    }
+
     fn is_recent(&self, time: Option<Instant>, now: Instant) -> bool {
         time.is_some_and(|time| now.saturating_duration_since(time) < self.silence_max)
     }

@@ -347,6 +347,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
         let reply = match kind {
             proto::lane_response::Kind::Reply(reply) => reply,
             proto::lane_response::Kind::Rejection(reason) => return Err(unreachable(reason)),
+            proto::lane_response::Kind::Renewed(_) => return Err(network_error("response without a matching request")),
             proto::lane_response::Kind::Received(id) => {
                 self.shared.marks.update(self.target, Mark { term: id.term, index: id.index });
                 return Ok(None);

@@ -6,6 +6,7 @@
 mod appends;
 mod coalescer;
 pub(crate) mod heartbeats;
+pub(crate) mod renewals;
 
 use std::future::Future;
 use std::io;
@@ -30,6 +31,7 @@ use tonic::{Request, Status};
 
 use self::appends::Session;
 use self::heartbeats::{HeartbeatLane, HeartbeatLanes};
+use self::renewals::{Renewals, Settled};
 use crate::group::followers::in_sync::InSyncTracker;
 use crate::group::followers::lease::{Lease, Support};
 use crate::group::followers::received_marks::ReceivedMarks;
@@ -61,6 +63,8 @@ pub(crate) struct GroupNetwork {
     pub(crate) marks: Arc<ReceivedMarks>,
     pub(crate) lease: Arc<Lease>,
     pub(crate) in_sync: Arc<InSyncTracker>,
+    pub(crate) renewals: Arc<Renewals>,
+    pub(crate) election_timeout_max_ms: u64,
     pub(crate) log_observer: Arc<ProgressObserver>,
     pub(crate) lease_length: Duration,
     pub(crate) snapshots: Arc<dyn SnapshotSource>,
@@ -124,6 +128,8 @@ pub(crate) struct Peer {
     member: Member,
     is_for_heartbeats: bool,
     heartbeat_lane: Option<HeartbeatLane>,
+    /// [`Renewals::wake_count`] at the last heartbeat.
+    wake_count: u64,
     /// An append lane without requests in flight, kept for the next session.
     idle_lane: Option<(Address, Lane)>,
 }
@@ -131,7 +137,8 @@ pub(crate) struct Peer {
 impl PeerFactory {
     fn peer(&self, target: u64, member: &Member, is_for_heartbeats: bool) -> Peer {
         let (shared, member) = (self.0.clone(), member.clone());
-        Peer { shared, target, member, is_for_heartbeats, heartbeat_lane: None, idle_lane: None }
+        let wake_count = shared.renewals.wake_count();
+        Peer { shared, target, member, is_for_heartbeats, heartbeat_lane: None, wake_count, idle_lane: None }
     }
 }
 
@@ -203,6 +210,13 @@ impl Peer {
         codec::vote_reply_from_wire(reply).map_err(|status| rpc_error(&status))
     }
 
+    /// Whether this heartbeat only wakes the core, and the follower has recently confirmed the leader.
+    fn take_local_response(&mut self) -> bool {
+        let wake_count = self.shared.renewals.wake_count();
+        std::mem::replace(&mut self.wake_count, wake_count) != wake_count
+            && self.shared.lease.confirmed_at(self.target).is_some_and(|at| at.elapsed() < self.shared.lease_length)
+    }
+
     fn open_lane(&self, address: Address) -> impl Future<Output = io::Result<Lane>> + use<> {
         let (dialer, signed) = (self.shared.dialer.clone(), self.sign(()));
         let (group, replica) = (self.shared.group, (!self.is_for_heartbeats).then_some(self.target));
@@ -219,9 +233,15 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.shared.renewals.unsettle(self.target);
+        if self.take_local_response() {
+            return Ok(AppendEntriesResponse::Success);
+        }
         let target = (self.node(), self.member.incarnation.clone(), self.address());
         let lane = self.shared.heartbeat_lanes.get(&self.shared.tasks, target, |address| self.open_lane(address));
         let (term, sent_at) = (rpc.vote.leader_id.term, Instant::now());
+        let log_next = rpc.prev_log_id.map_or(0, |id| id.index + 1);
+        let settled = Settled { lane: lane.downgrade(), term, log_next, has_accepted: true };
         // The lane stays open while a peer holds it.
         let response = self
             .heartbeat_lane
@@ -232,6 +252,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         self.shared.lease.note_round_trip(self.target, sent_at.elapsed());
         if let Some(id) = response.received.filter(|id| id.term == term) {
             self.shared.marks.update(self.target, Mark { term, index: id.index });
+        }
+        // A follower with shorter timeouts promises less than a renewal assumes.
+        let promises_enough = response.rejects_votes_ms >= self.shared.election_timeout_max_ms;
+        if response.is_renewable && promises_enough && response.applied_next == log_next {
+            self.shared.renewals.settle(self.target, settled);
         }
         self.shared.decode_response(self.target, &response, term, sent_at)
     }
