@@ -43,22 +43,25 @@ async fn stop_if_copy(shared: &Shared) {
 
 /// Updates the memberships of the broker groups that this node leads, until shutdown.
 pub(crate) async fn update_members(shared: Arc<Shared>) {
-    let mut seen = BTreeMap::<_, Member>::new();
+    let mut seen = BTreeMap::new();
     loop {
         sleep(CHECK_INTERVAL).await;
         let (groups, before): (Vec<_>, _) = (shared.groups().collect(), std::mem::take(&mut seen));
         for group in &groups {
-            for view in group.members() {
-                if before.get(&(group.id(), view.replica)).is_some_and(|old| *old != view.member) {
-                    shared.dialer.forget_outdated(view.node_id, &view.member);
+            let stored = group.raft.server_metrics().borrow_watched().membership_config.clone();
+            seen.insert(group.id(), stored.clone());
+            let Some(old) = before.get(&group.id()).filter(|old| !Arc::ptr_eq(old, &stored)) else { continue };
+            for (id, member) in stored.nodes() {
+                if old.get_node(id).is_some_and(|old| old != member) {
+                    shared.dialer.forget_outdated(ReplicaId(*id).node(), member);
                 }
-                seen.insert((group.id(), view.replica), view.member);
             }
         }
         shared.dialer.forget_departed(&shared.topology());
         let mut announced = shared.dialer.announced();
         announced.insert(shared.node_id(), shared.own_member());
-        join_all(groups.iter().map(|group| update(group, &announced))).await;
+        let led: Vec<_> = groups.into_iter().filter(|group| group.current_leadership().is_self).collect();
+        join_all(led.iter().map(|group| update(group, &announced))).await;
         update_topology(&shared).await;
     }
 }
@@ -83,7 +86,7 @@ async fn update_topology(shared: &Shared) {
 async fn update(group: &RaftGroup, announced: &BTreeMap<NodeId, Member>) {
     let stored = group.raft.server_metrics().borrow_watched().membership_config.clone();
     // Any change would complete a joint configuration, without the checks of the mover.
-    if !group.leadership().borrow().is_self || stored.membership().get_joint_config().len() > 1 {
+    if stored.membership().get_joint_config().len() > 1 {
         return;
     }
     let mut moved = BTreeMap::new();
