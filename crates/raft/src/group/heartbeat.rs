@@ -26,6 +26,8 @@ use crate::types::raft_times::RaftTimes;
 const UNFIT_TIMEOUTS: u32 = 4;
 /// A broker group is idle after this time without a new entry.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
+/// Renewals are sent half as often as heartbeats, if that interval exceeds neither this time nor half a lease.
+const IDLE_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// How often an idle group sends a heartbeat. It shows that the Raft cores work, and repeats the in-sync replicas.
 const CORE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -37,7 +39,9 @@ pub(crate) fn timeout_ms(times: RaftTimes) -> u64 {
 /// Runs until the Raft core stops. The groups of a node share `epoch`, so that their timers expire together.
 pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant, times: RaftTimes, fitness: Fitness) {
     let interval = Duration::from_millis(times.heartbeat_interval_ms.max(1));
-    let idle_interval = interval;
+    // A multiple of the interval, so that idle and busy groups share their wake-ups.
+    let idle_interval =
+        if 2 * interval <= IDLE_INTERVAL_MAX.min(group.lease_length / 2) { 2 * interval } else { interval };
     let mut leadership = group.leadership();
     let unfit_delay = Duration::from_millis(times.election_timeout_max_ms) * UNFIT_TIMEOUTS;
     let round_down =
