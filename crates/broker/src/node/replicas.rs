@@ -53,15 +53,17 @@ impl OpenReplica {
     pub(super) fn start(self, broker: &Broker) {
         let Self { replica, sequencer_events } = self;
         broker.0.replicas.add(&replica);
-        let producers_max = broker.0.settings.cached_producers_max;
+        let (producers_max, linger_max) =
+            (broker.0.settings.cached_producers_max, broker.0.settings.produce_linger_max);
         let (broker, runtime) = (broker.clone(), tokio::runtime::Handle::current());
         let start_tasks: StartTasks = Box::new(move |term, receivers| {
             let _runtime = runtime.enter();
             leader_tasks::start(&broker.0, term, receivers);
         });
-        replica
-            .group()
-            .spawn("sequencer", sequencer::run(replica.clone(), sequencer_events, start_tasks, producers_max));
+        replica.group().spawn(
+            "sequencer",
+            sequencer::run(replica.clone(), sequencer_events, start_tasks, producers_max, linger_max),
+        );
         let (tasks, id) = (replica.group().tasks(), Some(replica.id()));
         tasks.spawn("state-corruption", id, scrubber::watch(replica.clone()));
         tasks.spawn("state-scrubber", id, scrubber::verify(replica.clone()));

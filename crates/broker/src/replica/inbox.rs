@@ -3,14 +3,19 @@
 //! The sequencer takes requests in *rounds*. The entries of a round share one append, one write and one flush. While
 //! requests wait for an ack point, the sequencer *holds* that point: further requests for it queue up for the next round,
 //! and do not wake the sequencer. A request for any other point starts a round at once.
+//!
+//! A round costs as much CPU as ten small batches. So while the cores are *contended*, the sequencer *lingers* after a
+//! round of many senders, until they have sent again (ADR 0084). With spare cores, that would only add latency.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use duolog_leader::sequencer::{Item, WaiterId};
 use duolog_types::{AckPoint, limits};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 
 use crate::error::ItemResult;
 use crate::replica::Sequenced;
@@ -23,6 +28,13 @@ const QUEUED_BYTES_MAX: usize = 64 << 20;
 const ITEM_BYTES_MIN: usize = 256;
 /// This many queued bytes start a round even if they are held. They fill an entry, so a longer wait would save nothing.
 const ROUND_BYTES: usize = limits::ENTRY_BYTES_TARGET;
+/// A round that begins this long after it became due has waited for a core. An idle core wakes up sooner.
+const LATE_AFTER: Duration = Duration::from_micros(300);
+/// The cores are contended if this many of the last 64 wake-ups were late.
+const LATE_WAKE_UPS_MIN: u32 = 3;
+/// Fewer senders gain less from a common round than they lose by the wait.
+const LINGER_SENDERS_MIN: u32 = 4;
+const LINGER_PER_SENDER: Duration = Duration::from_micros(500);
 
 /// A flag per ack point.
 pub(super) type AckPoints = [bool; 4];
@@ -43,6 +55,8 @@ pub(super) struct QueuedItem {
     pub(super) ack_point: AckPoint,
     pub(super) reply: oneshot::Sender<ItemResult<Sequenced>>,
     bytes: usize,
+    /// The task of its connection or call.
+    sender: Option<tokio::task::Id>,
 }
 
 #[derive(Default)]
@@ -54,6 +68,10 @@ struct Queue {
     held: AckPoints,
     /// This many queued items start a round even if they are held.
     items_expected: Option<usize>,
+    /// When an item made the next round due.
+    due_at: Option<Instant>,
+    /// A bit per recent wake-up, which is set if it was late.
+    late_wake_ups: u64,
     /// Set when an item is rejected, until half of the queue is free. Otherwise a later, smaller batch could succeed,
     /// and its producer would assume that all earlier ones did.
     is_full: bool,
@@ -104,10 +122,11 @@ impl Inbox {
         let was_due = queue.is_due();
         queue.bytes += bytes;
         queue.requested[position(ack_point)] = true;
-        queue.items.push_back(QueuedItem { item, ack_point, reply, bytes });
+        queue.items.push_back(QueuedItem { item, ack_point, reply, bytes, sender: tokio::task::try_id() });
         let is_news = !was_due && queue.is_due();
-        drop(queue);
         if is_news {
+            queue.due_at = Some(Instant::now());
+            drop(queue);
             self.changed.notify_one();
         }
         Some(response)
@@ -122,6 +141,9 @@ impl Inbox {
     pub(super) fn hold(&self, points: AckPoints) -> bool {
         let mut queue = self.queue.lock();
         queue.held = points;
+        if let Some(due_at) = queue.due_at.take() {
+            queue.late_wake_ups = queue.late_wake_ups << 1 | u64::from(due_at.elapsed() >= LATE_AFTER);
+        }
         queue.is_due()
     }
 
@@ -131,9 +153,26 @@ impl Inbox {
         queue.items_expected = Some(queue.items.len() + count);
     }
 
-    /// Starts a round, which ends the expectation of [`Inbox::expect`].
-    pub(super) fn begin_round(&self) {
-        self.queue.lock().items_expected = None;
+    /// Starts a round, which ends the expectation of [`Inbox::expect`]. Returns the longest time to linger after it.
+    pub(super) fn begin_round(&self, linger_max: Duration) -> Duration {
+        let mut queue = self.queue.lock();
+        let items_expected = queue.items_expected.take();
+        if queue.late_wake_ups.count_ones() < LATE_WAKE_UPS_MIN {
+            return Duration::ZERO;
+        }
+        // A linger that expires has no wake-up to measure. It counts as timely, so that the contention can end.
+        if items_expected.is_some_and(|count| queue.items.len() < count) {
+            queue.late_wake_ups <<= 1;
+        }
+        let (mut senders, mut linger) = (HashSet::new(), Duration::ZERO);
+        let linger_min = LINGER_PER_SENDER * LINGER_SENDERS_MIN;
+        for _ in queue.items.iter().filter(|item| senders.insert(item.sender)) {
+            linger += LINGER_PER_SENDER;
+            if linger >= linger_max.max(linger_min) {
+                return linger_max;
+            }
+        }
+        if linger >= linger_min { linger } else { Duration::ZERO }
     }
 
     /// Takes the oldest item.
@@ -159,12 +198,16 @@ impl Inbox {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use duolog_leader::sequencer::{DeferredEnd, EndItem};
     use duolog_record::entry::Address;
     use duolog_types::{Durability, FlushPolicy, LogIndex, Term, TimestampMs, TopicId, TopicPartition};
     use futures_util::FutureExt;
 
     use super::*;
+
+    const LINGER_MAX: Duration = Duration::from_millis(5);
 
     fn submit(inbox: &Inbox, durability: Durability, bytes: usize) -> bool {
         let item = EndItem {
@@ -224,8 +267,51 @@ mod tests {
             submit(&inbox, Durability::SYNC_SYNC, 1);
             assert_eq!((inbox.changed().now_or_never().is_some(), inbox.hold(held)), (is_due, is_due));
         }
-        inbox.begin_round();
+        inbox.begin_round(LINGER_MAX);
         assert!(!inbox.hold(held), "the expectation ends with the round");
+    }
+
+    /// A round of eight items per sender, whose sequencer wakes up after `delay`. Returns its linger time.
+    async fn round(inbox: &Arc<Inbox>, senders: u32, delay: Duration) -> Duration {
+        for _ in 0..senders {
+            let inbox = inbox.clone();
+            tokio::spawn(async move { (0..8).all(|_| submit(&inbox, Durability::SYNC_SYNC, 1)) }).await.unwrap();
+        }
+        tokio::time::advance(delay).await;
+        assert!(inbox.hold(AckPoints::default()));
+        let linger = inbox.begin_round(LINGER_MAX);
+        while inbox.take_item().is_some() {}
+        linger
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_many_senders_on_contended_cores_linger() {
+        let inbox = Arc::default();
+        for _ in 1..LATE_WAKE_UPS_MIN {
+            assert_eq!(round(&inbox, 6, Duration::from_secs(1)).await, Duration::ZERO, "a few stalls");
+        }
+        assert_eq!(round(&inbox, 6, LATE_AFTER).await, 6 * LINGER_PER_SENDER);
+        assert_eq!(round(&inbox, 100, LATE_AFTER).await, LINGER_MAX);
+        assert_eq!(round(&inbox, LINGER_SENDERS_MIN - 1, LATE_AFTER).await, Duration::ZERO);
+        for _ in 0..u64::BITS {
+            round(&inbox, 6, LATE_AFTER / 2).await;
+        }
+        assert_eq!(round(&inbox, 6, Duration::ZERO).await, Duration::ZERO, "the contention has ended");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lingers_that_expire_end_the_contention() {
+        let inbox = Arc::default();
+        for _ in 0..u64::BITS {
+            round(&inbox, 6, LATE_AFTER).await;
+        }
+        let mut lingers = Vec::new();
+        for _ in 0..u64::BITS {
+            inbox.hold(only(AckPoint::Committed));
+            inbox.expect(1_000);
+            lingers.push(round(&inbox, 6, LINGER_MAX).await);
+        }
+        assert_eq!((lingers[0], lingers[63]), (6 * LINGER_PER_SENDER, Duration::ZERO));
     }
 
     #[test]

@@ -185,8 +185,8 @@ fn next_of(point: AckPoint, marks: &Watermarks) -> u64 {
 #[derive(Debug)]
 pub(crate) struct Released<W> {
     pub(crate) waiters: Vec<W>,
-    /// How many of them waited for the commit.
-    pub(crate) committed_waiters: usize,
+    /// The ack points for which several of them waited.
+    pub(crate) shared_points: AckPoints,
     /// Partitions whose high watermark moved; may contain duplicates.
     pub(crate) visible: Vec<TopicPartition>,
 }
@@ -265,7 +265,7 @@ impl<W> LeaderLog<W> {
 
     /// The watermarks moved.
     pub(crate) fn advance(&mut self, marks: Watermarks) -> Released<W> {
-        let mut released = Released { waiters: Vec::new(), committed_waiters: 0, visible: Vec::new() };
+        let mut released = Released { waiters: Vec::new(), shared_points: AckPoints::default(), visible: Vec::new() };
         if marks.term != self.term.0 {
             return released;
         }
@@ -295,9 +295,7 @@ impl<W> LeaderLog<W> {
             let queue = &mut self.waiting[position(point)];
             let count = queue.partition_point(|(index, _)| index.0 < next_of(point, &marks));
             released.waiters.extend(queue.drain(..count).map(|(_, waiter)| waiter));
-            if point == AckPoint::Committed {
-                released.committed_waiters = count;
-            }
+            released.shared_points[position(point)] = count > 1;
         }
         released
     }

@@ -87,13 +87,16 @@ struct Task {
     lease_check_at: Option<Instant>,
     /// The last round, while it holds further requests.
     round: Option<Round>,
+    linger_max: Duration,
 }
 
 struct Round {
     started_at: Instant,
     hold_until: Instant,
-    /// Whether it is acknowledged, and the next round waits for its producers. See [`SLOW_ROUND`].
-    awaits_producers: bool,
+    /// See [`Inbox::begin_round`](super::inbox::Inbox::begin_round).
+    linger: Duration,
+    /// The points at which it is acknowledged, if the next round waits for its producers.
+    awaits_producers: Option<AckPoints>,
     /// When to check whether the next round may overlap this one. See [`ROUNDS_PER_ROUND_TRIP`].
     overlap_check_at: Option<Instant>,
 }
@@ -110,6 +113,7 @@ pub(crate) async fn run(
     mut events: mpsc::UnboundedReceiver<SequencerEvent>,
     start_tasks: StartTasks,
     cached_producers_max: usize,
+    linger_max: Duration,
 ) {
     let group = replica.group();
     let (mut leadership, mut watermarks, applied) = (group.leadership(), group.watermarks(), group.applied());
@@ -125,6 +129,7 @@ pub(crate) async fn run(
         reopen_at: None,
         lease_check_at: None,
         round: None,
+        linger_max,
     };
     let mut timer = std::pin::pin!(sleep_until(Instant::now()));
     loop {
@@ -183,7 +188,7 @@ impl Task {
             if !self.replica.inbox().hold(held) {
                 return held.contains(&true);
             }
-            self.replica.inbox().begin_round();
+            let linger = self.replica.inbox().begin_round(self.linger_max);
             let mut is_empty = true;
             while self.sequencer.has_capacity()
                 && let Some(item) = self.replica.inbox().take_item()
@@ -198,7 +203,8 @@ impl Task {
             self.round = Some(Round {
                 started_at,
                 hold_until: started_at + HOLD_MAX,
-                awaits_producers: false,
+                linger,
+                awaits_producers: None,
                 overlap_check_at: self.next_overlap_check(started_at, started_at),
             });
         }
@@ -208,18 +214,23 @@ impl Task {
     fn held(&self) -> AckPoints {
         let Some(round) = &self.round else { return AckPoints::default() };
         let awaited = self.replica.leader().lock().as_ref().map(LeaderLog::awaited).unwrap_or_default();
-        let mut held: AckPoints = std::array::from_fn(|point| awaited[point] || self.in_flight[point] > 0);
-        held[position(AckPoint::Committed)] |= round.awaits_producers;
-        held
+        let released = round.awaits_producers.unwrap_or_default();
+        std::array::from_fn(|point| awaited[point] || released[point] || self.in_flight[point] > 0)
     }
 
-    /// Notes that `count` producers are about to learn that their batches are committed. See [`SLOW_ROUND`].
-    fn await_producers(&mut self, count: usize) {
-        let Some(round) = self.round.as_mut().filter(|round| count > 1 && !round.awaits_producers) else { return };
+    /// Notes that `count` batches are about to be acknowledged, several of them at each of `points`.
+    fn await_producers(&mut self, count: usize, points: AckPoints) {
+        let Some(round) =
+            self.round.as_mut().filter(|round| points.contains(&true) && round.awaits_producers.is_none())
+        else {
+            return;
+        };
         let took = round.started_at.elapsed();
-        if took >= SLOW_ROUND {
-            round.awaits_producers = true;
-            round.hold_until = round.hold_until.min(Instant::now() + took / 2);
+        let is_slow = took >= SLOW_ROUND && points[position(AckPoint::Committed)];
+        let linger = if is_slow { round.linger.max(took / 2) } else { round.linger };
+        if !linger.is_zero() {
+            round.awaits_producers = Some(points);
+            round.hold_until = round.hold_until.min(Instant::now() + linger);
             self.replica.inbox().expect(count);
         }
     }
@@ -264,7 +275,7 @@ impl Task {
         let marks = if leased { marks } else { without_lease(marks) };
         let released = self.replica.leader().lock().as_mut().map(|log| log.advance(marks));
         if let Some(released) = released {
-            self.await_producers(released.committed_waiters);
+            self.await_producers(released.waiters.len(), released.shared_points);
             acknowledge_all(released.waiters);
             self.replica.purgatory().wake(&released.visible);
         }

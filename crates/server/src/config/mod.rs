@@ -218,6 +218,9 @@ pub struct Broker {
     /// Maximum time that automatic renewal keeps a message invisible while its consumer is alive, in milliseconds
     /// (RocketMQ's `renewMaxTimeMillis`).
     pub renew_max_ms: u64,
+    /// Maximum time that a leader waits for further producers to share a write, in milliseconds. It waits only while the CPU is contended
+    /// and at least four connections send at once. 0 disables this wait. Values above 20 count as 20.
+    pub produce_linger_max_ms: u64,
     /// How often RocketMQ clients refresh their routes, in milliseconds (their `pollNameServerInterval`). If the cluster has such
     /// clients, a drain and a shutdown wait for this time plus a sixth.
     pub route_refresh_interval_ms: u64,
@@ -344,6 +347,7 @@ impl Default for Broker {
             transactional_id_expiration_ms: 604_800_000,
             consumer_offset_interval_ms: 5_000,
             renew_max_ms: 10_800_000,
+            produce_linger_max_ms: 5,
             route_refresh_interval_ms: 30_000,
             shutdown_wait_max_ms: 60_000,
             max_connections_per_ip: i32::MAX as u32,

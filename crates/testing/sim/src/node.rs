@@ -606,6 +606,7 @@ fn settings(Setup { profile, bucket, limits, .. }: Setup) -> Settings {
         // Slow enough for faults to hit a pass between its steps.
         compaction_bytes_per_second: 64 << 10,
         cached_producers_max: 32_768,
+        produce_linger_max: Duration::from_millis(5),
         key_maps_bytes: 32 << 20,
         offsets_retention: Duration::from_secs(604_800),
         offsets_retention_check_interval: Duration::from_secs(5),
