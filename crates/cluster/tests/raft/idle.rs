@@ -86,6 +86,6 @@ fn followers_whose_cores_have_stopped_sustain_no_lease() {
     for id in [2, 3] {
         nodes.process(id).block_on(nodes.group(id).raft.shutdown()).unwrap();
     }
-    pass(Duration::from_secs(1) + nodes.lease());
+    pass(nodes.lease());
     assert!(!has_lease(&nodes, 1));
 }

@@ -101,7 +101,9 @@ impl Promise {
 impl RaftGroup {
     /// Handles a renewal from the leader of `term`. Returns whether this replica confirms that leader.
     pub fn accept_renewal(&self, term: Term, now: Instant) -> bool {
-        let is_accepted = self.current_leadership().term == term && self.promise.renew(term, now);
+        // A replica whose core has stopped knows no leader.
+        let known = self.current_leadership();
+        let is_accepted = known.term == term && known.leader.is_some() && self.promise.renew(term, now);
         if is_accepted {
             *self.leader_heard_at.lock() = Some(now);
         }
