@@ -89,3 +89,22 @@ fn followers_whose_cores_have_stopped_sustain_no_lease() {
     pass(nodes.lease());
     assert!(!has_lease(&nodes, 1));
 }
+
+#[scenario]
+fn idle_leader_transfers_without_an_election_timeout() {
+    let nodes = idle_nodes();
+    let (term, started_at) = (nodes.term(1), Instant::now());
+    nodes.process(1).block_on(nodes.group(1).transfer_leadership(NodeId(2))).unwrap();
+    assert_eq!((nodes.successor_of(1), nodes.term(2)), (2, term + 1));
+    assert!(started_at.elapsed() < nodes.lease(), "{:?}", started_at.elapsed());
+}
+
+#[scenario]
+fn waking_the_core_of_an_isolated_leader_extends_no_lease() {
+    let nodes = idle_nodes();
+    nodes.links.isolate(1);
+    pass(nodes.lease() / 4);
+    let _response = nodes.propose(1, body("lost", 0), FlushPolicy::Now);
+    pass(nodes.lease() / 2);
+    assert!(!has_lease(&nodes, 1));
+}

@@ -43,7 +43,8 @@ impl RaftGroup {
             return Err(behind());
         }
         let _handing_over = TransferGuard::begin(&self.transferring_leadership);
-        // Let in-flight proposals reach the log.
+        // Let in-flight proposals reach the log. In an idle group they first wait for the core.
+        self.wake_core().await;
         tokio::time::sleep(DRAIN_MIN).await;
         // On a busy machine, the shard thread may not have run meanwhile. After one request to the Raft core, the sequencer has
         // ended its turn on that thread. After a second one, the core has appended the proposals of that turn.
