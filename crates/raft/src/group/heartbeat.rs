@@ -25,7 +25,7 @@ use crate::types::raft_times::RaftTimes;
 /// An unfit node stands for election after this many maximum election timeouts without a leader. A fit node stands within two.
 const UNFIT_TIMEOUTS: u32 = 4;
 /// A broker group is idle after this time without a new entry.
-const IDLE_AFTER: Duration = Duration::from_secs(2);
+pub(super) const IDLE_AFTER: Duration = Duration::from_secs(2);
 /// Renewals are sent half as often as heartbeats, if that interval exceeds neither this time nor half a lease.
 const IDLE_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// How often an idle group sends a heartbeat. It shows that the Raft cores work, and repeats the in-sync replicas.
@@ -63,7 +63,7 @@ pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant, times: RaftTimes,
                 core_check_at = round_down(now, CORE_CHECK_INTERVAL) + CORE_CHECK_INTERVAL;
                 group.renewals.suspend();
             }
-            if now >= appended_at + IDLE_AFTER && renew(&group, term, log_next) {
+            if now >= appended_at + group.idle_after && renew(&group, term, log_next) {
                 wake_at = round_down(now, idle_interval) + idle_interval;
             } else {
                 decide_in_sync(&group, term);

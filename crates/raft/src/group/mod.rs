@@ -92,6 +92,7 @@ pub struct RaftGroup {
     pub(crate) lease: Arc<Lease>,
     pub(crate) lease_length: Duration,
     renewals: Arc<Renewals>,
+    idle_after: Duration,
     /// What this replica has promised in response to renewals.
     pub promise: Promise,
     /// Held while openraft's ticks run. They run from the start.

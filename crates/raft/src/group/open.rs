@@ -217,6 +217,7 @@ impl RaftGroup {
             lease,
             lease_length: Duration::from_millis(options.times.election_timeout_min_ms),
             renewals,
+            idle_after: options.hooks.idle_after.unwrap_or(heartbeat::IDLE_AFTER),
             tick_permit: Mutex::new(promise.permit(Term(0), Duration::ZERO, tokio::time::Instant::now()).ok()),
             promise,
             leader_heard_at: Mutex::default(),

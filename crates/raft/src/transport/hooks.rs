@@ -2,6 +2,7 @@
 //! changes nothing.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use duolog_net::Network;
 use openraft::Config;
@@ -23,6 +24,8 @@ pub struct Hooks {
     pub before_copy: Option<Arc<dyn Fn() + Send + Sync>>,
     /// Overrides the maximum lag, in bytes, of a voter that holds back the purge mark.
     pub behind_bytes_max: Option<u64>,
+    /// Overrides the time without a new entry after which renewals may replace heartbeats.
+    pub idle_after: Option<Duration>,
     /// Injected bugs.
     pub injected_bugs: InjectedBugs,
 }

@@ -256,6 +256,8 @@ impl SimNode {
             skip_config_check: restores,
             // Otherwise a leader keeps the entries for every node that is down, and few nodes need a snapshot.
             behind_bytes_max: self.random.lock().one_in(2).then(|| self.setup.profile.shrink(256 << 10)),
+            // Otherwise few faults meet a data group that sends renewals.
+            idle_after: (self.setup.profile == LoadProfile::Sparse).then_some(Duration::ZERO),
             injected_bugs: InjectedBugs {
                 bucket_turns: self.setup.bucket.is_some_and(|bucket| bucket.overlaps),
                 ..InjectedBug::in_replication(self.setup.bug)
