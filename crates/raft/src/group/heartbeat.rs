@@ -48,7 +48,7 @@ pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant, times: RaftTimes,
         |time: Instant, step: Duration| time - Duration::from_nanos_u128((time - epoch).as_nanos() % step.as_nanos());
     let mut election_timeout = random_election_timeout(&group);
     let (mut had_leader_at, mut core_check_at) = (epoch, epoch);
-    let (mut log_end, mut appended_at) = (None, epoch);
+    let (mut log_end, mut appended_at, mut has_renewed) = (None, epoch, false);
     loop {
         let Leadership { term, is_self: is_leader, .. } = *leadership.borrow_and_update();
         let now = Instant::now();
@@ -60,10 +60,15 @@ pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant, times: RaftTimes,
                 appended_at = now;
             }
             if now >= core_check_at {
+                // This heartbeat takes the place of a renewal.
+                if has_renewed && appended_at < now {
+                    wake_at = round_down(now, idle_interval) + idle_interval;
+                }
                 core_check_at = round_down(now, CORE_CHECK_INTERVAL) + CORE_CHECK_INTERVAL;
                 group.renewals.suspend();
             }
-            if now >= appended_at + group.idle_after && renew(&group, term, log_next) {
+            has_renewed = now >= appended_at + group.idle_after && renew(&group, term, log_next);
+            if has_renewed {
                 wake_at = round_down(now, idle_interval) + idle_interval;
             } else {
                 decide_in_sync(&group, term);

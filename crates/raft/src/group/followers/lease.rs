@@ -68,6 +68,8 @@ struct Inner {
     taking_entries: Responses,
     /// The durations of the last heartbeats by follower, newest first. They start as zero.
     round_trips: BTreeMap<u64, [Duration; ROUND_TRIP_SAMPLES]>,
+    /// The minimum of each entry of `round_trips`.
+    shortest_round_trips: BTreeMap<u64, Duration>,
     quorum_round_trip: Duration,
 }
 
@@ -112,11 +114,13 @@ impl Lease {
         let samples = inner.round_trips.entry(node).or_insert([Duration::ZERO; ROUND_TRIP_SAMPLES]);
         samples.rotate_right(1);
         samples[0] = round_trip;
+        let shortest = samples.iter().copied().fold(round_trip, Duration::min);
+        inner.shortest_round_trips.insert(node, shortest);
         let nearest = quorum_of(&inner.configurations, |id| {
             if id == self.own {
                 return Some(Reverse(Duration::ZERO));
             }
-            inner.round_trips.get(&id)?.iter().copied().min().map(Reverse)
+            inner.shortest_round_trips.get(&id).copied().map(Reverse)
         });
         inner.quorum_round_trip = nearest.map_or(Duration::ZERO, |Reverse(round_trip)| round_trip);
     }
