@@ -64,8 +64,7 @@ impl HealthLog {
         let voting: Vec<_> = metadata.replicas.all().filter(|replica| replica.group().is_voter()).collect();
         self.quorums.retain(|group, _| voting.iter().any(|replica| replica.id() == *group));
         for replica in &voting {
-            let voters = replica.group().voters_by_preference();
-            update_quorum(self.quorums.entry(replica.id()).or_default(), metadata, replica, &voters, now);
+            update_quorum(self.quorums.entry(replica.id()).or_default(), metadata, replica, now);
         }
     }
 
@@ -85,10 +84,11 @@ impl HealthLog {
     }
 }
 
-fn update_quorum(quorum: &mut Outage, metadata: &MetadataCache, replica: &Replica, voters: &[NodeId], now: Instant) {
+fn update_quorum(quorum: &mut Outage, metadata: &MetadataCache, replica: &Replica, now: Instant) {
     let (broker_group, leader, own) = (replica.id(), replica.leadership().leader, metadata.replicas.node_id);
     match quorum.update(metadata.replicas.cluster.leader_missed(broker_group) == 0, now) {
         Some(Change::Began) => {
+            let voters = replica.group().voters_by_preference();
             let mut unreachable: Vec<NodeId> =
                 voters.iter().copied().filter(|node| !metadata.is_alive(*node)).collect();
             unreachable.sort_unstable();

@@ -24,10 +24,13 @@ pub(crate) async fn watch(metadata: Arc<MetadataCache>) {
         metadata.set_unreachable(silent.borrow_and_update().clone());
         let reports = cluster.reports();
         let recent = reports.iter().filter(|(_, (_, received_at))| received_at.elapsed() < DISK_STATE_TTL);
-        let disks = recent.map(|(node, (report, _))| (*node, report.disk)).collect();
+        let disks: BTreeMap<_, _> = recent.map(|(node, (report, _))| (*node, report.disk)).collect();
         *metadata.peers.write() = reports.into_iter().map(|(node, (report, _))| (node, report)).collect();
+        let is_any_short = disks.values().any(|disk| *disk != DiskState::Writable);
         for replica in metadata.replicas.all() {
-            replica.set_quorum_lacks_disk(are_short_of_disk(own, &replica.group().voters_by_preference(), &disks));
+            replica.set_quorum_lacks_disk(
+                is_any_short && are_short_of_disk(own, &replica.group().voters_by_preference(), &disks),
+            );
         }
         metadata.observe_routes();
         // Readiness remembers what the node has reached, whether or not anyone asks for it.

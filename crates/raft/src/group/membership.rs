@@ -60,7 +60,8 @@ impl RaftGroup {
     /// Whether this replica votes, in either half of a joint configuration.
     #[must_use]
     pub fn is_voter(&self) -> bool {
-        self.voting_replicas().iter().any(|voters| voters.contains(&self.replica))
+        let stored = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        stored.get_joint_config().iter().any(|voters| voters.contains(&self.replica.0))
     }
 
     /// Number of voters, old and new ones in a joint configuration.
@@ -79,8 +80,11 @@ impl RaftGroup {
     /// The nodes with a voter, each once, in the order in which the placement prefers them as leader.
     #[must_use]
     pub fn voters_by_preference(&self) -> Vec<NodeId> {
-        let voters: BTreeSet<NodeId> = self.voting_replicas().into_iter().flatten().map(ReplicaId::node).collect();
-        let mut voters = Vec::from_iter(voters);
+        let stored = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let mut voters: Vec<NodeId> =
+            stored.get_joint_config().iter().flatten().map(|id| ReplicaId(*id).node()).collect();
+        voters.sort_unstable();
+        voters.dedup();
         if let Some(placement) = self.topology().groups.get(&self.id) {
             voters
                 .sort_by_key(|node| placement.all().position(|replica| replica.node() == *node).unwrap_or(usize::MAX));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use duolog_raft::group::RaftGroup;
 use duolog_raft::transport::dialer::Address;
-use duolog_raft::types::type_config::Member;
+use duolog_raft::types::type_config::{Member, RaftMembership};
 use duolog_types::NodeId;
 use duolog_types::topology::{ReplicaId, Topology};
 use futures_util::future::{join, join_all};
@@ -44,13 +44,20 @@ async fn stop_if_copy(shared: &Shared) {
 /// Updates the memberships of the broker groups that this node leads, until shutdown.
 pub(crate) async fn update_members(shared: Arc<Shared>) {
     let mut seen = BTreeMap::new();
+    // The announcements that all memberships in `seen` agree with.
+    let mut agreed: Option<BTreeMap<NodeId, Member>> = None;
     loop {
         sleep(CHECK_INTERVAL).await;
         let (groups, before): (Vec<_>, _) = (shared.groups().collect(), std::mem::take(&mut seen));
         for group in &groups {
             let stored = group.raft.server_metrics().borrow_watched().membership_config.clone();
             seen.insert(group.id(), stored.clone());
-            let Some(old) = before.get(&group.id()).filter(|old| !Arc::ptr_eq(old, &stored)) else { continue };
+            let old = before.get(&group.id());
+            if old.is_some_and(|old| Arc::ptr_eq(old, &stored)) {
+                continue;
+            }
+            agreed = None;
+            let Some(old) = old else { continue };
             for (id, member) in stored.nodes() {
                 if old.get_node(id).is_some_and(|old| old != member) {
                     shared.dialer.forget_outdated(ReplicaId(*id).node(), member);
@@ -60,8 +67,12 @@ pub(crate) async fn update_members(shared: Arc<Shared>) {
         shared.dialer.forget_departed(&shared.topology());
         let mut announced = shared.dialer.announced();
         announced.insert(shared.node_id(), shared.own_member());
-        let led: Vec<_> = groups.into_iter().filter(|group| group.current_leadership().is_self).collect();
-        join_all(led.iter().map(|group| update(group, &announced))).await;
+        if agreed.as_ref() != Some(&announced) {
+            let led: Vec<_> = groups.into_iter().filter(|group| group.current_leadership().is_self).collect();
+            join_all(led.iter().map(|group| update(group, &announced))).await;
+            let all_agree = seen.values().all(|stored| moved_members(stored.membership(), &announced).is_empty());
+            agreed = all_agree.then_some(announced);
+        }
         update_topology(&shared).await;
     }
 }
@@ -89,11 +100,7 @@ async fn update(group: &RaftGroup, announced: &BTreeMap<NodeId, Member>) {
     if stored.membership().get_joint_config().len() > 1 {
         return;
     }
-    let mut moved = BTreeMap::new();
-    for (id, member) in stored.membership().nodes() {
-        let is_moved = |new: &&Member| new.incarnation == member.incarnation && *new != member;
-        moved.extend(announced.get(&ReplicaId(*id).node()).filter(is_moved).map(|new| (*id, new.clone())));
-    }
+    let moved = moved_members(stored.membership(), announced);
     if moved.is_empty() {
         return;
     }
@@ -107,6 +114,15 @@ async fn update(group: &RaftGroup, announced: &BTreeMap<NodeId, Member>) {
     if let Ok(Ok(_)) = timeout(COMMIT_TIMEOUT, change).await {
         tracing::info!(broker_group = %group.id(), nodes, "updated the addresses of members");
     }
+}
+
+fn moved_members(membership: &RaftMembership, announced: &BTreeMap<NodeId, Member>) -> BTreeMap<u64, Member> {
+    let mut moved = BTreeMap::new();
+    for (id, member) in membership.nodes() {
+        let is_moved = |new: &&Member| new.incarnation == member.incarnation && *new != member;
+        moved.extend(announced.get(&ReplicaId(*id).node()).filter(is_moved).map(|new| (*id, new.clone())));
+    }
+    moved
 }
 
 /// Addresses of the configured nodes, the known members and the nodes that have probed this node.
