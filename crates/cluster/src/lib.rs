@@ -23,7 +23,7 @@ pub use duolog_raft::empty_summary;
 pub use duolog_raft::group::membership::MemberView;
 pub use duolog_raft::group::proposals::{ProposalResult, ProposeError, outcome};
 pub use duolog_raft::group::{Leadership, RaftGroup};
-pub use duolog_raft::local::clock::{ClusterClock, TimeEstimate};
+pub use duolog_raft::local::clock::{ClusterClock, TimeEstimate, until_tick};
 pub use duolog_raft::local::disk_space::{DiskSpace, DiskState};
 pub use duolog_raft::local::fitness::{Fitness, UnfitReason, UnfitReasons};
 pub use duolog_raft::local::identity::{Identity, IdentityError, NodeFile};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::ProposeError;
+use duolog_cluster::{ProposeError, until_tick};
 use duolog_state::command::{CatalogCommand, Command, PartitionCommand};
 use duolog_state::rows::TopicRow;
 use duolog_state::{Response, StateError, TableReader, reader};
@@ -148,7 +148,7 @@ pub(crate) async fn reconcile(controller: Controller, term: Arc<LeaderTerm>) {
             }
         }
         // A timeout also triggers a check.
-        if let Ok(Err(_)) = tokio::time::timeout(POLL_INTERVAL, catalog.changed()).await {
+        if let Ok(Err(_)) = tokio::time::timeout(until_tick(POLL_INTERVAL), catalog.changed()).await {
             return;
         }
     }

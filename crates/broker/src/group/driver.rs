@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::ProposeError;
+use duolog_cluster::{ProposeError, until_tick};
 use duolog_leader::groups::{
     CoordinatorConfig, Event, GroupChange, GroupMachine, GroupProposal, Output, ProposalFailure, ProposalId, Reply,
     ReplyBody, RequestId,
@@ -103,7 +103,7 @@ pub(crate) async fn run(
     push_reset: PushReset,
     mut requests: mpsc::Receiver<GroupRequest>,
 ) {
-    let mut ticks = tokio::time::interval(LEARN_INTERVAL);
+    let mut ticks = tokio::time::interval_at(Instant::now() + until_tick(LEARN_INTERVAL), LEARN_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut driver = Driver {
         machine: GroupMachine::new(config).in_term(term.number),

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::{ScrubPass, ScrubPosition, ScrubTarget, blocking};
+use duolog_cluster::{ScrubPass, ScrubPosition, ScrubTarget, blocking, until_tick};
 use duolog_state::TableId;
 use tokio::time::sleep;
 
@@ -57,7 +57,7 @@ async fn verify_tables(replica: &Arc<Replica>, pass: &mut ScrubPass<'_>) -> io::
 /// Stops the node when its tables are found corrupt.
 pub(crate) async fn watch(replica: Arc<Replica>) {
     loop {
-        sleep(POLL_INTERVAL).await;
+        sleep(until_tick(POLL_INTERVAL)).await;
         if let Some(corruption) = replica.tables().corruption() {
             let broker_group = replica.id();
             return replica.fail(format!(

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_cluster::until_tick;
 use duolog_state::rows::Participant;
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{
@@ -46,7 +47,7 @@ pub(crate) async fn run(service: Arc<TransactionService>, term: Arc<LeaderTerm>)
                 Err(error) => tracing::debug!(%error, "failed to check for hanging transactions; retrying"),
             }
         }
-        sleep(CHECK_INTERVAL).await;
+        sleep(until_tick(CHECK_INTERVAL)).await;
     }
 }
 

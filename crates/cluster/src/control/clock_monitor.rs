@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use duolog_raft::group::membership::MemberView;
 use duolog_raft::local::clock::agreement::{SECOND_US, SKEW_US_MAX, Verdict};
-use duolog_raft::local::clock::monotonic_us;
+use duolog_raft::local::clock::{monotonic_us, until_tick};
 use duolog_raft::local::fitness::UnfitReason;
 use duolog_raft::util::blocking::blocking;
 use duolog_raft::util::files;
@@ -55,7 +55,7 @@ pub(crate) async fn run(shared: Arc<Shared>, mut saved: Option<TimestampMs>) {
             }
         }
         // A starting node learns the members together with its term.
-        if let Ok(Err(_)) = tokio::time::timeout(CHECK_INTERVAL, leadership.changed()).await {
+        if let Ok(Err(_)) = tokio::time::timeout(until_tick(CHECK_INTERVAL), leadership.changed()).await {
             return;
         }
     }

@@ -19,6 +19,7 @@ use duolog_commit_log::{Disk, DiskUsage};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
+use crate::local::clock::until_tick;
 use crate::local::fitness::{Fitness, UnfitReason};
 use crate::util::blocking::blocking;
 
@@ -148,11 +149,8 @@ impl DiskMonitor {
 
     /// Runs until shutdown.
     pub async fn run(self: Arc<Self>) {
-        let mut tick = tokio::time::interval(POLL_INTERVAL);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut reserved_bytes, mut is_full_logged, mut has_failed) = (None, false, false);
         loop {
-            tick.tick().await;
             let polled = self.poll(&mut reserved_bytes).await;
             let (DiskSpace { usage: DiskUsage { free_bytes, .. }, state }, dir) =
                 (self.space(), self.data_dir.display());
@@ -167,6 +165,7 @@ impl DiskMonitor {
             if state == DiskState::Exhausted && !std::mem::replace(&mut is_full_logged, true) {
                 tracing::error!(%dir, free_bytes, "the disk is full: this node falls behind on records until space is freed");
             }
+            tokio::time::sleep(until_tick(POLL_INTERVAL)).await;
         }
     }
 

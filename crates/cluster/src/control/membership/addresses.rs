@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_raft::group::RaftGroup;
+use duolog_raft::local::clock::until_tick;
 use duolog_raft::transport::dialer::Address;
 use duolog_raft::types::type_config::{Member, RaftMembership};
 use duolog_types::NodeId;
@@ -47,7 +48,7 @@ pub(crate) async fn update_members(shared: Arc<Shared>) {
     // The announcements that all memberships in `seen` agree with.
     let mut agreed: Option<BTreeMap<NodeId, Member>> = None;
     loop {
-        sleep(CHECK_INTERVAL).await;
+        sleep(until_tick(CHECK_INTERVAL)).await;
         let (groups, before): (Vec<_>, _) = (shared.groups().collect(), std::mem::take(&mut seen));
         for group in &groups {
             let stored = group.raft.server_metrics().borrow_watched().membership_config.clone();

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use duolog_raft::group::RaftGroup;
 use duolog_raft::group::proposals::raft_error;
+use duolog_raft::local::clock::until_tick;
 use duolog_raft::transport::codec::proto;
 use duolog_raft::types::type_config::{CommittedLeaderId, Member, RaftLogId, RaftMembership};
 use duolog_types::topology::{Placement, ReplicaId, Topology};
@@ -51,7 +52,7 @@ pub(crate) async fn run(shared: Arc<Shared>, group: Arc<RaftGroup>) {
             biased;
             changed = leadership.changed() => changed,
             changed = changes.changed(), if is_leader => changed,
-            () = sleep(if has_work { POLL_INTERVAL } else { IDLE_INTERVAL }), if is_leader => Ok(()),
+            () = sleep(if has_work { POLL_INTERVAL } else { until_tick(IDLE_INTERVAL) }), if is_leader => Ok(()),
         };
         if changed.is_err() {
             return;

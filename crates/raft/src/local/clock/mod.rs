@@ -4,7 +4,7 @@ pub mod agreement;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use duolog_types::{NodeId, TimestampMs};
 use parking_lot::Mutex;
@@ -144,6 +144,13 @@ fn bounds(time_us: i64, since_us: i64) -> Bounds {
 
 fn wall_us() -> i64 {
     i64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros()).unwrap_or(TIME_US_MAX)
+}
+
+/// The time until the next multiple of `period` since the boot. Periodic checks that sleep for it share their wake-ups.
+#[must_use]
+pub fn until_tick(period: Duration) -> Duration {
+    let since_boot = Duration::from_micros(monotonic_us().unsigned_abs());
+    period.saturating_sub(Duration::from_nanos_u128(since_boot.as_nanos() % period.as_nanos()))
 }
 
 /// The time since the boot. Unlike `Instant`, it includes the time in which the machine was suspended.
