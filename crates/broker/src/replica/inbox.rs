@@ -164,6 +164,10 @@ impl Inbox {
         if items_expected.is_some_and(|count| queue.items.len() < count) {
             queue.late_wake_ups <<= 1;
         }
+        // The senders of one ack point must not make a lone sender of another one wait.
+        if queue.requested.iter().filter(|is_requested| **is_requested).count() > 1 {
+            return Duration::ZERO;
+        }
         let (mut senders, mut linger) = (HashSet::new(), Duration::ZERO);
         let linger_min = LINGER_PER_SENDER * LINGER_SENDERS_MIN;
         for _ in queue.items.iter().filter(|item| senders.insert(item.sender)) {
@@ -202,7 +206,7 @@ mod tests {
 
     use duolog_leader::sequencer::{DeferredEnd, EndItem};
     use duolog_record::entry::Address;
-    use duolog_types::{Durability, FlushPolicy, LogIndex, Term, TimestampMs, TopicId, TopicPartition};
+    use duolog_types::{Durability, FlushMode, FlushPolicy, LogIndex, Term, TimestampMs, TopicId, TopicPartition};
     use futures_util::FutureExt;
 
     use super::*;
@@ -292,6 +296,8 @@ mod tests {
         }
         assert_eq!(round(&inbox, 6, LATE_AFTER).await, 6 * LINGER_PER_SENDER);
         assert_eq!(round(&inbox, 100, LATE_AFTER).await, LINGER_MAX);
+        submit(&inbox, Durability { flush: FlushMode::Async, ..Durability::SYNC_SYNC }, 1);
+        assert_eq!(round(&inbox, 6, LATE_AFTER).await, Duration::ZERO, "two ack points");
         assert_eq!(round(&inbox, LINGER_SENDERS_MIN - 1, LATE_AFTER).await, Duration::ZERO);
         for _ in 0..u64::BITS {
             round(&inbox, 6, LATE_AFTER / 2).await;
