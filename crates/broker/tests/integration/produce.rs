@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use duolog_broker::BrokerError;
 use duolog_broker::api::{Acks, EpochCheck, ItemResult, OffsetQuery, ProducePartition, Produced, TopicRef};
+use duolog_broker::{Broker, BrokerError};
 use duolog_record::patch::set_timestamp;
 use duolog_record::{BatchBuilder, Compression, RecordBatch, TimestampKind};
-use duolog_simulator::scenario;
+use duolog_simulator::{TICK, scenario};
 use duolog_types::{ProducerEpoch, TimestampMs};
+use futures_util::future::{join, try_join_all};
+use tokio::time::{Instant, advance, sleep};
 
 use crate::common::{Node, TIMEOUT, until};
 
@@ -49,6 +51,36 @@ fn samples_show_traffic_and_latency_in_the_mode_of_the_topic() {
     let topics = node.broker.topic_activity().unwrap();
     let topic = topics[&node.broker.metadata().topic(&TopicRef::Name("t".to_owned())).unwrap().id];
     assert!(topic.rates.records_in > 0.0 && topic.produce_latency.is_some_and(|latency| latency.count == 1));
+}
+
+#[scenario]
+fn sequencer_lingers_after_many_senders_only_if_it_wakes_up_late() {
+    const LINGER: Duration = Duration::from_millis(10);
+    async fn send(broker: Broker) -> Duration {
+        let (records, sent_at) = (batch(BatchBuilder::new(), &[1], 1).into_bytes(), Instant::now());
+        let request = ProducePartition { topic: TopicRef::Name("t".to_owned()), partition: 0, records };
+        broker.partitions().produce(vec![request], ALL, Default::default()).await.swap_remove(0).unwrap();
+        sent_at.elapsed()
+    }
+    let node = Node::start_with(|settings, _| settings.produce_linger_max = LINGER);
+    node.create_topic("t", &[]);
+    for (wake_up_delay, expected) in [(Duration::ZERO, Duration::ZERO), (TICK / 4, LINGER)] {
+        let broker = node.broker.clone();
+        let senders = async move {
+            for _ in 0..8 {
+                // The clock moves after the batch is queued, and before the sequencer runs.
+                join(send(broker.clone()), advance(wake_up_delay)).await;
+                sleep(LINGER).await;
+            }
+            try_join_all((0..28).map(|_| tokio::spawn(send(broker.clone())))).await.unwrap();
+            // Only one sender returns.
+            (send(broker.clone()).await, send(broker).await)
+        };
+        // Tasks that a task of the node spawns all run before the sequencer, and so share a round.
+        let (first, second) = node.runtime.block_on(async { tokio::spawn(senders).await }).unwrap();
+        assert!((expected..=expected + TICK).contains(&first), "{first:?} instead of {expected:?}");
+        assert!(second <= TICK, "a lone sender waited for {second:?}");
+    }
 }
 
 #[scenario]
