@@ -219,7 +219,7 @@ pub struct Broker {
     /// (RocketMQ's `renewMaxTimeMillis`).
     pub renew_max_ms: u64,
     /// Maximum time that a leader waits for further producers to share a write, in milliseconds. It waits only while the CPU is contended
-    /// and at least four connections send at once. 0 disables this wait. Values above 20 count as 20.
+    /// and at least four connections or gRPC calls send at once. 0 disables this wait. Values above 20 count as 20.
     pub produce_linger_max_ms: u64,
     /// How often RocketMQ clients refresh their routes, in milliseconds (their `pollNameServerInterval`). If the cluster has such
     /// clients, a drain and a shutdown wait for this time plus a sixth.
