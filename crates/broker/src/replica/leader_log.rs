@@ -157,6 +157,8 @@ pub(crate) struct PartitionExposure {
 pub(crate) struct LeaderLog<W> {
     term: Term,
     marks: Watermarks,
+    /// By ack point, the first index that was never acknowledged. Unlike `marks`, it does not fall when the lease expires.
+    acknowledged_next: [u64; 4],
     partitions: HashMap<TopicPartition, PartitionTail>,
     pub(crate) transactions: OpenTransactions,
     /// Uncommitted deferred messages, in order. They have no offsets yet, but can be acknowledged and lost.
@@ -197,6 +199,7 @@ impl<W> LeaderLog<W> {
         Self {
             term,
             marks: Watermarks { term: term.0, ..Watermarks::default() },
+            acknowledged_next: [0; 4],
             partitions: HashMap::new(),
             transactions: OpenTransactions::default(),
             deferred: HashMap::new(),
@@ -292,6 +295,8 @@ impl<W> LeaderLog<W> {
             }
         }
         for point in [AckPoint::Appended, AckPoint::Flushed, AckPoint::Received, AckPoint::Committed] {
+            let acknowledged_next = &mut self.acknowledged_next[position(point)];
+            *acknowledged_next = next_of(point, &marks).max(*acknowledged_next);
             let queue = &mut self.waiting[position(point)];
             let count = queue.partition_point(|(index, _)| index.0 < next_of(point, &marks));
             released.waiters.extend(queue.drain(..count).map(|(_, waiter)| waiter));
@@ -380,7 +385,7 @@ impl<W> LeaderLog<W> {
         let tail = self.partitions.get(&partition).into_iter().flat_map(|tail| &tail.batches).map(TailBatch::exposed);
         let deferred = self.deferred.get(&partition).into_iter().flatten().copied();
         for batch in tail.chain(deferred) {
-            let acknowledged = batch.index.0 < next_of(batch.durability.ack_point(), &self.marks);
+            let acknowledged = batch.index.0 < self.acknowledged_next[position(batch.durability.ack_point())];
             if acknowledged && batch.index.0 >= self.marks.received_next {
                 exposure.leader_loss.add(batch, now_ms);
             }
@@ -477,6 +482,19 @@ mod tests {
         assert!(released.visible.is_empty());
         assert!(log.visible_from(P, Offset(0), 9).is_empty());
         assert_eq!(log.exposure(P, 7).leader_loss, Exposure { records: 1, bytes: 10, age_ms: 7 });
+    }
+
+    #[test]
+    fn acknowledged_records_stay_exposed_after_the_lease_expires() {
+        for mode in [Durability::ALL[2], Durability::ALL[3]] {
+            let mut log = log(&[mode; 3]);
+            log.advance(marks(2, 2, 0, 0));
+            // Without a lease, no mark exceeds what a quorum has received.
+            log.advance(marks(0, 0, 0, 0));
+            let exposure = log.exposure(P, 7);
+            assert_eq!((exposure.leader_loss.records, exposure.power_loss.records), (2, 2), "{mode}");
+            assert_eq!(log.wait(LogIndex(0), mode.ack_point(), 7), None, "a retry waits for the lease");
+        }
     }
 
     #[test]
