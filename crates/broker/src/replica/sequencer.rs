@@ -205,7 +205,7 @@ impl Task {
                 hold_until: started_at + HOLD_MAX,
                 linger,
                 awaits_producers: None,
-                overlap_check_at: self.next_overlap_check(started_at, started_at),
+                overlap_check_at: self.next_overlap_check(started_at, started_at, linger),
             });
         }
     }
@@ -235,10 +235,11 @@ impl Task {
         }
     }
 
-    /// `None` if the quorum is near, or if the local flush takes about as long as the round trip.
-    fn next_overlap_check(&self, started_at: Instant, now: Instant) -> Option<Instant> {
+    /// `None` if the quorum is near, or if the local flush or `linger` takes about as long as the round trip.
+    fn next_overlap_check(&self, started_at: Instant, now: Instant, linger: Duration) -> Option<Instant> {
         let round_trip = self.replica.group().quorum_round_trip();
-        let at = now + round_trip / ROUNDS_PER_ROUND_TRIP;
+        // Contended cores cannot afford more rounds than one per linger time.
+        let at = (now + round_trip / ROUNDS_PER_ROUND_TRIP).max(started_at + linger);
         (round_trip > SLOW_ROUND && at < started_at + round_trip).then_some(at)
     }
 
@@ -253,7 +254,7 @@ impl Task {
     fn check_overlap(&mut self, now: Instant) {
         let Some(round) = &self.round else { return };
         if round.overlap_check_at.is_some_and(|at| at <= now) {
-            let overlap_check_at = self.next_overlap_check(round.started_at, now);
+            let overlap_check_at = self.next_overlap_check(round.started_at, now, round.linger);
             self.round = self.awaits_local_flush().then_some(Round { overlap_check_at, ..*round });
         }
     }
