@@ -10,11 +10,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::group::open::GroupOptions;
-use crate::group::{RaftGroup, heartbeat};
+use crate::group::{RaftGroup, election, heartbeat};
 use crate::local::fitness::Fitness;
 use crate::maintenance::scrubber::Scrubber;
 use crate::maintenance::{cleaner, holes};
-use crate::types::raft_times::RaftTimes;
 
 /// Recovers a replica, or creates its files. Its Raft core does not run yet.
 pub fn open(dir: &Path, options: GroupOptions) -> BoxFuture<'_, io::Result<Arc<RaftGroup>>> {
@@ -48,9 +47,10 @@ pub fn start_core(
     tracing::dispatcher::with_default(&tracing::Dispatch::none(), || group.raft.run());
 }
 
-/// Starts the heartbeats and the maintenance. The replicas of a node share `epoch`, from which they time their heartbeats.
-pub fn start_tasks(group: &Arc<RaftGroup>, epoch: Instant, times: RaftTimes, fitness: Fitness) {
-    group.spawn("heartbeat", heartbeat::run(group.clone(), epoch, times, fitness));
+/// Starts the timers and the maintenance. The replicas of a node share `epoch`, from which they time their heartbeats.
+pub fn start_tasks(group: &Arc<RaftGroup>, epoch: Instant, fitness: Fitness) {
+    group.spawn("heartbeat", heartbeat::run(group.clone(), epoch));
+    group.spawn("election-timer", election::timer::run(group.clone(), fitness));
     let (tasks, id) = (group.tasks(), Some(group.id()));
     tasks.spawn("log-failure-watcher", id, watch_failure(group.clone()));
     tasks.spawn("raft-core-watcher", id, watch_core(group.clone()));

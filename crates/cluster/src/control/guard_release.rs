@@ -59,9 +59,9 @@ struct FlushTarget {
 pub(crate) fn update_election_flag(group: &RaftGroup, has_everything: bool) {
     let is_guarded = || group.guard.is_guarded(group.id());
     let stands = has_everything || !is_guarded();
-    group.raft.runtime_config().elect(stands);
+    group.allow_elections(stands);
     if !stands && !is_guarded() {
-        group.raft.runtime_config().elect(true);
+        group.allow_elections(true);
     }
 }
 

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use duolog_bucket::Objects;
 use duolog_raft::group::RaftGroup;
@@ -137,7 +137,7 @@ impl Shared {
 
     /// Whether a lease that this node granted before its restart may still be valid.
     pub(crate) fn pre_restart_lease_may_be_valid(&self) -> bool {
-        self.had_data && self.started.elapsed() < Duration::from_millis(self.options.times.election_timeout_max_ms)
+        self.had_data && self.started.elapsed() < self.options.times.silence_max()
     }
 
     /// This node as a member.

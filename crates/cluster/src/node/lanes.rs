@@ -1,6 +1,6 @@
 //! The follower's side of the lanes. A lane is accepted on the control runtime, and served on its group's shard.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
@@ -137,7 +137,14 @@ async fn open(
     let serve = async move {
         let reason = match (lane.admit(), group) {
             (Err(error), _) => error.into(),
-            (Ok(()), None) => serve_heartbeats(&shared, &identity, &mut lane).await.unwrap_err(),
+            (Ok(()), None) => {
+                let mut terms = BTreeMap::new();
+                let reason = serve_heartbeats(&shared, &identity, &mut lane, &mut terms).await.unwrap_err();
+                for (id, term) in terms {
+                    shared.group(id).inspect(|group| group.suspect_leader(term));
+                }
+                reason
+            }
             (Ok(()), Some(group)) => serve_appends(&shared, &caller, &group, &mut lane).await.unwrap_err(),
         };
         end(lane, id.0, reason).await;
@@ -167,7 +174,7 @@ fn send(lane: &mut Lane, kind: Kind) {
 fn reply(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendReply {
     proto::AppendReply {
         is_full: shared.disk_monitor.is_full(),
-        rejects_votes_ms: shared.options.times.election_timeout_max_ms,
+        rejects_votes_ms: shared.options.times.promise_ms(),
         ..codec::response_to_wire(response)
     }
 }
@@ -228,8 +235,14 @@ fn submit(group: &RaftGroup, request: AppendEntriesRequest<TypeConfig>) -> Pendi
     }
 }
 
-/// Handles the heartbeats of any broker group. A group whose replica is busy or missing affects no other.
-async fn serve_heartbeats(shared: &Shared, identity: &MetadataMap, lane: &mut Lane) -> Result<Infallible, End> {
+/// Handles the heartbeats of any broker group. A group whose replica is busy or missing affects no other. `terms` collects
+/// the last term of each group on this lane.
+async fn serve_heartbeats(
+    shared: &Shared,
+    identity: &MetadataMap,
+    lane: &mut Lane,
+    terms: &mut BTreeMap<BrokerGroupId, Term>,
+) -> Result<Infallible, End> {
     let mut in_flight = FuturesUnordered::new();
     let mut verified_at = Instant::now();
     loop {
@@ -260,6 +273,7 @@ async fn serve_heartbeats(shared: &Shared, identity: &MetadataMap, lane: &mut La
                 };
                 match group {
                     Ok(group) => {
+                        terms.insert(group.id(), Term(request.vote.leader_id.term));
                         group.in_sync.learn(request.vote.leader_id.term, in_sync, Instant::now());
                         in_flight.push(heartbeat(shared, group, id, request).unwrap_or_else(rejected));
                     }
@@ -294,7 +308,7 @@ async fn heartbeat(
         true = processed_under(&group, vote) => AppendEntriesResponse::Success,
     };
     if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-        *group.leader_heard_at.lock() = Some(Instant::now());
+        group.note_leader_contact(Instant::now());
     }
     let is_renewable = matches!(response, AppendEntriesResponse::Success)
         && group.promise.core_accepted(Term(vote.leader_id.term), version);

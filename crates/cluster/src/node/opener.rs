@@ -105,7 +105,7 @@ impl Opened {
         let Self { group, on_open } = self;
         lifecycle::start_core(&group, shared.watch_topology(), on_open);
         shared.set_group(group.id(), Some(group.clone()));
-        lifecycle::start_tasks(&group, epoch, shared.options.times, shared.fitness.clone());
+        lifecycle::start_tasks(&group, epoch, shared.fitness.clone());
         let (tasks, id) = (group.tasks(), Some(group.id()));
         tasks.spawn("replica-mover", id, mover::run(shared.clone(), group.clone()));
         tasks.spawn("leader-announcer", id, routes::announce(shared.clone(), group.clone()));

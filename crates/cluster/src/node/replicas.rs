@@ -94,7 +94,7 @@ impl Replicas {
         let add = || self.blocking(move |this| this.list.add(id, replica));
         let ((), _running) = self.step("add a replica to replicas.json", add).await;
         let group = opened.group.clone();
-        group.raft.runtime_config().elect(!is_founder);
+        group.allow_elections(!is_founder);
         opened.launch(shared, self.epoch);
         if is_founder {
             let is_preferred = placement.replicas.first() == Some(&replica);

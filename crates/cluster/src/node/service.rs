@@ -170,7 +170,10 @@ impl proto::cluster_server::Cluster for ClusterService {
             return Ok(Response::new(proto::TransferReply { rejection }));
         }
         let request = codec::transfer_from_wire(request.get_ref())?;
-        group.promise.release(Term(request.from_leader().leader_id.term));
+        let term = Term(request.from_leader().leader_id.term);
+        group.promise.release(term);
+        // If the transfer fails, the leader does not return.
+        group.suspect_leader(term);
         let outcome =
             group.raft.handle_transfer_leader(request).await.map_err(|error| Status::unavailable(error.to_string()))?;
         let rejection = outcome.err().map(|error| error.to_string()).unwrap_or_default();

@@ -1,13 +1,9 @@
-//! The timer of a replica: it decides the in-sync replicas, triggers the leader's heartbeats, and pauses openraft's ticks.
+//! The timer of a leader: it decides the in-sync replicas, and triggers the heartbeats.
 //!
 //! openraft uses its heartbeat interval as the response timeout, and a leader without responses soon rejects proposals.
 //! On a high-latency link an idle broker group would then stall permanently: followers still receive the heartbeats, so
 //! none starts an election. openraft's interval is therefore set to the timeout, and this module triggers the
 //! heartbeats. An idle broker group sends renewals in place of most heartbeats.
-//!
-//! openraft's ticks only check the election timeout, and each one wakes the shard. They are paused on the leader, and on
-//! a follower that has heard from its leader within the minimum election timeout. No election is due before that time.
-//! An unfit node keeps them paused a little longer, so that a fit node wins the election if one can.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +13,10 @@ use duolog_types::topology::ReplicaId;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep_until};
 
+use crate::group::RaftGroup;
 use crate::group::followers::in_sync::{LagChange, Position};
-use crate::group::{Leadership, RaftGroup};
-use crate::local::fitness::Fitness;
 use crate::types::raft_times::RaftTimes;
 
-/// An unfit node stands for election after this many maximum election timeouts without a leader. A fit node stands within two.
-const UNFIT_TIMEOUTS: u32 = 4;
 /// A broker group is idle after this time without a new entry.
 pub(super) const IDLE_AFTER: Duration = Duration::from_secs(2);
 /// Renewals are sent half as often as heartbeats, if that interval exceeds neither this time nor half a lease.
@@ -37,64 +30,39 @@ pub(crate) fn timeout_ms(times: RaftTimes) -> u64 {
 }
 
 /// Runs until the Raft core stops. The groups of a node share `epoch`, so that their timers expire together.
-pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant, times: RaftTimes, fitness: Fitness) {
-    let interval = Duration::from_millis(times.heartbeat_interval_ms.max(1));
+pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant) {
+    let interval = Duration::from_millis(group.times.heartbeat_interval_ms.max(1));
     // A multiple of the interval, so that idle and busy groups share their wake-ups.
     let idle_interval =
-        if 2 * interval <= IDLE_INTERVAL_MAX.min(group.lease_length / 2) { 2 * interval } else { interval };
+        if 2 * interval <= IDLE_INTERVAL_MAX.min(group.times.lease() / 2) { 2 * interval } else { interval };
     let mut leadership = group.leadership();
-    let unfit_delay = Duration::from_millis(times.election_timeout_max_ms) * UNFIT_TIMEOUTS;
     let round_down =
         |time: Instant, step: Duration| time - Duration::from_nanos_u128((time - epoch).as_nanos() % step.as_nanos());
-    let mut election_timeout = random_election_timeout(&group);
-    let (mut had_leader_at, mut core_check_at) = (epoch, epoch);
+    let mut core_check_at = epoch;
     let (mut log_end, mut appended_at, mut has_renewed) = (None, epoch, false);
     loop {
-        let Leadership { term, is_self: is_leader, .. } = *leadership.borrow_and_update();
+        let Ok(term) = leadership.wait_for(|known| known.is_self).await.map(|known| known.term) else { return };
         let now = Instant::now();
         let mut wake_at = round_down(now, interval) + interval;
-        if is_leader {
-            had_leader_at = now;
-            let log_next = group.log().last().max(group.log().purged()).map_or(0, |(_, index)| index.0 + 1);
-            if log_end.replace((term, log_next)) != Some((term, log_next)) {
-                appended_at = now;
-            }
-            if now >= core_check_at {
-                // This heartbeat takes the place of a renewal.
-                if has_renewed && appended_at < now {
-                    wake_at = round_down(now, idle_interval) + idle_interval;
-                }
-                core_check_at = round_down(now, CORE_CHECK_INTERVAL) + CORE_CHECK_INTERVAL;
-                group.renewals.suspend();
-            }
-            has_renewed = now >= appended_at + group.idle_after && renew(&group, term, log_next);
-            if has_renewed {
-                wake_at = round_down(now, idle_interval) + idle_interval;
-            } else {
-                decide_in_sync(&group, term);
-                if group.raft.trigger().heartbeat().await.is_err() {
-                    return;
-                }
-            }
-        } else if let Some(heard_at) = *group.leader_heard_at.lock() {
-            had_leader_at = had_leader_at.max(heard_at + group.lease_length);
-            wake_at = wake_at.max(round_down(had_leader_at, idle_interval));
+        let log_next = group.log().last().max(group.log().purged()).map_or(0, |(_, index)| index.0 + 1);
+        if log_end.replace((term, log_next)) != Some((term, log_next)) {
+            appended_at = now;
         }
-        let has_leader = is_leader || group.hears_leader();
-        let waits = has_leader || !fitness.is_fit() && now < had_leader_at + unfit_delay && group.voter_count() > 1;
-        let is_ticking = group.tick_permit.lock().is_some();
-        if waits && is_ticking {
-            group.raft.runtime_config().tick(false);
-            *group.tick_permit.lock() = None;
-        } else if !waits && !is_ticking {
-            // The core counts from its last heartbeat, so the election timeout after a renewal is kept here.
-            match group.promise.permit(term, election_timeout, now) {
-                Ok(permit) => {
-                    *group.tick_permit.lock() = Some(permit);
-                    group.raft.runtime_config().tick(true);
-                    election_timeout = random_election_timeout(&group);
-                }
-                Err(due) => wake_at = wake_at.min(due),
+        if now >= core_check_at {
+            // This heartbeat takes the place of a renewal.
+            if has_renewed && appended_at < now {
+                wake_at = round_down(now, idle_interval) + idle_interval;
+            }
+            core_check_at = round_down(now, CORE_CHECK_INTERVAL) + CORE_CHECK_INTERVAL;
+            group.renewals.suspend();
+        }
+        has_renewed = now >= appended_at + group.idle_after && renew(&group, term, log_next);
+        if has_renewed {
+            wake_at = round_down(now, idle_interval) + idle_interval;
+        } else {
+            decide_in_sync(&group, term);
+            if group.raft.trigger().heartbeat().await.is_err() {
+                return;
             }
         }
         tokio::select! {
@@ -102,10 +70,6 @@ pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant, times: RaftTimes,
             changed = leadership.changed() => if changed.is_err() { return },
         }
     }
-}
-
-fn random_election_timeout(group: &RaftGroup) -> Duration {
-    Duration::from_millis(group.raft.config().new_rand_election_timeout::<openraft_rt_tokio::TokioRuntime>())
 }
 
 /// Sends renewals. Returns `false` if the group needs a heartbeat instead.

@@ -88,7 +88,7 @@ impl RaftGroup {
 
     /// Maximum flush time for [`RaftGroup::flushes_in_time`].
     pub fn flush_limit(&self) -> Duration {
-        self.lease_length / 2
+        self.times.lease() / 2
     }
 
     /// Transfers leadership to the first of `nodes` that catches up in time. `None` if this node stays the leader.

@@ -1,5 +1,6 @@
 //! One replica of a broker group: its log, Raft core, state and replication progress.
 
+pub mod election;
 pub mod error_text;
 pub(crate) mod followers;
 pub(crate) mod heartbeat;
@@ -9,7 +10,6 @@ pub mod membership;
 pub(crate) mod network;
 pub mod open;
 pub(crate) mod progress;
-pub mod promise;
 pub mod proposals;
 pub(crate) mod purge;
 pub(crate) mod repair_source;
@@ -30,12 +30,13 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::group::election::promise::Promise;
+use crate::group::election::suspicion::Suspicion;
 use crate::group::followers::in_sync::InSyncTracker;
 use crate::group::followers::lagging_replicas::LaggingReplicas;
 use crate::group::followers::lease::{Lease, Support};
 use crate::group::followers::received_marks::ReceivedMarks;
 use crate::group::network::renewals::Renewals;
-use crate::group::promise::{ElectionPermit, Promise};
 use crate::group::repair_source::Peers;
 use crate::local::clock::ClusterClock;
 use crate::local::power_loss_guard::PowerLossGuard;
@@ -49,6 +50,7 @@ use crate::storage::state_dir::StateDir;
 use crate::storage::state_machine::StateMachine;
 use crate::storage::transfers::Transfers;
 use crate::types::injected_bugs::InjectedBugs;
+use crate::types::raft_times::RaftTimes;
 use crate::types::type_config::{RaftVote, TypeConfig};
 use crate::types::watermarks::{Mark, Watermarks};
 use crate::util::tasks::Tasks;
@@ -90,13 +92,13 @@ pub struct RaftGroup {
     /// The node's power-loss guard.
     pub guard: Arc<PowerLossGuard>,
     pub(crate) lease: Arc<Lease>,
-    pub(crate) lease_length: Duration,
+    times: RaftTimes,
     renewals: Arc<Renewals>,
     idle_after: Duration,
     /// What this replica has promised in response to renewals.
     pub promise: Promise,
-    /// Held while openraft's ticks run. They run from the start.
-    tick_permit: Mutex<Option<ElectionPermit>>,
+    suspicion: watch::Sender<Option<Suspicion>>,
+    may_stand: watch::Sender<bool>,
     /// When this replica last accepted a heartbeat or a renewal.
     pub leader_heard_at: Mutex<Option<tokio::time::Instant>>,
     /// See [`RaftGroup::note_read`].
@@ -370,14 +372,14 @@ impl RaftGroup {
         let leadership = *self.leadership.borrow();
         leadership.is_self
             && leadership.term == term
-            && (self.lease.is_valid(term.0, tokio::time::Instant::now(), self.lease_length, support)
+            && (self.lease.is_valid(term.0, tokio::time::Instant::now(), self.times.lease(), support)
                 || self.injected_bugs.leases())
     }
 
     /// Whether this replica has accepted a heartbeat or a renewal within the minimum election timeout.
     #[must_use]
     pub fn hears_leader(&self) -> bool {
-        self.leader_heard_at.lock().is_some_and(|at| at.elapsed() < self.lease_length)
+        self.leader_heard_at.lock().is_some_and(|at| at.elapsed() < self.times.lease())
     }
 
     /// This node's id.

@@ -9,11 +9,12 @@ use std::time::Duration;
 use duolog_commit_log::{CommitLog, Disk, LogOptions};
 use duolog_scheduler::Scheduler;
 use duolog_types::topology::ReplicaId;
-use duolog_types::{BrokerGroupId, NodeId, Term};
+use duolog_types::{BrokerGroupId, NodeId};
 use openraft::{Config, EntryPayload, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::group::election::promise::Promise;
 use crate::group::followers::in_sync::InSyncTracker;
 use crate::group::followers::lagging_replicas::LaggingReplicas;
 use crate::group::followers::lease::Lease;
@@ -21,7 +22,6 @@ use crate::group::followers::received_marks::ReceivedMarks;
 use crate::group::network::renewals::Renewals;
 use crate::group::network::{GroupNetwork, PeerFactory};
 use crate::group::progress::ProgressTracker;
-use crate::group::promise::Promise;
 use crate::group::repair_source::Peers;
 use crate::group::shards::Shard;
 use crate::group::{GroupRaft, Leadership, RaftGroup, error_text, heartbeat, log_recovery, state_recovery};
@@ -125,10 +125,8 @@ impl RaftGroup {
         observer.recovered(log.last().map(|(term, index)| Mark { term: term.0, index: index.0 }));
         let marks = Arc::new(ReceivedMarks::new());
         let lease = Arc::new(Lease::new(options.replica.0));
-        let election_timeout_max = Duration::from_millis(options.times.election_timeout_max_ms);
-        let in_sync = Arc::new(InSyncTracker::new(options.replica.0, election_timeout_max));
+        let in_sync = Arc::new(InSyncTracker::new(options.replica.0, options.times.silence_max()));
         let renewals = Arc::new(Renewals::new(options.id.0, lease.clone(), in_sync.clone()));
-        let promise = Promise::new(election_timeout_max);
         let scrub = Arc::new(Scrub::new());
         let scrub_schedule =
             Arc::new(ScrubSchedule::new(options.scrub, dir, options.scheduler.clone(), options.clock.now()));
@@ -149,9 +147,8 @@ impl RaftGroup {
             lease: lease.clone(),
             in_sync: in_sync.clone(),
             renewals: renewals.clone(),
-            election_timeout_max_ms: options.times.election_timeout_max_ms,
             log_observer: observer.clone(),
-            lease_length: Duration::from_millis(options.times.election_timeout_min_ms),
+            times: options.times,
             snapshots: cell.clone(),
             transfers: transfers.clone(),
             sources: sources.clone(),
@@ -215,11 +212,12 @@ impl RaftGroup {
             cell,
             guard: options.guard,
             lease,
-            lease_length: Duration::from_millis(options.times.election_timeout_min_ms),
+            times: options.times,
             renewals,
             idle_after: options.hooks.idle_after.unwrap_or(heartbeat::IDLE_AFTER),
-            tick_permit: Mutex::new(promise.permit(Term(0), Duration::ZERO, tokio::time::Instant::now()).ok()),
-            promise,
+            promise: Promise::new(options.times.promise()),
+            suspicion: watch::Sender::new(None),
+            may_stand: watch::Sender::new(false),
             leader_heard_at: Mutex::default(),
             read_at: Mutex::default(),
             watermarks,
@@ -290,8 +288,10 @@ pub(crate) fn raft_config(cluster_name: &str, times: RaftTimes, hooks: &Hooks) -
         // See `heartbeat`.
         heartbeat_interval: heartbeat::timeout_ms(times),
         enable_heartbeat: false,
+        // See `election`. Without ticks, the minimum is the timeout of a vote request, and the maximum is the core's lease.
+        enable_tick: false,
         election_timeout_min: times.election_timeout_min_ms,
-        election_timeout_max: times.election_timeout_max_ms,
+        election_timeout_max: times.promise_ms(),
         // A leader restored in the same term may lack entries that a quorum committed in that term.
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),

@@ -40,6 +40,8 @@ injected_bugs! {
     deliveries,
     /// A leader serves requests without a valid lease.
     leases,
+    /// A follower that suspects its leader does not wait for the end of the lease.
+    suspicion_ends_lease,
     /// The lease is not checked again before an acknowledgement is written.
     unconfirmed_acks,
     /// A write with an unknown outcome is reported as rejected by a node that is not the leader.

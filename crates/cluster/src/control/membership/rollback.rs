@@ -150,7 +150,7 @@ fn has_lost(shared: &Shared, flushed: &proto::PeerFlushed) -> bool {
 
 /// Stops this node, because `witness` remembers more of its data directory. Returns the reason.
 pub(crate) fn stop(shared: &Shared, witness: NodeId) -> String {
-    shared.groups().for_each(|group| group.raft.runtime_config().elect(false));
+    shared.groups().for_each(|group| group.allow_elections(false));
     let reason = shared.identity.mark_rolled_back(witness).to_string();
     shared.fail(reason.clone());
     reason

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  leader    ── request sent at t ──▶         ◀── response ──    valid until t + minimum election timeout
-//!  follower                   ▲ rejects votes for the maximum election timeout from here
+//!  follower                   ▲ rejects votes for a tenth longer from here
 //! ```
 //!
 //! A response confirms the leader as of the time when *its request* was sent, not when the response is read. After a

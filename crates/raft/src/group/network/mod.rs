@@ -46,6 +46,7 @@ use crate::transport::client::Client;
 use crate::transport::codec::{self, proto};
 use crate::transport::dialer::{Address, Dialer};
 use crate::transport::lane::Lane;
+use crate::types::raft_times::RaftTimes;
 use crate::types::type_config::{Member, RaftVote, TypeConfig, entry_bytes, has_records};
 use crate::types::watermarks::Mark;
 use crate::util::tasks::Tasks;
@@ -64,9 +65,8 @@ pub(crate) struct GroupNetwork {
     pub(crate) lease: Arc<Lease>,
     pub(crate) in_sync: Arc<InSyncTracker>,
     pub(crate) renewals: Arc<Renewals>,
-    pub(crate) election_timeout_max_ms: u64,
+    pub(crate) times: RaftTimes,
     pub(crate) log_observer: Arc<ProgressObserver>,
-    pub(crate) lease_length: Duration,
     pub(crate) snapshots: Arc<dyn SnapshotSource>,
     pub(crate) transfers: Arc<Transfers>,
     pub(crate) sources: BatchSources,
@@ -105,7 +105,7 @@ impl GroupNetwork {
         assert!(sent_at <= Instant::now(), "the lease of term {term} would start in the future, at {sent_at:?}");
         let support = if reply.is_full { Support::Follows } else { Support::TakesEntries };
         // The lease must not outlast the promise of a follower with shorter timeouts.
-        let shortfall = self.lease_length.saturating_sub(Duration::from_millis(reply.rejects_votes_ms));
+        let shortfall = self.times.lease().saturating_sub(RaftTimes::lease_within(reply.rejects_votes_ms));
         let Some(lease_start) = sent_at.checked_sub(shortfall) else { return Ok(response) };
         match response {
             AppendEntriesResponse::Success
@@ -214,7 +214,7 @@ impl Peer {
     fn take_local_response(&mut self) -> bool {
         let wake_count = self.shared.renewals.wake_count();
         std::mem::replace(&mut self.wake_count, wake_count) != wake_count
-            && self.shared.lease.confirmed_at(self.target).is_some_and(|at| at.elapsed() < self.shared.lease_length)
+            && self.shared.lease.confirmed_at(self.target).is_some_and(|at| at.elapsed() < self.shared.times.lease())
     }
 
     fn open_lane(&self, address: Address) -> impl Future<Output = io::Result<Lane>> + use<> {
@@ -254,7 +254,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             self.shared.marks.update(self.target, Mark { term, index: id.index });
         }
         // A follower with shorter timeouts promises less than a renewal assumes.
-        let promises_enough = response.rejects_votes_ms >= self.shared.election_timeout_max_ms;
+        let promises_enough = response.rejects_votes_ms >= self.shared.times.promise_ms();
         if response.is_renewable && promises_enough && response.applied_next == log_next {
             self.shared.renewals.settle(self.target, settled);
         }

@@ -1,7 +1,7 @@
 //! The leader's side of renewals. A renewal extends the lease of an idle broker group, and passes no Raft core.
 //!
 //! A follower is *settled* when a heartbeat has shown that it has applied the whole log. Renewals replace the heartbeats while all
-//! followers are settled and accept each renewal before the next. The follower's side is [`crate::group::promise`].
+//! followers are settled and accept each renewal before the next. The follower's side is [`crate::group::election::promise`].
 //!
 //! openraft's own lease expires meanwhile, and it would reject proposals. See [`RaftGroup::wake_core`].
 
@@ -121,7 +121,7 @@ impl RaftGroup {
         };
         if is_asleep && self.leads_quorum(Instant::now()) {
             // After a timeout the core rejects the write. The box keeps the futures of all proposals small.
-            let _ = Box::pin(timeout(self.lease_length, self.refresh_core_lease())).await;
+            let _ = Box::pin(timeout(self.times.lease(), self.refresh_core_lease())).await;
             let mut inner = self.renewals.inner.lock();
             inner.settled.clear();
             inner.is_core_asleep = false;
@@ -141,6 +141,6 @@ impl RaftGroup {
 
     fn has_fresh_core_lease(&self) -> bool {
         let confirmed_at = self.raft.data_metrics().borrow_watched().last_quorum_acked;
-        confirmed_at.is_some_and(|at| at.into_inner().elapsed() < self.lease_length / 2)
+        confirmed_at.is_some_and(|at| at.into_inner().elapsed() < self.times.lease() / 2)
     }
 }

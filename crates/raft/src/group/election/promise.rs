@@ -1,10 +1,10 @@
 //! A follower's promise to take part in no election, for the renewals that its Raft core does not see.
 //!
 //! The core keeps this promise for heartbeats and appends. After a renewal, everything that could make the core vote is kept
-//! from it: vote requests, its ticks and triggered elections. Each of them needs an [`ElectionPermit`].
+//! from it: vote requests and triggered elections. Both need an [`ElectionPermit`].
 //!
 //! Invariants:
-//! - No permit is given within the maximum election timeout after a renewal, unless the core has taken over the promise.
+//! - No permit is given within the promise's length after a renewal, unless the core has taken over the promise.
 //! - A renewal is accepted only if the core has accepted a heartbeat of its term, and no permit has existed since before that.
 
 use std::sync::Arc;
@@ -22,8 +22,7 @@ use crate::types::type_config::{TypeConfig, raft_log_id};
 /// The promise of one replica. Clones share it.
 #[derive(Clone)]
 pub struct Promise {
-    /// The maximum election timeout.
-    pub(crate) length: Duration,
+    length: Duration,
     inner: Arc<Mutex<Inner>>,
 }
 
@@ -85,16 +84,15 @@ impl Promise {
         is_renewable
     }
 
-    /// Returns a permit for a replica in `term`, if the promise has ended at least `delay` ago. Otherwise returns that time.
-    pub(crate) fn permit(&self, term: Term, delay: Duration, now: Instant) -> Result<ElectionPermit, Instant> {
+    /// Returns a permit for a replica in `term`, if the promise has ended.
+    fn permit(&self, term: Term, now: Instant) -> Option<ElectionPermit> {
         let mut inner = self.inner.lock();
-        let due = inner.renewed.filter(|(renewed, _)| *renewed >= term).map(|(_, at)| at + self.length + delay);
-        if let Some(due) = due.filter(|due| now < *due) {
-            return Err(due);
+        if inner.renewed.is_some_and(|(renewed, at)| renewed >= term && now < at + self.length) {
+            return None;
         }
         inner.renewable = None;
         inner.permits += 1;
-        Ok(ElectionPermit(self.clone()))
+        Some(ElectionPermit(self.clone()))
     }
 }
 
@@ -105,20 +103,22 @@ impl RaftGroup {
         let known = self.current_leadership();
         let is_accepted = known.term == term && known.leader.is_some() && self.promise.renew(term, now);
         if is_accepted {
-            *self.leader_heard_at.lock() = Some(now);
+            self.note_leader_contact(now);
         }
         is_accepted
     }
 
-    /// `None` while a lease relies on this replica, as follower or as leader. The permit MUST be held until the vote request or
-    /// the trigger of an election is in the core's queue. A leadership transfer needs none.
+    /// `None` while a lease relies on this replica, as follower or as leader, or while its leader may only be slow. The permit MUST
+    /// be held until the vote request or the trigger of an election is in the core's queue. A leadership transfer needs none.
     #[must_use]
     pub fn election_permit(&self) -> Option<ElectionPermit> {
         let (leadership, now) = (self.current_leadership(), Instant::now());
-        if self.leads_quorum(now) {
+        let is_trusted = leadership.leader.is_some() && self.suspected_since(leadership.term).is_none();
+        let was_heard = self.leader_heard_at.lock().is_some_and(|at| now < at + self.times.silence_max());
+        if is_trusted && was_heard || self.leads_quorum(now) {
             return None;
         }
-        self.promise.permit(leadership.term, Duration::ZERO, now).ok()
+        self.promise.permit(leadership.term, now)
     }
 
     /// The response to a vote request that got no permit.
@@ -131,7 +131,7 @@ impl RaftGroup {
     /// Whether this node leads, and a quorum has confirmed it within the maximum election timeout.
     pub(crate) fn leads_quorum(&self, now: Instant) -> bool {
         let leadership = self.current_leadership();
-        leadership.is_self && self.lease.is_valid(leadership.term.0, now, self.promise.length, Support::Follows)
+        leadership.is_self && self.lease.is_valid(leadership.term.0, now, self.times.silence_max(), Support::Follows)
     }
 }
 
@@ -151,15 +151,15 @@ mod tests {
         assert!(!promise.renew(Term(6), now));
         assert!(promise.renew(TERM, now));
         assert!(!promise.core_accepted(TERM, version), "this heartbeat is older than the renewal");
-        assert_eq!(promise.permit(TERM, Duration::ZERO, now).err(), Some(now + LENGTH));
-        assert!(promise.permit(TERM, Duration::ZERO, now + LENGTH).is_ok());
+        assert!(promise.permit(TERM, now + LENGTH - Duration::from_millis(1)).is_none());
+        assert!(promise.permit(TERM, now + LENGTH).is_some());
         assert!(!promise.renew(TERM, now + LENGTH), "the core may have voted");
     }
 
     #[test]
     fn heartbeat_that_overlaps_a_permit_allows_no_renewal() {
         let (promise, now) = (Promise::new(LENGTH), Instant::now());
-        let permit = promise.permit(TERM, Duration::ZERO, now);
+        let permit = promise.permit(TERM, now);
         let version = promise.version();
         assert!(!promise.core_accepted(TERM, version));
         drop(permit);
