@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_broker::api::{ItemResult, NewTopic, TopicRef, TopicView};
+use duolog_broker::api::{ItemResult, NewTopic, PartitionView, TopicRef, TopicView};
 use duolog_broker::{BrokerError, MutationQuota};
 use duolog_types::{
-    AclOperation, AclResourceType, Action, DEFAULT_LISTENER, HTTP_ADDRESSES_TAG, NodeId, Protocol, QuotaKind, limits,
+    AclOperation, AclResourceType, Action, DEFAULT_LISTENER, HTTP_ADDRESSES_TAG, Protocol, QuotaKind, limits,
 };
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_response::{
@@ -50,7 +50,7 @@ impl Handler for MetadataRequest {
         let with_operations = request.include_topic_authorized_operations;
         let may_create =
             (version < 4 || request.allow_auto_topic_creation) && server.broker.settings().auto_create_topics;
-        let topics = match requested(version, request.topics) {
+        let mut topics = match requested(version, request.topics) {
             None => {
                 let mut all = server.broker.metadata().topics().await;
                 all.retain(|topic| server.is_visible(context, AclResourceType::Topic, &topic.name));
@@ -58,7 +58,8 @@ impl Handler for MetadataRequest {
             }
             Some(requested) => find(&server, context, requested, may_create).await,
         };
-        let nodes = server.cluster(context, |node| leads(node, &topics));
+        wait_for_successors(&server, &mut topics).await;
+        let nodes = server.cluster(context, |node| partitions(&topics).any(|partition| partition.leader == Some(node)));
         let topics = topics
             .into_iter()
             .map(|(requested, found)| topic(&server, context, with_operations, requested, found))
@@ -72,6 +73,19 @@ impl Handler for MetadataRequest {
         match request.unknown_tagged_fields.contains_key(&HTTP_ADDRESSES_TAG) {
             true => response.with_unknown_tagged_field(HTTP_ADDRESSES_TAG, http_addresses(&server, context).into()),
             false => response,
+        }
+    }
+}
+
+/// Holds the response while a leader is suspected. A client that is sent to the dead leader backs off for longer than the election.
+async fn wait_for_successors(server: &ServerState, topics: &mut [TopicLookup]) {
+    let is_wanted = |group| partitions(topics).any(|partition| partition.broker_group == group);
+    if server.broker.replication().wait_for_successors(is_wanted).await {
+        for (requested, found) in topics.iter_mut().filter(|(_, found)| found.is_ok()) {
+            // A topic that was deleted meanwhile is described as before.
+            if let Ok(current) = lookup(server, requested) {
+                *found = Ok(current);
+            }
         }
     }
 }
@@ -175,9 +189,8 @@ fn with_defaults(name: String) -> NewTopic {
     NewTopic { name, partitions: None, replication_factor: None, assignments: Vec::new(), configs: Vec::new() }
 }
 
-fn leads(node: NodeId, topics: &[TopicLookup]) -> bool {
-    let found = topics.iter().filter_map(|(_, topic)| topic.as_ref().ok());
-    found.flat_map(|topic| &topic.partitions).any(|partition| partition.leader == Some(node))
+fn partitions(topics: &[TopicLookup]) -> impl Iterator<Item = &PartitionView> {
+    topics.iter().filter_map(|(_, topic)| topic.as_ref().ok()).flat_map(|topic| &topic.partitions)
 }
 
 /// As in Kafka, a partition has no leader for the clients of a listener that its leader lacks.
@@ -241,7 +254,7 @@ fn echoed(version: i16, requested: TopicRef) -> (Option<TopicName>, Uuid) {
     }
 }
 
-fn partition(partition: &duolog_broker::api::PartitionView) -> MetadataResponsePartition {
+fn partition(partition: &PartitionView) -> MetadataResponsePartition {
     MetadataResponsePartition::default()
         .with_error_code(partition_error(partition))
         .with_partition_index(i32::try_from(partition.partition).unwrap_or(i32::MAX))
@@ -255,7 +268,7 @@ fn partition(partition: &duolog_broker::api::PartitionView) -> MetadataResponseP
 #[cfg(test)]
 mod tests {
     use duolog_broker::api::{ClusterView, NodeView};
-    use duolog_types::{Endpoint, Protocol};
+    use duolog_types::{Endpoint, NodeId, Protocol};
 
     use super::*;
 
