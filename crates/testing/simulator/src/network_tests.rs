@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-use duolog_net::Socket;
+use duolog_net::{CONNECT_TIMEOUT, Socket};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -66,4 +66,29 @@ async fn cut_resets_only_the_connections_of_its_direction() {
     assert_eq!(near.write_u8(1).await.unwrap_err().kind(), ErrorKind::ConnectionReset);
     assert!(links().network(0).connect("n1", 80).await.is_err());
     assert_eq!(links().refused_count(0, 1), 1);
+}
+
+#[scenario]
+async fn killed_process_closes_its_connections_and_its_host_refuses_new_ones() {
+    let (process, (mut near, _far)) = (Executor::start(1), connect().await);
+    let _listener = links().network(1).listen(([0, 0, 0, 0], 80).into()).await.unwrap();
+    drop(process);
+    assert_eq!(near.read_u8().await.unwrap_err().kind(), ErrorKind::UnexpectedEof);
+    let error = links().network(0).connect("n1", 80).await.err();
+    assert_eq!(error.map(|error| error.kind()), Some(ErrorKind::ConnectionRefused));
+}
+
+#[scenario]
+async fn host_without_power_is_silent_until_it_boots() {
+    let (process, (mut near, far)) = (Executor::start(1), connect().await);
+    links().power_off(1);
+    drop((process, far));
+    near.write_u8(1).await.unwrap();
+    assert!(timeout(WAIT, near.read_u8()).await.is_err());
+    let network = links().network(0);
+    let mut attempt = tokio::spawn(async move { network.connect("n1", 80).await.err().map(|error| error.kind()) });
+    assert!(timeout(CONNECT_TIMEOUT / 2, &mut attempt).await.is_err());
+    links().power_on(1);
+    assert_eq!(near.read_u8().await.unwrap_err().kind(), ErrorKind::ConnectionReset);
+    assert_eq!(attempt.await.unwrap(), Some(ErrorKind::ConnectionRefused));
 }

@@ -280,6 +280,7 @@ impl Nodes {
 
     /// Starts a node, or returns its startup error.
     pub fn try_start(&mut self, id: u64) -> Result<(), StartError> {
+        self.links.0.power_on(id as u32);
         // The start renames the directory of the logs, which a simulated disk does not notice.
         if Identity::is_rolled_back(&self.data_dir(id)) {
             self.node_mut(id).disk = SimDisk::new();
@@ -316,8 +317,9 @@ impl Nodes {
         self.end(id, SimDisk::kill);
     }
 
-    /// Simulates a power loss and a reboot. Each unflushed page may be lost.
+    /// Simulates a power loss. Each unflushed page may be lost, and the machine is silent until the node starts.
     pub fn lose_power(&mut self, id: u64, seed: u64) {
+        self.links.0.power_off(id as u32);
         self.end(id, |disk| disk.power_loss(seed));
         self.node_mut(id).boot += 1;
     }

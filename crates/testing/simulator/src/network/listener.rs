@@ -59,7 +59,8 @@ impl HostNet {
             link.refused_count += 1;
             return Poll::Ready(Err(ErrorKind::ConnectionRefused.into()));
         }
-        if [state.link(host, peer), state.link(peer, host)].iter().any(|link| link.is_held || link.is_dropping) {
+        let links = [state.link(host, peer), state.link(peer, host)];
+        if state.powered_off.contains(&peer) || links.iter().any(|link| link.is_held || link.is_dropping) {
             state.connecting.push(context.waker().clone());
             return Poll::Pending;
         }

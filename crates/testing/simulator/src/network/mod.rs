@@ -104,6 +104,16 @@ impl Links {
         self.0.lock().close_sockets(host);
     }
 
+    /// Cuts the power of a host, before its process is dropped. No peer sees a connection close, and new connections wait.
+    pub fn power_off(&self, host: u32) {
+        self.0.lock().power_off(host);
+    }
+
+    /// Ends [`Self::power_off`]. The host resets its former connections, as if each peer had just retransmitted.
+    pub fn power_on(&self, host: u32) {
+        self.0.lock().power_on(host);
+    }
+
     /// Wakes the readers whose data has arrived.
     pub(crate) fn deliver(&self) {
         self.0.lock().deliver();

@@ -81,7 +81,9 @@ pub(super) struct State {
     pub links: BTreeMap<(u32, u32), Link>,
     pub ends: BTreeMap<EndId, End>,
     pub ports: BTreeMap<PortKey, Port>,
-    /// The connection attempts that wait for a link.
+    /// The hosts without power.
+    pub powered_off: BTreeSet<u32>,
+    /// The connection attempts that wait for a link or a host.
     pub connecting: Vec<Waker>,
     /// The minimum and the maximum.
     pub latency: (Duration, Duration),
@@ -104,6 +106,7 @@ impl State {
             links: BTreeMap::new(),
             ends: BTreeMap::new(),
             ports: BTreeMap::new(),
+            powered_off: BTreeSet::new(),
             connecting: Vec::new(),
             latency: Default::default(),
             window_bytes: WINDOW_BYTES,
@@ -167,6 +170,19 @@ impl State {
     pub fn close_sockets(&mut self, host: u32) {
         self.ports.retain(|_, port| port.host != host);
         self.find_ends(|_, end| end.host == host).into_iter().for_each(|id| self.close(id));
+    }
+
+    pub fn power_off(&mut self, host: u32) {
+        self.powered_off.insert(host);
+        self.ports.retain(|_, port| port.host != host);
+        self.find_ends(|_, end| end.host == host).into_iter().for_each(|id| self.remove(id));
+    }
+
+    pub fn power_on(&mut self, host: u32) {
+        if self.powered_off.remove(&host) {
+            self.find_ends(|_, end| end.peer == host).into_iter().for_each(|id| self.remove(id));
+            self.connecting.drain(..).for_each(Waker::wake);
+        }
     }
 
     /// Fails both ends of the connections that `from` has opened to `to`.

@@ -55,6 +55,7 @@ impl World {
         self.count(if how == Crash::Kill { "fault: kill" } else { "fault: power loss" });
         if how == Crash::PowerLoss {
             self.power_lost_at = Some(self.sim.elapsed());
+            self.links.power_off(node);
         }
         self.take_down(node, how);
         self.end_after(time, Ending::Start(node));
@@ -87,6 +88,7 @@ impl World {
 
     /// Restarts a node unless it is permanently gone.
     pub(super) fn start(&mut self, node: u32) {
+        self.links.power_on(node);
         if !self.node(node).is_present() {
             return;
         }
