@@ -33,6 +33,11 @@ pub const DISK_FREE_BYTES_MIN: u64 = 16 << 20;
 /// Initial number of nodes.
 pub const NODES: u32 = 3;
 const RACKS: u32 = 3;
+/// The defaults of the server.
+const TIMES: RaftTimes =
+    RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 250, election_timeout_max_ms: 400 };
+/// A follower with these times promises less than the default lease.
+const SHORT_TIMES: RaftTimes = RaftTimes { election_timeout_min_ms: 160, election_timeout_max_ms: 300, ..TIMES };
 
 /// What all nodes of a run have in common.
 #[derive(Debug, Clone, Copy)]
@@ -40,6 +45,8 @@ pub struct Setup {
     /// The initial broker groups, the system group included.
     pub broker_groups: u32,
     pub has_racks: bool,
+    /// Whether two of three nodes have shorter election timeouts.
+    pub has_mixed_times: bool,
     /// Whether new nodes join without the operator.
     pub auto_join: bool,
     /// `None` in a seed without a bucket.
@@ -544,7 +551,7 @@ impl SimNode {
             disk_free_bytes_min: DISK_FREE_BYTES_MIN,
             scrub: ScrubOptions { bytes_per_second: 1 << 20, interval_ms: 7_500 },
             cleaner,
-            times: RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 250, election_timeout_max_ms: 400 },
+            times: if self.setup.has_mixed_times && !self.id.is_multiple_of(3) { SHORT_TIMES } else { TIMES },
             drop_received_marks: false,
         }
     }

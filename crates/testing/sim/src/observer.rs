@@ -1,5 +1,6 @@
-//! Watches the running nodes, and checks what must hold while replicas move:
+//! Watches the running nodes, and checks what must hold while leaders change and replicas move:
 //!
+//! - No leader has a lease after the election of a successor.
 //! - No process announces a lower leader epoch than before.
 //! - No replica id returns, after its deletion or in another data directory.
 //! - No deleted replica is a voter.
@@ -10,9 +11,9 @@ use std::sync::Arc;
 
 use duolog_broker::Broker;
 use duolog_broker::api::TopicRef;
-use duolog_cluster::RaftGroup;
+use duolog_cluster::{Leadership, RaftGroup};
 use duolog_types::topology::{Placement, ReplicaId, Topology};
-use duolog_types::{BrokerGroupId, LeaderEpoch, NodeId};
+use duolog_types::{BrokerGroupId, LeaderEpoch, NodeId, Term};
 
 type Replica = (BrokerGroupId, ReplicaId);
 
@@ -27,6 +28,8 @@ pub struct Observer {
     pub deleted: BTreeSet<Replica>,
     /// The incarnation of each replica's data directory.
     directories: BTreeMap<Replica, String>,
+    /// The highest term that has had a leader in each group.
+    elected: BTreeMap<BrokerGroupId, Term>,
     /// The newest leader's term and membership in each group.
     memberships: BTreeMap<BrokerGroupId, (u64, Membership)>,
     /// The broker group of each partition.
@@ -51,7 +54,10 @@ impl Observer {
     pub fn observe(&mut self, node: u32, broker: &Broker, topic: &str) {
         self.follow_topology(node, broker.replication().topology());
         self.check_replicas(node, broker);
-        broker.replication().groups().for_each(|replica| self.check_voters(node, &replica));
+        for replica in broker.replication().groups() {
+            self.check_lease(node, &replica);
+            self.check_voters(node, &replica);
+        }
         self.check_metadata(node, broker, topic);
     }
 
@@ -92,6 +98,22 @@ impl Observer {
         for &(group, id) in before.difference(&open) {
             self.deleted.insert((group, id));
             self.steps.push((node, format!("replica {id} of broker group {group} is deleted")));
+        }
+    }
+
+    /// This excludes overlapping leases, and `async` acknowledgements by a replaced leader.
+    fn check_lease(&mut self, node: u32, replica: &RaftGroup) {
+        let (group, Leadership { term, is_self, .. }) = (replica.id(), replica.current_leadership());
+        if !is_self {
+            return;
+        }
+        let newest = self.elected.entry(group).or_default();
+        *newest = term.max(*newest);
+        if term < *newest && replica.lease_is_valid(term) {
+            let text = format!(
+                "node {node} has a lease of broker group {group} in term {term}, but term {newest} has a leader"
+            );
+            self.violations.insert(text);
         }
     }
 

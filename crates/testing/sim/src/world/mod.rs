@@ -105,7 +105,8 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     }
     let neighbours = neighbours::choose(plan);
     let limits = if neighbours.is_some() { workload::neighbours::limits() } else { limits };
-    let setup = Setup { broker_groups: theme.broker_groups(), has_racks, auto_join, bucket, limits, profile, bug };
+    let (broker_groups, has_mixed_times) = (theme.broker_groups(), theme != Theme::Large && random.one_in(4));
+    let setup = Setup { broker_groups, has_racks, has_mixed_times, auto_join, bucket, limits, profile, bug };
     let nodes: Vec<Arc<SimNode>> = (0..theme.nodes_max())
         .map(|id| SimNode::new(id, home, random.fork(), links.clone(), store.clone(), setup))
         .map(Arc::new)

@@ -41,6 +41,8 @@ pub enum Ending {
     Held(Vec<(u32, u32)>),
     /// Cuts off a leader that has only been deaf so far.
     Deaf(u32),
+    /// Accepts connections again.
+    Refused(Vec<(u32, u32)>),
     /// Stops dropping data.
     Lossy(Vec<(u32, u32)>),
     /// Connections that lost data have timed out by now.
@@ -67,7 +69,7 @@ impl World {
         }
         self.round += 1;
         let node = self.some_node();
-        match self.random.below(140) {
+        match self.random.below(152) {
             0..18 => self.kill(node),
             18..30 => self.lose_power(node),
             30..36 => self.lose_witness(),
@@ -86,6 +88,7 @@ impl World {
             110..118 => self.pause(node),
             118..122 => self.corrupt_state(node),
             122..136 => self.depose(),
+            136..148 => self.refuse(),
             _ => self.drain(node),
         }
         self.disturb_cleaner();
@@ -113,6 +116,7 @@ impl World {
                 Ending::OwnDisk(node) => self.own_disk(node),
                 Ending::Held(directions) => self.release(&directions),
                 Ending::Deaf(leader) => self.isolate(leader),
+                Ending::Refused(directions) => self.accept(&directions),
                 Ending::Lossy(directions) => self.repair(directions),
                 Ending::Stale(directions) => self.trust(&directions),
                 Ending::Delayed(a, b) => self.undelay(a, b),

@@ -15,6 +15,8 @@ const STALE: Duration = Duration::from_millis(8_000);
 const DEAF_MS: std::ops::Range<u64> = 20..180;
 /// Longer than an election, and shorter than the timeout of a write.
 const ISOLATED_MS: std::ops::Range<u64> = 900..1_700;
+/// Some refusals end within a lease, and most outlast an election.
+const REFUSED_MS: std::ops::Range<u64> = 50..1_500;
 
 /// The shape of a network partition.
 #[derive(Debug, Clone, Copy)]
@@ -57,6 +59,12 @@ impl World {
         (a, self.some_of(&nodes))
     }
 
+    /// The leader of a random data group.
+    fn some_leader(&mut self) -> Option<u32> {
+        let group = BrokerGroupId(self.random.within(1..self.group_count().into()) as u32);
+        self.present().into_iter().find(|node| self.node(*node).leads(group))
+    }
+
     fn some_cut(&mut self) -> Cut {
         let (a, b) = self.some_pair();
         match self.random.below(10) {
@@ -86,7 +94,7 @@ impl World {
     }
 
     pub(super) fn is_cut(&self) -> bool {
-        self.is_active(|ending| matches!(ending, Ending::Held(_) | Ending::Lossy(_)))
+        self.is_active(|ending| matches!(ending, Ending::Held(_) | Ending::Lossy(_) | Ending::Refused(_)))
     }
 
     /// Ends a leader's term while its clients wait. Its successor has some of their writes, and lacks others.
@@ -95,9 +103,7 @@ impl World {
     ///   ── deaf: replicates, but gets no response ──┬── isolated: the lease ends ──┬── learns the new term ──▶
     /// ```
     pub(super) fn depose(&mut self) {
-        let group = BrokerGroupId(self.random.within(1..self.group_count().into()) as u32);
-        let leader = self.present().into_iter().find(|node| self.node(*node).leads(group));
-        let Some(leader) = leader.filter(|_| !self.is_cut()) else { return };
+        let Some(leader) = self.some_leader().filter(|_| !self.is_cut()) else { return };
         self.count("fault: deposed leader");
         let time = self.random.ms(DEAF_MS);
         self.hold(Cut::Deaf(leader), time);
@@ -107,6 +113,31 @@ impl World {
     pub(super) fn isolate(&mut self, leader: u32) {
         let time = self.random.ms(ISOLATED_MS);
         self.hold(Cut::Node(leader), time);
+    }
+
+    /// Resets and refuses the connections between a live leader and one node or all, as a firewall does. To them, it looks killed.
+    pub(super) fn refuse(&mut self) {
+        let Some(leader) = self.some_leader().filter(|_| !self.is_cut()) else { return };
+        let (other, time) = (self.some_node(), self.random.ms(REFUSED_MS));
+        let cut = if other == leader || self.random.one_in(2) { Cut::Node(leader) } else { Cut::Pair(leader, other) };
+        self.count("fault: refused connections");
+        self.log_fault(&format!("refusing connections: {cut:?} for {time:?}"));
+        let directions = self.directions(cut);
+        for (from, to) in &directions {
+            self.links.cut(*from, *to);
+            self.reach.cut(*from, *to);
+        }
+        self.end_after(time, Ending::Refused(directions));
+        if self.random.one_in(4) {
+            self.pause(leader);
+        }
+    }
+
+    pub(super) fn accept(&mut self, directions: &[(u32, u32)]) {
+        for (from, to) in directions {
+            self.links.repair(*from, *to);
+            self.reach.repair_link(*from, *to);
+        }
     }
 
     fn hold(&mut self, cut: Cut, time: Duration) {
