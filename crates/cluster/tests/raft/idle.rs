@@ -68,10 +68,11 @@ fn first_proposal_after_idleness_waits_for_no_follower() {
 }
 
 #[scenario]
-fn followers_of_an_idle_leader_stand_after_the_usual_time() {
+fn followers_of_a_silent_idle_leader_stand_after_the_usual_time() {
     let nodes = idle_nodes();
     let (term, started_at) = (nodes.term(1), Instant::now());
-    nodes.links.isolate(1);
+    nodes.links.silence(1, 2);
+    nodes.links.silence(1, 3);
     while nodes.term(2) == term && nodes.term(3) == term {
         assert!(started_at.elapsed() < nodes.lease() * 9 / 4, "no follower stands");
         pass(ONE_WAY);

@@ -14,6 +14,7 @@ mod cleaner;
 mod common;
 mod configuration;
 mod election;
+mod fail_over;
 mod fitness;
 mod full_disk;
 mod guard;

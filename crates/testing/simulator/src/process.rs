@@ -28,6 +28,8 @@ pub struct Process {
     links: Links,
     span: tracing::Span,
     is_paused: Cell<bool>,
+    /// Since when its clock is slow, and by how many percent.
+    drift: Cell<Option<(Duration, u64)>>,
 }
 
 impl Process {
@@ -37,7 +39,15 @@ impl Process {
             interpose::assign(runtime.handle().id(), id);
         }
         let span = tracing::info_span!(parent: None, "node", name = host(id));
-        Self { local: Some(LocalSet::new()), runtime, host: id, links, span, is_paused: Cell::new(false) }
+        Self {
+            local: Some(LocalSet::new()),
+            runtime,
+            host: id,
+            links,
+            span,
+            is_paused: Cell::new(false),
+            drift: Cell::new(None),
+        }
     }
 
     /// Its number in [`Links`].
@@ -66,6 +76,12 @@ impl Process {
         self.is_paused.set(false);
     }
 
+    /// Makes tokio's clock in this process slow from now on. The clocks of the standard library stay correct.
+    pub fn slow_down_clock(&self, percent: u64) {
+        assert!(percent <= 50, "each step moves the clock by at least half a tick");
+        assert!(self.drift.replace(Some((interpose::now(), percent))).is_none(), "the clock is already slow");
+    }
+
     /// Runs the tasks until all wait. tokio moves its paused clock only then, and only if no blocking task runs. The
     /// sleep ends before any task sees the new time.
     pub(crate) fn run_until_idle(&self) {
@@ -78,7 +94,11 @@ impl Process {
     /// Sets the clock of the runtime without running a task.
     pub(crate) fn set_clock(&self, now: Instant) {
         let _runtime = self.runtime.enter();
-        advance(now - Instant::now()).now_or_never();
+        let lag_ms = self
+            .drift
+            .get()
+            .map_or(0, |(since, percent)| (interpose::now() - since).as_millis() as u64 * percent / 100);
+        advance(now - Duration::from_millis(lag_ms) - Instant::now()).now_or_never();
     }
 
     fn local(&self) -> &LocalSet {

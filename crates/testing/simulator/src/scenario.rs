@@ -143,6 +143,14 @@ mod tests {
     }
 
     #[crate::scenario]
+    async fn timer_of_a_slow_clock_fires_late() {
+        let (start, process) = (Instant::now(), current().unwrap().process(0));
+        process.slow_down_clock(10);
+        process.handle().spawn(async { tokio::time::sleep(Duration::from_millis(900)).await }).await.unwrap();
+        assert_elapsed(start, Duration::from_secs(1));
+    }
+
+    #[crate::scenario]
     async fn timer_of_a_paused_process_fires_when_it_resumes() {
         let (start, process) = (Instant::now(), current().unwrap().process(0));
         let task = process.handle().spawn(async move {

@@ -446,7 +446,7 @@ impl Nodes {
     }
 
     /// The node that leads a group and has applied the first entry of its term.
-    fn leader_of(&self, group: BrokerGroupId) -> Option<u64> {
+    pub fn leader_of(&self, group: BrokerGroupId) -> Option<u64> {
         self.running().into_iter().find(|id| {
             let Some(group) = self.node(*id).group(group) else { return false };
             let leadership = *group.leadership().borrow();
