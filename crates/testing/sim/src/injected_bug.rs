@@ -32,6 +32,8 @@ pub enum InjectedBug {
     EarlyDelivery,
     /// A leader serves requests without a valid lease.
     EarlyLease,
+    /// A follower that suspects its leader votes and stands at once.
+    SuspicionEndsLease,
     /// The lease is not checked again before an acknowledgement is written.
     UnconfirmedAck,
     /// A write with an unknown outcome is reported as rejected by a node that is not the leader.
@@ -135,7 +137,7 @@ impl InjectedBug {
             | Self::EndlessCancellation
             | Self::RestlessBalancer => Some(Theme::Scale),
             Self::UnfencedRebuild | Self::WorstSurvivor => Some(Theme::LostQuorum),
-            Self::UnconfirmedAck | Self::SharedOwner => Some(Theme::Modes),
+            Self::SuspicionEndsLease | Self::UnconfirmedAck | Self::SharedOwner => Some(Theme::Modes),
             _ => None,
         }
     }
@@ -180,6 +182,7 @@ impl InjectedBug {
             trusted_summaries: bug == Some(Self::TrustedSummaries),
             deferred_batches: bug == Some(Self::LostDeferredBatches),
             leases: bug == Some(Self::EarlyLease),
+            suspicion_ends_lease: bug == Some(Self::SuspicionEndsLease),
             unconfirmed_acks: bug == Some(Self::UnconfirmedAck),
             false_rejections: bug == Some(Self::FalseRejection),
             unfit_leaders: bug == Some(Self::UnfitLeader),
