@@ -7,6 +7,7 @@ mod authorization;
 mod bounds;
 mod connections;
 mod consumer_groups;
+mod fail_over;
 mod garbage;
 mod groups;
 mod in_sync;

@@ -1,0 +1,58 @@
+//! What Metadata says after a leader is killed. franz-go 1.22 waits 5 s, and librdkafka 2.12 up to 1 s, unless the first response
+//! names the successor.
+
+use std::time::Duration;
+
+use duolog_simulator::scenario;
+use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use tokio::time::{Instant, sleep};
+
+use crate::support::names::name;
+use crate::support::{Client, TestNode, TestServer, move_group};
+
+/// Shorter than any held response.
+const AT_ONCE: Duration = Duration::from_millis(100);
+
+/// Node 1 leads the topic "hit", and node 0 the topic "spared".
+fn cluster() -> [TestNode; 3] {
+    let nodes = TestNode::cluster(&|_, options| options.broker_groups = 3);
+    move_group(&nodes, 1, &[1, 2, 0]);
+    move_group(&nodes, 2, &[0, 1, 2]);
+    nodes[0].create_topic_on("hit", &[1], &[]);
+    nodes[0].create_topic_on("spared", &[0], &[]);
+    nodes
+}
+
+/// The topic's leader, and how long the response took.
+async fn leader(client: &mut Client, topic: &str) -> (i32, Duration) {
+    let topics = vec![MetadataRequestTopic::default().with_name(Some(name(topic)))];
+    let sent_at = Instant::now();
+    let response = client.call(12, MetadataRequest::default().with_topics(Some(topics))).await;
+    (response.topics[0].partitions[0].leader_id.0, sent_at.elapsed())
+}
+
+#[scenario]
+async fn first_response_names_the_successor_and_other_topics_do_not_wait() {
+    let [node, killed, _other] = cluster();
+    let (server, mut client) = TestServer::with_client(node).await;
+    assert_eq!(leader(&mut client, "hit").await.0, 1);
+    drop(killed);
+    let (spared, time) = leader(&mut client, "spared").await;
+    assert!(spared == 0 && time < AT_ONCE, "node {spared} after {time:?}");
+    let (successor, time) = leader(&mut client, "hit").await;
+    assert!([0, 2].contains(&successor) && time < Duration::from_millis(350), "node {successor} after {time:?}");
+    server.stop().await;
+}
+
+#[scenario]
+async fn without_a_quorum_only_the_first_responses_wait() {
+    let [node, killed, other] = cluster();
+    let (server, mut client) = TestServer::with_client(node).await;
+    drop((killed, other));
+    sleep(Duration::from_millis(10)).await;
+    let time = leader(&mut client, "hit").await.1;
+    assert!((AT_ONCE..Duration::from_millis(600)).contains(&time), "{time:?}");
+    assert!(leader(&mut client, "hit").await.1 < AT_ONCE);
+    server.stop().await;
+}
