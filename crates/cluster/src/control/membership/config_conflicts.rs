@@ -34,6 +34,7 @@ impl Configs {
     /// Describes the first conflict and its remedy.
     pub(crate) fn conflict(&self) -> Option<String> {
         self.timeouts()
+            .or_else(|| self.heartbeat_interval())
             .or_else(|| self.loopback())
             .or_else(|| self.shared_address())
             .or_else(|| self.missing_listener())
@@ -68,6 +69,17 @@ impl Configs {
             "its election timeouts of {min} to {max} ms do not overlap those of most nodes (node {}: {} to {} ms); set the same \
              values in [raft] on every node",
             peer.node, peer.times.election_timeout_min_ms, peer.times.election_timeout_max_ms
+        ))
+    }
+
+    /// A lease is no longer than the followers' minimum election timeout.
+    fn heartbeat_interval(&self) -> Option<String> {
+        let interval = self.times.heartbeat_interval_ms;
+        let peer = self.majority(|peer| 2 * interval > peer.times.election_timeout_min_ms)?;
+        Some(format!(
+            "its heartbeat interval of {interval} ms exceeds half the minimum election timeout of most nodes (node {}: {} ms); \
+             raise raft.election_timeout_min_ms on every node first",
+            peer.node, peer.times.election_timeout_min_ms
         ))
     }
 
@@ -161,6 +173,7 @@ mod tests {
         };
         check(|config| config.1 = times(401, 800), "401 to 800 ms");
         check(|config| config.1 = times(100, 249), "node 0: 250 to 400 ms");
+        check(|config| config.1 = RaftTimes { heartbeat_interval_ms: 130, ..times(400, 800) }, "interval of 130 ms");
         check(|config| config.0.host = "127.0.0.1".to_owned(), "loopback host 127.0.0.1");
         check(|config| config.0.endpoints[0].host = "n1".to_owned(), "n1:1, as node 1 does");
         check(|config| config.0.endpoints[0].listener = "other".to_owned(), "lacks the Kafka listener \"default\"");
