@@ -308,7 +308,7 @@ async fn heartbeat(
         true = processed_under(&group, vote) => AppendEntriesResponse::Success,
     };
     if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-        group.note_leader_contact(Instant::now());
+        group.note_leader_contact(Term(vote.leader_id.term), Instant::now());
     }
     let is_renewable = matches!(response, AppendEntriesResponse::Success)
         && group.promise.core_accepted(Term(vote.leader_id.term), version);

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use duolog_cluster::RaftTimes;
 use duolog_simulator::{TICK, pass, scenario};
 use duolog_types::{FlushPolicy, Term};
+use futures_util::FutureExt;
 
 use crate::common::nodes::{TIMEOUT, body};
 use crate::common::{GROUP, Nodes, Settings};
@@ -260,4 +261,47 @@ fn guarded_follower_does_not_stand_on_suspicion() {
     let before = terms(&nodes);
     pass(SETTLING_TIME);
     assert_eq!(terms(&nodes), before);
+}
+
+/// The nodes share a machine that stalls. The followers run first afterwards.
+#[scenario]
+fn stall_of_all_nodes_raises_no_term() {
+    let nodes = start(Load::Busy);
+    let before = terms(&nodes);
+    (1..=3).for_each(|id| nodes.process(id).process().pause());
+    pass(SETTLING_TIME);
+    for id in [2, 3, 1] {
+        nodes.process(id).process().resume();
+        pass(Duration::from_millis(20));
+    }
+    pass(SETTLING_TIME);
+    assert_eq!(terms(&nodes), before);
+}
+
+/// openraft's lease has ended, but no successor is due.
+#[scenario]
+fn proposal_waits_for_stalled_followers() {
+    let nodes = start(Load::Busy);
+    (2..=3).for_each(|id| nodes.process(id).process().pause());
+    pass(Duration::from_millis(300));
+    let group = nodes.group(1).clone();
+    let proposing = {
+        let _node = nodes.process(1).enter();
+        tokio::spawn(async move { group.propose_command(body("stalled", 0), FlushPolicy::Now).await })
+    };
+    pass(Duration::from_millis(50));
+    (2..=3).for_each(|id| nodes.process(id).process().resume());
+    step_until("the outcome", || proposing.is_finished().then_some(()));
+    proposing.now_or_never().unwrap().unwrap().unwrap();
+}
+
+/// The round trip is the longest that the default timeouts allow.
+#[scenario]
+fn distant_followers_do_not_split_the_vote() {
+    let mut nodes = start(Load::Busy);
+    nodes.links.delay(Duration::from_millis(30));
+    pass(SETTLING_TIME);
+    let term = nodes.term(1);
+    nodes.kill(1);
+    assert_eq!(nodes.term(nodes.leader()), term + 1);
 }

@@ -103,7 +103,7 @@ impl RaftGroup {
         let known = self.current_leadership();
         let is_accepted = known.term == term && known.leader.is_some() && self.promise.renew(term, now);
         if is_accepted {
-            self.note_leader_contact(now);
+            self.note_leader_contact(term, now);
         }
         is_accepted
     }

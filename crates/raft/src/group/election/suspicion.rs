@@ -21,10 +21,11 @@ pub(crate) struct Suspicion {
 }
 
 impl RaftGroup {
-    /// Records an accepted heartbeat or renewal. It ends any suspicion.
-    pub fn note_leader_contact(&self, now: Instant) {
+    /// Records an accepted heartbeat or renewal from the leader of `term`, who is no longer suspected.
+    pub fn note_leader_contact(&self, term: Term, now: Instant) {
         *self.leader_heard_at.lock() = Some(now);
-        self.suspicion.send_if_modified(|suspicion| suspicion.take().is_some());
+        // The heartbeat of a successor leaves it, because the leadership may not name that node yet.
+        self.suspicion.send_if_modified(|suspicion| suspicion.take_if(|known| known.term == term).is_some());
     }
 
     /// Suspects the leader of `term`, unless that term has ended.

@@ -9,7 +9,7 @@ use duolog_types::topology::ReplicaId;
 use openraft::raft::TransferLeaderRequest;
 use openraft::{Config, Instant as _, RaftState};
 use openraft_rt_tokio::{TokioInstant, TokioRuntime};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::group::RaftGroup;
 use crate::local::fitness::Fitness;
@@ -18,8 +18,9 @@ use crate::types::type_config::{RaftVote, TypeConfig};
 
 /// An unfit node stands after this many maximum election timeouts without a leader. A fit node stands after about two.
 const UNFIT_TIMEOUTS: u32 = 5;
-/// The voters of a suspected leader stand in turns. A turn is this fraction of a lease.
-const TURNS_PER_LEASE: u32 = 10;
+/// The voters of a suspected leader stand in turns. A turn is this fraction of a lease. That exceeds half of the longest
+/// supported round trip, so one voter is a candidate before the pre-vote of the next reaches it.
+const TURNS_PER_LEASE: u32 = 7;
 /// The first turn begins this long after the promise, because the other voters may have heard the leader a little later.
 const FIRST_TURN_DELAY: Duration = Duration::from_millis(3);
 
@@ -48,7 +49,7 @@ impl RaftGroup {
 pub(crate) async fn run(group: Arc<RaftGroup>, fitness: Fitness) {
     let (mut leadership, mut suspicion, mut may_stand) =
         (group.leadership(), group.suspicion.subscribe(), group.may_stand.subscribe());
-    let timeout = random_timeout(group.times);
+    let (timeout, interval) = (random_timeout(group.times), Duration::from_millis(group.times.heartbeat_interval_ms));
     let mut timer = Timer {
         group,
         fitness,
@@ -70,7 +71,8 @@ pub(crate) async fn run(group: Arc<RaftGroup>, fitness: Fitness) {
             changed = leadership.changed() => if changed.is_err() { return },
             _ = suspicion.changed() => {}
             _ = may_stand.changed() => {}
-            () = sleep_until(wake_at) => {}
+            // After a stall of this node, heartbeats may wait in its sockets, or in a leader that has stalled with it.
+            () = sleep_until(wake_at) => if wake_at.elapsed() > interval { sleep(2 * interval).await },
         }
     }
 }
@@ -80,8 +82,9 @@ impl Timer {
     async fn check(&mut self) -> Option<Instant> {
         let group = self.group.clone();
         // While heartbeats arrive, the core is not woken.
+        let is_suspected = group.suspected_since(group.current_leadership().term).is_some();
         let heard_at = *group.leader_heard_at.lock();
-        if let Some(heard_at) = heard_at.filter(|_| group.hears_leader() && group.suspicion.borrow().is_none()) {
+        if let Some(heard_at) = heard_at.filter(|_| group.hears_leader() && !is_suspected) {
             return Some(heard_at + group.times.silence_max() + self.timeout);
         }
         // The core also sees appends and vote requests. It responds after those that are already in its queue.

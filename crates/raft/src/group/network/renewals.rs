@@ -113,13 +113,15 @@ impl RaftGroup {
     ///
     /// After renewals it triggers a heartbeat, to which this node responds for each follower that has recently confirmed it. So
     /// the write waits for no round trip. This extends only openraft's lease, on which no read and no acknowledgement relies.
+    ///
+    /// While the followers are only slow, it waits for their response. The core would reject the write.
     pub async fn wake_core(&self) {
         let is_asleep = {
             let mut inner = self.renewals.inner.lock();
             inner.settled.clear();
             inner.is_core_asleep
         };
-        if is_asleep && self.leads_quorum(Instant::now()) {
+        if (is_asleep || !self.lease_is_valid(self.current_leadership().term)) && self.leads_quorum(Instant::now()) {
             // After a timeout the core rejects the write. The box keeps the futures of all proposals small.
             let _ = Box::pin(timeout(self.times.lease(), self.refresh_core_lease())).await;
             let mut inner = self.renewals.inner.lock();
