@@ -1,11 +1,18 @@
 //! Keeps reads that may touch the disk from stalling the async workers (ADR 0030).
 
+use std::cell::Cell;
+
 use duolog_types::blocking;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
 /// Bounds the concurrent cold reads of the process. Each occupies one of a runtime's 512 blocking threads.
 static COLD_READS: Semaphore = Semaphore::const_new(64);
+
+thread_local! {
+    /// Whether this thread's current warm read has kept its worker so far.
+    static KEPT_WORKER: Cell<bool> = const { Cell::new(true) };
+}
 
 /// Runs `read` after another thread has taken over this worker's tasks. On a single-threaded runtime it runs inline,
 /// because a simulation allows no other threads.
@@ -21,16 +28,19 @@ pub(crate) async fn cold<T>(read: impl FnOnce() -> T) -> T {
 }
 
 /// As [`cold`], for a short read whose data is probably cached. It gives up the worker only when it misses a cache.
-pub(crate) async fn warm<T>(read: impl FnOnce() -> T) -> T {
+/// Also returns whether it has kept the worker.
+pub(crate) async fn warm<T>(read: impl FnOnce() -> T) -> (T, bool) {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
-        return read();
+        return (read(), true);
     }
     // A read cannot wait for the permit at its miss.
     let _permit = COLD_READS.acquire().await.expect("the semaphore is never closed");
-    blocking::on_worker(block_in_place, read)
+    KEPT_WORKER.set(true);
+    (blocking::on_worker(block_in_place, read), KEPT_WORKER.get())
 }
 
 fn block_in_place(step: &mut dyn FnMut()) {
+    KEPT_WORKER.set(false);
     tokio::task::block_in_place(step);
 }
 
@@ -40,4 +50,15 @@ pub(crate) fn leave_worker<T>(work: impl FnOnce() -> T) -> T {
         return work();
     }
     tokio::task::block_in_place(work)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn warm_read_reports_only_its_own_miss() {
+        assert_eq!(warm(|| blocking::may_block(|| 1)).await, (1, false));
+        assert_eq!(warm(|| 2).await, (2, true));
+    }
 }

@@ -251,10 +251,10 @@ async fn read_missing(
             };
             let read = || read_partition(origin, reader, request, fetch.isolation, offsets, limits);
             let is_short = total_bytes + allowed_bytes <= WARM_BYTES_MAX;
-            let read = match (is_cold, is_short) {
-                (false, _) => read(),
+            let (read, kept_worker) = match (is_cold, is_short) {
+                (false, _) => (read(), true),
                 (true, true) => disk_read::warm(read).await,
-                (true, false) => disk_read::cold(read).await,
+                (true, false) => (disk_read::cold(read).await, false),
             };
             let fetched = read.as_ref().ok().and_then(|read| read.response.as_ref().ok());
             if offsets.is_follower && fetched.is_none_or(|fetched| fetched.diverging.is_some()) {
@@ -263,8 +263,9 @@ async fn read_missing(
                     || matches!(read, Err(BrokerError::Storage(_)) | Ok(PartitionRead { miss: Some(_), .. }));
                 return Err(service.replicas.not_leader(reader.replica.id()));
             }
-            if (!is_cold || is_short) && fetched.is_some_and(|fetched| fetched.records.len() > FIRST_ROWS) {
-                // Many small batches are slow to read. Unlike a cold read, this one may have kept the worker from its other tasks.
+            if kept_worker && fetched.is_some_and(|fetched| fetched.records.len() > FIRST_ROWS) {
+                // Many small batches are slow to read. After a miss, another thread already runs the other tasks.
+                // A yield would then cost two thread switches per partition.
                 tokio::task::yield_now().await;
             }
             read

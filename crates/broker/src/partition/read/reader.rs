@@ -236,7 +236,7 @@ impl PartitionReader {
     /// Runs `read`, which reads from `offset` on: inline if those batches are in memory, otherwise as
     /// [`disk_read::warm`], whose cancel safety it has.
     pub(crate) async fn run<T>(&self, offset: Offset, read: impl FnOnce() -> T) -> T {
-        if self.is_in_memory(offset) { read() } else { disk_read::warm(read).await }
+        if self.is_in_memory(offset) { read() } else { disk_read::warm(read).await.0 }
     }
 
     pub(super) fn is_in_memory(&self, offset: Offset) -> bool {
