@@ -8,6 +8,8 @@ use bytes::Bytes;
 use duolog_broker::resources::{Client, Reservation};
 use duolog_broker::{Quota, QuotaLimiter, ShareConnection};
 use duolog_types::{QuotaKind, Session};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::protocol::frame::Frame;
 use crate::protocol::header::RequestHeader;
@@ -26,6 +28,7 @@ struct ConnectionState {
     address: IpAddr,
     /// As reported by the client.
     is_librdkafka: AtomicBool,
+    metadata_requested_at: Mutex<Option<Instant>>,
     throttle: Throttle,
     share: ShareConnection,
 }
@@ -35,6 +38,7 @@ impl Peer {
         let connection = ConnectionState {
             address,
             is_librdkafka: AtomicBool::new(false),
+            metadata_requested_at: Mutex::default(),
             throttle: Throttle::default(),
             share: ShareConnection::default(),
         };
@@ -96,6 +100,11 @@ impl RequestContext {
     /// `client.id`; empty when there is none.
     pub(crate) fn client_id(&self) -> String {
         String::from_utf8_lossy(&self.client_id).into_owned()
+    }
+
+    /// Records a Metadata request, and returns the time of the previous one on this connection.
+    pub(crate) fn note_metadata_request(&self) -> Option<Instant> {
+        self.connection.metadata_requested_at.lock().replace(Instant::now())
     }
 
     /// The name of the listener that accepted the connection.

@@ -56,3 +56,16 @@ async fn without_a_quorum_only_the_first_responses_wait() {
     assert!(leader(&mut client, "hit").await.1 < AT_ONCE);
     server.stop().await;
 }
+
+#[scenario]
+async fn request_just_before_the_suspicion_is_held_too() {
+    let [node, killed, _other] = cluster();
+    let (server, mut client) = TestServer::with_client(node).await;
+    let kill = async {
+        sleep(Duration::from_millis(2)).await;
+        drop(killed);
+    };
+    let ((successor, _), ()) = tokio::join!(leader(&mut client, "hit"), kill);
+    assert!([0, 2].contains(&successor), "node {successor}");
+    server.stop().await;
+}

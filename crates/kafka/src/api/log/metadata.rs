@@ -1,6 +1,7 @@
 //! Metadata (3), versions 0–13: nodes, topics, leaders. Creates topics on first use where both sides allow it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use duolog_broker::api::{ItemResult, NewTopic, PartitionView, TopicRef, TopicView};
 use duolog_broker::{BrokerError, MutationQuota};
@@ -26,6 +27,10 @@ use crate::server_state::ServerState;
 
 /// Maximum topics that one request auto-creates. The client retries for the rest.
 const CREATED_PER_REQUEST_MAX: usize = 100;
+/// A killed process closes its connections one after the other, so a client may ask this long before this node suspects.
+const SUSPICION_LAG: Duration = Duration::from_millis(5);
+/// A connection that asks again within this time does not wait for [`SUSPICION_LAG`]. That keeps tools fast that ask in a loop.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A requested topic and its lookup result.
 type TopicLookup = (TopicRef, ItemResult<TopicView>);
@@ -58,7 +63,7 @@ impl Handler for MetadataRequest {
             }
             Some(requested) => find(&server, context, requested, may_create).await,
         };
-        wait_for_successors(&server, &mut topics).await;
+        wait_for_successors(&server, context, &mut topics).await;
         let nodes = server.cluster(context, |node| partitions(&topics).any(|partition| partition.leader == Some(node)));
         let topics = topics
             .into_iter()
@@ -78,7 +83,12 @@ impl Handler for MetadataRequest {
 }
 
 /// Holds the response while a leader is suspected. A client that is sent to the dead leader backs off for longer than the election.
-async fn wait_for_successors(server: &ServerState, topics: &mut [TopicLookup]) {
+async fn wait_for_successors(server: &ServerState, context: &RequestContext, topics: &mut [TopicLookup]) {
+    if partitions(topics).any(|partition| partition.leader != Some(server.broker.node_id()))
+        && context.note_metadata_request().is_none_or(|at| at.elapsed() > REPEAT_INTERVAL)
+    {
+        tokio::time::sleep(SUSPICION_LAG).await;
+    }
     let is_wanted = |group| partitions(topics).any(|partition| partition.broker_group == group);
     if server.broker.replication().wait_for_successors(is_wanted).await {
         for (requested, found) in topics.iter_mut().filter(|(_, found)| found.is_ok()) {
