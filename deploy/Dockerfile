@@ -13,7 +13,7 @@ COPY --from=micromamba /bin/micromamba /usr/local/bin/micromamba
 # Debian drops superseded versions, so pinned ones would break the build.
 # hadolint ignore=DL3008
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends g++ libclang-dev make nodejs npm patchelf \
+    && apt-get install --yes --no-install-recommends g++ libclang-dev libssl-dev make nodejs npm patchelf pkg-config \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .

@@ -10,7 +10,7 @@ runs:
       shell: bash
       run: |
         sudo apt-get update
-        sudo apt-get install --yes --no-install-recommends g++ libclang-dev make patchelf kcat maven python3-venv
+        sudo apt-get install --yes --no-install-recommends g++ libclang-dev libssl-dev make patchelf pkg-config kcat maven python3-venv
         version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
         rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
         rustup default "$version"

@@ -1,7 +1,7 @@
 //! `dist`: the release archive. It has the layout of `/usr/local`, and needs only glibc.
 //!
 //! The programs are built with the `dist` profile. Their other libraries, such as that of C++, are copied to
-//! `lib/duolog`, where a relative run path finds them.
+//! `lib/PROGRAM`, where a relative run path finds them. The image thus omits the chaos runner's OpenSSL.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,6 @@ use crate::build::{self, Profile, output, tools};
 
 const PROGRAMS: [&str; 2] = [build::SERVER, build::CHAOS_RUNNER];
 const CARGO_ABOUT_VERSION: &str = "0.9.3";
-const LIBRARY_DIR: &str = "lib/duolog";
 const DOC_DIR: &str = "share/doc/duolog";
 /// The libraries of glibc, which must match the system's loader.
 const GLIBC: [&str; 7] = ["libc", "libdl", "libm", "libpthread", "libresolv", "librt", "libutil"];
@@ -80,9 +79,10 @@ pub fn archive(options: &Options) -> Result<PathBuf> {
 
 /// Copies a program and its libraries, stripped.
 fn add_program(program: &Path, prefix: &Path) -> Result<()> {
-    relocate(&copy_into(program, &prefix.join("bin"))?, &format!("$ORIGIN/../{LIBRARY_DIR}"))?;
+    let library_dir = Path::new("lib").join(program.file_name().context("a program has no file name")?);
+    relocate(&copy_into(program, &prefix.join("bin"))?, &format!("$ORIGIN/../{}", library_dir.display()))?;
     for library in libraries(program)? {
-        relocate(&copy_into(&library, &prefix.join(LIBRARY_DIR))?, "$ORIGIN")?;
+        relocate(&copy_into(&library, &prefix.join(&library_dir))?, "$ORIGIN")?;
         add_licences(&library, &prefix.join(DOC_DIR).join("licences"))?;
     }
     Ok(())

@@ -18,11 +18,17 @@ pub struct Tool {
     is_installed: fn() -> bool,
 }
 
-/// RocksDB needs C++ and libclang, librdkafka needs make, and the console needs Node.js.
-pub const BUILD: [Tool; 5] = [
+/// RocksDB needs C++ and libclang, librdkafka needs make and OpenSSL, and the console needs Node.js.
+pub const BUILD: [Tool; 7] = [
     Tool { name: "a C++ compiler", packages: ["g++", "gcc-c++", "gcc"], is_installed: || cxx().is_some() },
     Tool { name: "libclang", packages: ["libclang-dev", "clang-devel", "clang"], is_installed: has_libclang },
     Tool { name: "make", packages: ["make"; 3], is_installed: || is_on_path("make") },
+    Tool {
+        name: "pkg-config",
+        packages: ["pkg-config", "pkgconf-pkg-config", "pkgconf"],
+        is_installed: || is_on_path("pkg-config"),
+    },
+    Tool { name: "OpenSSL's headers", packages: ["libssl-dev", "openssl-devel", "openssl"], is_installed: has_openssl },
     NODE,
     NPM,
 ];
@@ -166,6 +172,11 @@ fn has_node() -> bool {
     let Ok(output) = Command::new("node").arg("--version").output() else { return false };
     let version = String::from_utf8_lossy(&output.stdout);
     version.trim_start_matches('v').split('.').next().and_then(|major| major.parse::<u32>().ok()) >= Some(18)
+}
+
+fn has_openssl() -> bool {
+    env::var_os("OPENSSL_DIR").is_some()
+        || Command::new("pkg-config").args(["--exists", "openssl"]).status().is_ok_and(|status| status.success())
 }
 
 /// Approximates bindgen's search for libclang.
