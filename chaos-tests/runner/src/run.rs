@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use duolog_checker::check::{self, Findings, Verdict};
-use duolog_checker::history::{BucketCounts, Event, History, Run};
+use duolog_checker::history::{BucketCounts, Event, History, Run, Subject};
 use duolog_checker::recorder::{Recorder, wait_until};
 
 use crate::cluster::{Cluster, Plan};
@@ -241,7 +241,15 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let Settings { seed, node_count, .. } = *settings;
     let faults = settings.faults.iter().map(|kind| kind.name());
     let faults = faults.chain(plan.scales.then(|| check::enough::SCALE_SCENARIO.to_owned())).collect();
-    let run = Run { seed, node_count, faults, without_faults: false, load_begin_ms, load_end_ms };
+    let run = Run {
+        seed,
+        subject: Subject::Temporary,
+        node_count,
+        faults,
+        without_faults: false,
+        load_begin_ms,
+        load_end_ms,
+    };
     let (topics, message_topics) = (shared.topics.clone(), shared.message_topics.clone());
     let history = History { run, topics, message_topics, events: shared.recorder.take() };
     let findings = check::check(&history);

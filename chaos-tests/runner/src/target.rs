@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use duolog_checker::check;
-use duolog_checker::history::{History, Run};
+use duolog_checker::history::{History, Run, Subject};
 use duolog_checker::recorder::Recorder;
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
@@ -96,6 +96,7 @@ fn under_load(settings: &Settings, shared: &Arc<Shared>, progress: &dyn Fn(&str)
     run::read_back(shared, settings.with_groups, &mut remarks);
     let run = Run {
         seed: settings.seed,
+        subject: Subject::Deployment,
         node_count: 0,
         faults: Vec::new(),
         without_faults: true,

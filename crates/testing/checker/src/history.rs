@@ -35,6 +35,8 @@ pub struct History {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Run {
     pub seed: u64,
+    #[serde(default)]
+    pub subject: Subject,
     pub node_count: u32,
     /// The names of the enabled faults.
     pub faults: Vec<String>,
@@ -44,6 +46,19 @@ pub struct Run {
     pub load_begin_ms: u64,
     /// The end of load and faults. Recovery and the final read follow.
     pub load_end_ms: u64,
+}
+
+/// The kind of cluster that a run tests.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Subject {
+    /// The run owns the nodes.
+    #[default]
+    Temporary,
+    /// A Duolog cluster whose faults are commands.
+    Deployment,
+    /// A deployment with Kafka's contract. Asynchronous replication stands for `acks=1` without idempotence.
+    PlainKafka,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -294,6 +309,15 @@ pub enum Event {
         fault: Fault,
         leads: Vec<PartitionKey>,
         detail: String,
+    },
+    /// The cluster has noticed the node's last fault. A command takes effect between [`Event::FaultBegan`] and this event.
+    FaultObserved {
+        time_ms: u64,
+        node: u32,
+    },
+    /// The run did not go as planned, so it cannot pass.
+    Inconclusive {
+        reason: String,
     },
     /// All faults of the node ended.
     FaultEnded {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Findings, View};
-use crate::history::{Event, Fault};
+use crate::history::{Event, Fault, Subject};
 
 /// The faults that last about a second, so that many rounds are expected.
 pub const SHORT_FAULTS: [&str; 3] = ["kill", "kill-all", "pause"];
@@ -34,8 +34,15 @@ pub fn check(view: &View, findings: &mut Findings) {
     let every_ms = if are_short { SHORT_FAULT_EVERY_MS } else { FAULT_EVERY_MS };
     // On a slow machine a fault lasts longer and delays the next one.
     let required_faults = load_ms.div_ceil(every_ms).min(FAULTS_MIN).max(quiet_ms(view).div_ceil(every_ms));
-    if !run.without_faults && run.faults != [SCALE_SCENARIO] && (all.len() as u64) < required_faults {
+    let has_pace = run.subject == Subject::Temporary && !run.without_faults && run.faults != [SCALE_SCENARIO];
+    if has_pace && (all.len() as u64) < required_faults {
         findings.inconclusive.push(format!("only {} faults in {} s", all.len(), load_ms / 1_000));
+    }
+    for event in &view.history.events {
+        if let Event::Acked { sent_ms: Some(sent_ms), time_ms, partition_key, .. } = event {
+            let longest = &mut findings.topics[usize::from(partition_key.topic)].longest_wait_ms;
+            *longest = (*longest).max(time_ms.saturating_sub(*sent_ms));
+        }
     }
     for topic in 0..view.history.topics.len() {
         check_topic(view, findings, topic);
@@ -146,6 +153,13 @@ mod tests {
             .events
             .retain(|event| !matches!(event, Event::CommitAcked { partition_key, .. } if partition_key.topic == ASYNC));
         assert_eq!(check(&fixture.history).verdict(), Verdict::Inconclusive);
+    }
+
+    #[test]
+    fn the_longest_wait_is_that_of_one_record() {
+        let mut fixture = Fixture::clean();
+        fixture.acknowledge_once_more(700);
+        assert_eq!(Vec::from_iter(passes(&fixture).topics.iter().map(|counts| counts.longest_wait_ms)), [0, 700]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ pub mod messages;
 pub mod remoting;
 
 use super::{Findings, Verdict, check};
-use crate::history::{Event, Fault, History, PartitionKey, Run, Sync, Topic, Value, WatermarkSource};
+use crate::history::{Event, Fault, History, PartitionKey, Run, Subject, Sync, Topic, Value, WatermarkSource};
 
 pub const SYNC: u16 = 0;
 pub const ASYNC: u16 = 1;
@@ -67,6 +67,7 @@ impl Fixture {
         let topics = vec![topic("sync", Sync::Sync), topic("async", Sync::Async)];
         let run = Run {
             seed: 1,
+            subject: Subject::Temporary,
             node_count: 3,
             faults: vec![],
             without_faults: false,

@@ -6,6 +6,7 @@
 pub mod bucket;
 pub mod check_back;
 pub mod committed_offsets;
+mod deployment;
 pub mod enough;
 pub mod fixture;
 pub mod messages;
@@ -52,6 +53,8 @@ pub struct TopicCounts {
     pub duplicates: u64,
     /// The longest time under load without an acknowledgement.
     pub longest_no_ack_ms: u64,
+    /// The longest time from the send of a record to its acknowledgement.
+    pub longest_wait_ms: u64,
 }
 
 #[derive(Debug, Default)]
@@ -132,6 +135,7 @@ pub fn check(history: &History) -> Findings {
     nodes::processes::check(&view, &mut findings);
     bucket::check(&view, &mut findings);
     restored::check(&view, &mut findings);
+    deployment::check(&view, &mut findings);
     enough::check(&view, &mut findings);
     messages::check(history, &mut findings);
     transactions::check(history, &mut findings);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::{Event, Fault, History, PartitionKey, Topic, Value};
+use crate::history::{Event, Fault, History, PartitionKey, Subject, Sync, Topic, Value};
 
 pub struct View<'a> {
     pub history: &'a History,
@@ -35,6 +35,8 @@ pub struct FaultAt {
     pub round: u32,
     pub node: u32,
     pub fault: Fault,
+    /// The latest time at which a command took effect. `None` for a fault that strikes at `time_ms`.
+    pub observed_ms: Option<u64>,
     /// `None` if the fault was still active at the end.
     pub end_ms: Option<u64>,
 }
@@ -53,11 +55,22 @@ impl<'a> View<'a> {
         for event in &history.events {
             view.take(event);
         }
+        // A command without an observed effect may have struck at any time until it was undone.
+        if history.run.subject != Subject::Temporary {
+            for fault in &mut view.faults {
+                fault.observed_ms = fault.observed_ms.or(fault.end_ms).or(Some(history.run.load_end_ms));
+            }
+        }
         view
     }
 
     pub fn topic(&self, partition_key: PartitionKey) -> &Topic {
         &self.history.topics[usize::from(partition_key.topic)]
+    }
+
+    /// Whether the partition has Kafka's contract for `acks=1`: unread records may be lost, and retries may repeat and reorder records.
+    pub fn has_acks_1(&self, partition_key: PartitionKey) -> bool {
+        self.history.run.subject == Subject::PlainKafka && self.topic(partition_key).replication == Sync::Async
     }
 
     pub fn final_value(&self, partition_key: PartitionKey, offset: i64) -> Option<Value> {
@@ -78,7 +91,12 @@ impl<'a> View<'a> {
                 self.acks.push(Ack { time_ms, partition_key, offset, value, by });
             }
             Event::FaultBegan { time_ms, round, node, fault, .. } => {
-                self.faults.push(FaultAt { time_ms, round, node, fault, end_ms: None });
+                self.faults.push(FaultAt { time_ms, round, node, fault, observed_ms: None, end_ms: None });
+            }
+            Event::FaultObserved { time_ms, node } => {
+                if let Some(fault) = self.faults.iter_mut().rfind(|fault| fault.node == node) {
+                    fault.observed_ms = Some(time_ms);
+                }
             }
             Event::FaultEnded { time_ms, node } => {
                 for fault in self.faults.iter_mut().filter(|fault| fault.node == node && fault.end_ms.is_none()) {

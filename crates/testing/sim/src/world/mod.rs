@@ -161,6 +161,7 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     errors.extend(clients.take_violations());
     let run = Run {
         seed: plan.seed,
+        subject: Default::default(),
         node_count: NODES,
         faults: Vec::new(),
         without_faults: false,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::check::{Findings, View};
-use crate::history::Event;
+use crate::history::{Event, Subject};
 
 pub fn check(view: &View, findings: &mut Findings) {
     // (broker group, node) → (applied index, hash) of the last report.
@@ -14,7 +14,8 @@ pub fn check(view: &View, findings: &mut Findings) {
         }
     }
     let run = &view.history.run;
-    if last.is_empty() && run.node_count > 1 && !run.without_faults {
+    // Other clients may keep the replicas of a deployment at different indexes.
+    if last.is_empty() && run.subject == Subject::Temporary && run.node_count > 1 && !run.without_faults {
         findings.inconclusive.push("no replica reported its state hash".to_owned());
     }
     let mut reference: BTreeMap<u32, (u32, u64, &str)> = BTreeMap::new();

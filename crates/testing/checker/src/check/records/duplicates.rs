@@ -37,6 +37,7 @@ pub fn check(view: &View, findings: &mut Findings) {
             if !earlier.is_empty() {
                 findings.topics[usize::from(partition_key.topic)].duplicates += 1;
                 match earlier.iter().find(|other| !evidence.is_resend(value, **other, location)) {
+                    _ if view.has_acks_1(partition_key) => {}
                     Some(&other) => {
                         let text = format!(
                             "{value} is at {} and at {}",

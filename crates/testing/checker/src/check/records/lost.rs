@@ -67,7 +67,8 @@ pub fn check(view: &View, findings: &mut Findings) {
         if view.is_in_final(ack.partition_key, ack.value) {
             continue;
         }
-        if excused(view, ack) {
+        let is_unread_acks_1 = view.has_acks_1(ack.partition_key) && !view.was_seen(ack.partition_key, ack.value);
+        if is_unread_acks_1 || excused(view, ack) {
             counts.lost_allowed += 1;
             continue;
         }
@@ -115,10 +116,11 @@ fn replicable_until<'a>(view: &'a View, ack: &'a Ack, fault: &'a FaultAt) -> imp
 
 /// Whether `fault` allows the loss of a record acknowledged at `acked_ms` that could be replicated until `passed_ms`.
 fn excuses(fault: &FaultAt, acked_ms: u64, passed_ms: u64) -> bool {
+    let struck_ms = fault.observed_ms.unwrap_or(fault.time_ms);
     let last_ms = match reach(fault.fault) {
         Reach::Not => return false,
-        Reach::AtOnce => fault.time_ms,
-        Reach::Lease => fault.time_ms + LEASE_MS,
+        Reach::AtOnce => struck_ms,
+        Reach::Lease => struck_ms + LEASE_MS,
         Reach::WhileItLasts => fault.end_ms.unwrap_or(u64::MAX - LATE_REPORT_MS),
     };
     last_ms + LATE_REPORT_MS >= acked_ms && passed_ms < acked_ms + EXCUSE_MS

@@ -6,7 +6,7 @@ use crate::check::{Findings, View};
 use crate::history::Value;
 
 pub fn check(view: &View, findings: &mut Findings) {
-    for (partition_key, records) in &view.finals {
+    for (partition_key, records) in view.finals.iter().filter(|(partition_key, _)| !view.has_acks_1(**partition_key)) {
         let mut last: BTreeMap<u32, u64> = BTreeMap::new();
         // `duplicates` reports additional copies.
         let mut stored = BTreeSet::new();
