@@ -101,7 +101,7 @@ def check_contents(release, directory):
     missing = [name for name in crates if f"\n  {name.decode()} " not in licences]
     expect(crates and not missing, f"of {len(crates)} crates in the programs, these have no licence: {missing}")
     expect((directory / "share/doc/duolog/licences/rocksdb").is_dir(), "the licence of RocksDB is missing")
-    versions = re.findall(r"GLIBC_2\.(\d+)", run("readelf", "--version-info", *programs, *directory.glob("lib/duolog/*")))
+    versions = re.findall(r"GLIBC_2\.(\d+)", run("readelf", "--version-info", *programs, *directory.glob("lib/duolog*/*")))
     print(f"  has the licences of all {len(crates)} crates that its programs name, and needs glibc 2.{max(map(int, versions))}")
 
 
