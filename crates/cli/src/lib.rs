@@ -31,7 +31,7 @@ pub use access::user::UserCommand;
 pub use cluster::ClusterCommand;
 pub use cluster::debug::DebugCommand;
 pub use cluster::verify::ReplicaComparison;
-pub use connection::check_ready;
+pub use connection::{Remote, check_ready};
 pub use dev::DevCommand;
 pub use group::ConsumerGroupCommand;
 pub use profile::ProfileCommand;

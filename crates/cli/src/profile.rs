@@ -65,6 +65,9 @@ struct SavedArgs {
     /// Read the password from the first line of standard input.
     #[arg(long, conflicts_with = "password")]
     password_stdin: bool,
+    /// File with the user's RocketMQ signing secret, for `duolog chaos --target`. Its content is saved.
+    #[arg(long, value_name = "FILE")]
+    signing_secret_file: Option<std::path::PathBuf>,
 }
 
 #[derive(Debug, Args)]
@@ -101,7 +104,7 @@ enum Part {
     Tls,
     /// The user certificate and its key.
     Certificate,
-    /// The user, the password and the SASL mechanism.
+    /// The user, the password, the signing secret and the SASL mechanism.
     Login,
     /// The permission to send passwords without TLS.
     AllowCleartextPassword,
@@ -138,6 +141,11 @@ impl SavedArgs {
             let password = line.trim_end_matches(['\r', '\n']);
             ensure!(!password.is_empty(), "--password-stdin: expected a password on standard input");
             settings.password = Some(password.to_owned());
+        }
+        if let Some(file) = self.signing_secret_file {
+            let text = std::fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?;
+            ensure!(!text.trim().is_empty(), "--signing-secret-file: {} is empty", file.display());
+            settings.signing_secret = Some(text.trim().to_owned());
         }
         Ok(settings)
     }
@@ -202,7 +210,15 @@ fn set(command: SetCommand) -> anyhow::Result<()> {
                     }
                 }
                 Part::Certificate => (stored.tls_cert, stored.tls_key) = (None, None),
-                Part::Login => (stored.username, stored.password, stored.sasl_mechanism) = (None, None, None),
+                Part::Login => {
+                    stored = Settings {
+                        username: None,
+                        password: None,
+                        signing_secret: None,
+                        sasl_mechanism: None,
+                        ..stored
+                    }
+                }
                 Part::AllowCleartextPassword => stored.allow_cleartext_password = false,
             }
         }
@@ -227,7 +243,7 @@ fn delete(NameArgs { name, output }: &NameArgs) -> anyhow::Result<()> {
     output.print(&json!({ "deleted": name }), &format!("deleted profile {name}"))
 }
 
-/// A profile without its password.
+/// A profile without its secrets.
 fn described(name: &str, Profile { settings, discovered }: &Profile, all: &Profiles) -> Value {
     json!({
         "name": name,
@@ -240,6 +256,7 @@ fn described(name: &str, Profile { settings, discovered }: &Profile, all: &Profi
         "tls_node_name": settings.tls_node_name,
         "username": settings.username,
         "has_password": settings.password.is_some(),
+        "has_signing_secret": settings.signing_secret.is_some(),
         "sasl_mechanism": settings.sasl_mechanism,
         "allow_cleartext_password": settings.allow_cleartext_password,
         "discovered": discovered,
@@ -287,6 +304,7 @@ fn show(command: ShowCommand) -> anyhow::Result<()> {
         ("TLS node name", settings.tls_node_name),
         ("user", settings.username),
         ("password", settings.password.map(|_| "saved".to_owned())),
+        ("signing secret", settings.signing_secret.map(|_| "saved".to_owned())),
         ("SASL mechanism", settings.sasl_mechanism),
         ("cleartext password", settings.allow_cleartext_password.then(|| "allowed".to_owned())),
         ("known HTTP ports", nodes(discovered.http)),

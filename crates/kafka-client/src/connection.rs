@@ -21,11 +21,13 @@ const API_VERSIONS_VERSION: i16 = 0;
 const SASL_VERSION: i16 = 1;
 const CLIENT_ID: &str = "duolog-cli";
 
+/// A connection to one node.
 #[derive(Debug)]
-pub(super) struct Connection {
+pub struct Connection {
     address: Address,
     stream: Stream,
     next_correlation_id: i32,
+    is_logged_in: bool,
     /// Lowest and highest version that the node supports, by API key.
     offered: BTreeMap<i16, (i16, i16)>,
 }
@@ -62,7 +64,8 @@ pub(super) async fn check_no_login_is_required(
 }
 
 impl Connection {
-    pub(super) async fn open(address: &Address, security: &Security, limit: Duration) -> Result<Self, ClientError> {
+    /// Connects, and logs in if the listener has SASL. `limit` applies to each step.
+    pub async fn open(address: &Address, security: &Security, limit: Duration) -> Result<Self, ClientError> {
         let mut connection = Self::connect(address, security, limit).await?;
         if let Some(login) = &security.login {
             connection.log_in(login, limit).await?;
@@ -82,8 +85,13 @@ impl Connection {
             Ok(Err(error)) => return Err(failed(error.to_string())),
             Err(_) => return Err(failed(format!("timed out after {} ms", limit.as_millis()))),
         };
-        let mut connection =
-            Self { address: address.clone(), stream, next_correlation_id: 0, offered: BTreeMap::new() };
+        let mut connection = Self {
+            address: address.clone(),
+            stream,
+            next_correlation_id: 0,
+            is_logged_in: false,
+            offered: BTreeMap::new(),
+        };
         let request = ApiVersionsRequest::default();
         let response = connection.exchange("ApiVersions", API_VERSIONS_VERSION, &request, limit).await;
         let response = response.map_err(|error| match error {
@@ -133,7 +141,14 @@ impl Connection {
             }
             challenge = Some(response.auth_bytes);
         }
+        self.is_logged_in = true;
         Ok(())
+    }
+
+    /// Whether a SASL login took place.
+    #[must_use]
+    pub fn is_logged_in(&self) -> bool {
+        self.is_logged_in
     }
 
     /// The highest version that both sides support.
@@ -149,7 +164,7 @@ impl Connection {
     }
 
     /// Sends a request and reads its response. The connection must not be reused after an error or a cancellation.
-    pub(super) async fn exchange<R: Request>(
+    pub async fn exchange<R: Request>(
         &mut self,
         api: &'static str,
         version: i16,

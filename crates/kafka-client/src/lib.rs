@@ -28,10 +28,8 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::{Request, StrBytes};
 use parking_lot::Mutex;
 
-use connection::Connection;
-
 pub use address::Address;
-pub use connection::is_kafka_port;
+pub use connection::{Connection, is_kafka_port};
 pub use error::ClientError;
 pub use groups::{Joined, MemberState, OffsetToCommit};
 pub use metadata::TopicInfo;

@@ -2,6 +2,7 @@
 //!
 //! - `settings.rs`, `profiles.rs`: the address and the credentials, from flags, the environment and a saved profile;
 //! - `discovery.rs`: the other nodes;
+//! - `remote.rs`: the same for the chaos runner;
 //! - `api.rs`: the client of the admin API, over `http.rs`. The Kafka client is `duolog-kafka-client`.
 
 mod address;
@@ -9,6 +10,7 @@ mod api;
 mod discovery;
 mod http;
 mod profiles;
+mod remote;
 mod settings;
 
 use std::collections::BTreeSet;
@@ -28,6 +30,7 @@ use settings::HEADING;
 pub(crate) use api::{Api, Retry, is_outage};
 pub use http::check_ready;
 pub(crate) use profiles::{Discovered, NO_PROFILE, Profile, Profiles};
+pub use remote::Remote;
 pub(crate) use settings::Settings;
 
 /// The ports of `duolog dev`. Those of its first node are the usual ones of any node.
@@ -58,6 +61,7 @@ pub(crate) struct ConnectionArgs {
 #[derive(Debug)]
 pub(crate) struct Cluster {
     nodes: Nodes,
+    settings: Settings,
     security: Security,
     timeout: Duration,
 }
@@ -112,7 +116,7 @@ impl ConnectionArgs {
         if let Some((name, profile)) = &profile {
             remember(name, profile, &nodes);
         }
-        Ok(Cluster { nodes, security, timeout })
+        Ok(Cluster { nodes, settings, security, timeout })
     }
 
     /// The selected profile. It does not apply if a flag or a variable names an address of another cluster.

@@ -55,6 +55,9 @@ pub(crate) struct Settings {
         allow_hyphen_values = true
     )]
     pub(crate) password: Option<String>,
+    /// Signs the RocketMQ requests of `duolog chaos`. It has no flag, which other users could see.
+    #[arg(skip)]
+    pub(crate) signing_secret: Option<String>,
     /// On the Kafka port: SCRAM-SHA-256 (default), SCRAM-SHA-512 or PLAIN.
     #[arg(
         long, help_heading = HEADING,
@@ -88,7 +91,7 @@ impl std::fmt::Debug for Settings {
 }
 
 impl Settings {
-    /// Takes what is not set from `stored`. The stored password applies only to the stored user.
+    /// Takes what is not set from `stored`. The stored password and signing secret apply only to the stored user.
     pub(crate) fn or(self, stored: Self) -> Self {
         let is_same_user = self.username.is_none() || stored.username.is_none() || self.username == stored.username;
         Self {
@@ -100,6 +103,7 @@ impl Settings {
             tls_node_name: self.tls_node_name.or(stored.tls_node_name),
             username: self.username.or(stored.username),
             password: self.password.or(stored.password.filter(|_| is_same_user)),
+            signing_secret: self.signing_secret.or(stored.signing_secret.filter(|_| is_same_user)),
             sasl_mechanism: self.sasl_mechanism.or(stored.sasl_mechanism),
             allow_cleartext_password: self.allow_cleartext_password || stored.allow_cleartext_password,
         }
@@ -116,8 +120,8 @@ impl Settings {
         self.bootstrap_server.as_deref().map_or(Ok(Vec::new()), seeds)
     }
 
-    /// Reads the TLS files.
-    pub(crate) fn security(&self) -> anyhow::Result<Security> {
+    /// `None` without TLS.
+    pub(super) fn tls_files(&self) -> anyhow::Result<Option<ClientFiles>> {
         let seeds = self.seeds()?;
         let has = |scheme| seeds.iter().any(|seed| seed.scheme == Some(scheme));
         let certificate =
@@ -128,8 +132,12 @@ impl Settings {
             "an http:// address is given together with TLS settings: use https://"
         );
         let node_name = Some(self.tls_node_name.as_deref().unwrap_or(NODE_NAME).to_owned());
-        let files = ClientFiles { ca: self.tls_ca.clone(), certificate, node_name };
-        let tls = has_tls.then(|| Connector::for_client(&files, false)).transpose()?;
+        Ok(has_tls.then(|| ClientFiles { ca: self.tls_ca.clone(), certificate, node_name }))
+    }
+
+    /// Reads the TLS files.
+    pub(crate) fn security(&self) -> anyhow::Result<Security> {
+        let tls = self.tls_files()?.map(|files| Connector::for_client(&files, false)).transpose()?;
         let login = self.username.clone().map(|user| {
             let password = self.password.clone().with_context(|| {
                 format!("no password was given for user {user:?}: set --password, DUOLOG_CLIENT_PASSWORD or that of the profile")
@@ -154,6 +162,14 @@ impl Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stored_signing_secret_applies_only_to_the_stored_user() {
+        let user = |name: &str| Settings { username: Some(name.to_owned()), ..Settings::default() };
+        let stored = Settings { signing_secret: Some("secret".to_owned()), ..user("ann") };
+        assert!(Settings::default().or(stored.clone()).signing_secret.is_some());
+        assert!(user("bob").or(stored).signing_secret.is_none());
+    }
 
     #[test]
     fn another_address_does_not_turn_off_the_tls_of_a_stored_url() {

@@ -53,6 +53,6 @@ impl ConsumerGroupCommand {
     }
 }
 
-fn path(group: &str) -> String {
+pub(crate) fn path(group: &str) -> String {
     format!("/groups/{}", segment(group))
 }
