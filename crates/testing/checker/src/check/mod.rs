@@ -137,7 +137,7 @@ pub fn check(history: &History) -> Findings {
     restored::check(&view, &mut findings);
     deployment::check(&view, &mut findings);
     enough::check(&view, &mut findings);
-    messages::check(history, &mut findings);
+    messages::check(&view, &mut findings);
     transactions::check(history, &mut findings);
     shares::check(&history.events, &mut findings);
     check_back::check(&history.events, &mut findings);

@@ -24,7 +24,12 @@ pub struct MessageTopic {
 
 impl MessageTopic {
     pub fn broadcasting_group(&self) -> String {
-        format!("all-of-{}", self.name)
+        format!("{}-broadcast", self.name)
+    }
+
+    /// Whether the failure of a leader may lose acknowledged messages.
+    pub fn may_lose(&self) -> bool {
+        self.replication == Sync::Async
     }
 
     /// Whether a message matches the filter of the topic's consumer group.

@@ -1,6 +1,6 @@
 //! Per-topic statistics of the RocketMQ clients, for the report.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
@@ -14,6 +14,10 @@ use crate::history::remoting::RemotingEvent;
 pub struct MessageCounts {
     /// Messages whose send was acknowledged.
     pub acked: u64,
+    /// Acknowledged messages that are not stored. Half and delayed messages do not count.
+    pub lost: u64,
+    /// The part of `lost` that the mode allows.
+    pub lost_allowed: u64,
     /// Send attempts with an unknown outcome.
     pub open: u64,
     /// Rejected send attempts.
@@ -42,6 +46,8 @@ pub struct MessageCounts {
     pub sent_back: u64,
     /// The longest time under load without an acknowledged send.
     pub longest_no_ack_ms: u64,
+    /// The longest time from the start of a send to its producer's next acknowledgement.
+    pub longest_wait_ms: u64,
 }
 
 pub fn count(view: &MessageView, findings: &mut Findings) {
@@ -87,6 +93,7 @@ fn of_topic(view: &MessageView, topic: u16) -> MessageCounts {
         counts.recalled_late += u64::from(matches!(recall.outcome, Outcome::Rejected(_)));
     }
     counts.dead_letters = view.dead_letters.keys().filter(|spot| spot.topic == topic).count() as u64;
+    counts.longest_wait_ms = longest_wait_ms(view, topic);
     count_remoting(view, topic, &mut counts);
     counts
 }
@@ -109,6 +116,26 @@ fn count_remoting(view: &MessageView, topic: u16, counts: &mut MessageCounts) {
             _ => {}
         }
     }
+}
+
+/// Some producers retry a message, and others go on with the next one. Each has one send in flight.
+fn longest_wait_ms(view: &MessageView, topic: u16) -> u64 {
+    let (mut longest, mut waiting_since) = (0, BTreeMap::new());
+    for (value, sends) in view.sends.iter().filter(|(_, sends)| sends.topic == topic) {
+        let Value::Sent { producer, .. } = *value else { continue };
+        for attempt in &sends.attempts {
+            // The rejection of a corrupt message is no outage.
+            if matches!(attempt.outcome, Outcome::Rejected(text) if !text.starts_with("HA_NOT_AVAILABLE")) {
+                continue;
+            }
+            let since_ms = *waiting_since.entry(producer).or_insert(attempt.start_ms);
+            longest = attempt.time_ms.saturating_sub(since_ms).max(longest);
+            if *attempt.outcome == Outcome::Ok {
+                waiting_since.remove(&producer);
+            }
+        }
+    }
+    longest
 }
 
 fn longest_no_ack_ms(view: &MessageView, topic: u16) -> u64 {

@@ -40,8 +40,11 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
                 need(counts.locks_rejected, "queue lock was rejected");
                 need(counts.offset_commits, "offset was committed");
                 need(counts.sent_back, "message was sent back");
-                need(counts.committed, "commit");
-                need(counts.rolled_back, "rollback");
+                // Only the other topics get half messages.
+                if !of_topic.may_lose() {
+                    need(counts.committed, "commit");
+                    need(counts.rolled_back, "rollback");
+                }
             }
         }
         let name = &of_topic.name;

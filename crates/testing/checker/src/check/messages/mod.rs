@@ -19,21 +19,21 @@ mod view;
 
 pub use counts::MessageCounts;
 
-use super::{Findings, Violation};
-use crate::history::History;
+use super::{Findings, View, Violation};
 use crate::history::messages::MessagePosition;
 use deliveries::{after_ack, attempts, invisible};
 use view::MessageView;
 
 /// Runs every checker, if the run had RocketMQ clients.
-pub fn check(history: &History, findings: &mut Findings) {
+pub fn check(records: &View, findings: &mut Findings) {
+    let history = records.history;
     if history.message_topics.is_empty() {
         return;
     }
     let view = MessageView::new(history);
     counts::count(&view, findings);
     contents::check(&view, findings);
-    lost::check(&view, findings);
+    lost::check(&view, &records.faults, findings);
     after_ack::check(&view, findings);
     attempts::check(&view, findings);
     invisible::check(&view, findings);

@@ -47,6 +47,7 @@ pub struct Sends<'a> {
 }
 
 pub struct Attempt<'a> {
+    pub start_ms: u64,
     pub time_ms: u64,
     pub outcome: &'a Outcome,
     pub offset: Option<i64>,
@@ -170,9 +171,9 @@ impl<'a> MessageView<'a> {
 
     fn take(&mut self, event: &'a MessageEvent, ends_read: &mut BTreeMap<(u16, i32), bool>) {
         match *event {
-            MessageEvent::Sent { time_ms, topic, value, form, ref outcome, offset, .. } => {
+            MessageEvent::Sent { start_ms, time_ms, topic, value, form, ref outcome, offset } => {
                 let sends = self.sends.entry(value).or_insert(Sends { topic, form, attempts: Vec::new() });
-                sends.attempts.push(Attempt { time_ms, outcome, offset });
+                sends.attempts.push(Attempt { start_ms, time_ms, outcome, offset });
             }
             MessageEvent::Delivered {
                 start_ms, time_ms, call, spot, value, attempt, receipt, invisible_ms, ..

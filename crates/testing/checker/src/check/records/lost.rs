@@ -115,7 +115,7 @@ fn replicable_until<'a>(view: &'a View, ack: &'a Ack, fault: &'a FaultAt) -> imp
 }
 
 /// Whether `fault` allows the loss of a record acknowledged at `acked_ms` that could be replicated until `passed_ms`.
-fn excuses(fault: &FaultAt, acked_ms: u64, passed_ms: u64) -> bool {
+pub(in crate::check) fn excuses(fault: &FaultAt, acked_ms: u64, passed_ms: u64) -> bool {
     let struck_ms = fault.observed_ms.unwrap_or(fault.time_ms);
     let last_ms = match reach(fault.fault) {
         Reach::Not => return false,
