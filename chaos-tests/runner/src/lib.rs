@@ -26,5 +26,4 @@ mod restore;
 pub mod run;
 pub mod target;
 mod watchdog;
-mod wire;
 pub mod workload;

@@ -48,7 +48,8 @@ pub fn run(
 fn read(source: &Shared, node: &RestoredNode, reads: &[ReadBack]) -> Result<Vec<Event>> {
     let (topics, message_topics) = (source.topics.clone(), source.message_topics.clone());
     let shared = Arc::new(Shared {
-        bootstrap: node.bootstrap(),
+        bootstrap: node.bootstrap().into(),
+        prefix: source.prefix.clone(),
         topics,
         message_topics,
         recorder: Arc::new(Recorder::start()),

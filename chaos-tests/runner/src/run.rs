@@ -112,7 +112,8 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     cluster.wait_healthy(START_LIMIT)?;
     progress(&format!("bootstrap servers {}, namesrvAddr {}", cluster.bootstrap(), cluster.name_servers()));
     let shared = Arc::new(Shared {
-        bootstrap: cluster.bootstrap(),
+        bootstrap: cluster.bootstrap().into(),
+        prefix: String::new(),
         topics: topics::of_modes(&settings.modes, settings.with_groups),
         message_topics: if settings.with_messages {
             messages::topics::all(settings.load, settings.seed)
@@ -134,8 +135,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         cluster.schedule_backups()?;
     }
     for topic in shared.message_topics.iter().filter(|topic| topic.broadcast_members > 0) {
-        cluster
-            .alter_group(&topic.broadcasting_group(), &["consumption.mode=broadcasting", "consumption.start=first"])?;
+        cluster.alter_group(&topic.broadcasting_group(), &messages::BROADCASTING_CONFIGS)?;
     }
     // Admin requests are not retried, so they all precede the load.
     if settings.with_transactions {
@@ -384,7 +384,7 @@ pub fn start_readers(shared: &Arc<Shared>, has_consumer_protocol: bool) -> Resul
 
 fn start_messages(shared: &Arc<Shared>, cluster: &Cluster) -> Result<Messages> {
     let groups = cluster.broker_groups_of(&messages::topics::remoting().name, START_LIMIT)?;
-    Messages::start(shared, &cluster.rocketmq_ports(), &cluster.remoting_ports(), groups)
+    Messages::start_on_loopback(shared, &cluster.rocketmq_ports(), &cluster.remoting_ports(), groups)
 }
 
 fn start_observers(shared: &Arc<Shared>, leaders: &Arc<Leaders>) -> Threads {

@@ -46,7 +46,8 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str)) -> Result<Outcome> {
     let mut topics = topics::of_modes(&settings.modes, settings.with_groups);
     topics.iter_mut().for_each(|topic| topic.name = format!("{prefix}-{}", topic.name));
     let shared = Arc::new(Shared {
-        bootstrap: settings.bootstrap.clone(),
+        bootstrap: settings.bootstrap.clone().into(),
+        prefix: String::new(),
         topics,
         message_topics: Vec::new(),
         load: settings.load,

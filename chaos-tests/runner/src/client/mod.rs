@@ -1,17 +1,23 @@
-//! Settings of the Kafka clients (librdkafka), each with its reason.
+//! How clients reach a cluster. This file has the settings of librdkafka, each with its reason.
+
+mod bootstrap;
+pub mod deployment;
+pub(crate) mod wire;
 
 use std::time::Duration;
 
 use rdkafka::ClientConfig;
 
+pub use bootstrap::Bootstrap;
+
 /// The timeout of a single query to the cluster.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The settings common to all clients.
-pub fn base(bootstrap: &str) -> ClientConfig {
+pub fn base(bootstrap: &Bootstrap) -> ClientConfig {
     let mut config = ClientConfig::new();
     config
-        .set("bootstrap.servers", bootstrap)
+        .set("bootstrap.servers", bootstrap.to_string())
         .set("broker.address.family", "v4")
         // Nodes restart within two seconds. The default of 10 s would hide that from the client.
         .set("reconnect.backoff.ms", "50")
@@ -25,10 +31,11 @@ pub fn base(bootstrap: &str) -> ClientConfig {
         .set("retry.backoff.ms", "50")
         // Closed connections are expected.
         .set("log.connection.close", "false");
+    bootstrap.configure(&mut config);
     config
 }
 
-pub fn producer(bootstrap: &str) -> ClientConfig {
+pub fn producer(bootstrap: &Bootstrap) -> ClientConfig {
     let mut config = base(bootstrap);
     config
         .set("enable.idempotence", "true")
@@ -44,10 +51,10 @@ pub fn producer(bootstrap: &str) -> ClientConfig {
 }
 
 /// A reader that reports an out-of-range position instead of resetting it.
-pub fn reader(bootstrap: &str) -> ClientConfig {
+pub fn reader(bootstrap: &Bootstrap) -> ClientConfig {
     let mut config = base(bootstrap);
     config
-        .set("group.id", "chaos-unused")
+        .set("group.id", &bootstrap.unused_group)
         .set("enable.auto.commit", "false")
         .set("enable.auto.offset.store", "false")
         .set("auto.offset.reset", "error")
@@ -58,13 +65,13 @@ pub fn reader(bootstrap: &str) -> ClientConfig {
 }
 
 /// A member of a KIP-848 group. The broker sets its session timeout and heartbeat interval.
-pub fn consumer_protocol_member(bootstrap: &str, group: &str) -> ClientConfig {
+pub fn consumer_protocol_member(bootstrap: &Bootstrap, group: &str) -> ClientConfig {
     let mut config = member(bootstrap, group);
     config.set("group.protocol", "consumer").remove("session.timeout.ms").remove("heartbeat.interval.ms");
     config
 }
 
-pub fn member(bootstrap: &str, group: &str) -> ClientConfig {
+pub fn member(bootstrap: &Bootstrap, group: &str) -> ClientConfig {
     let mut config = reader(bootstrap);
     config
         .set("group.id", group)

@@ -1,12 +1,14 @@
 //! Single Kafka requests, for what librdkafka does not expose.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::time::Duration;
 
-use anyhow::Result;
-use bytes::Bytes;
-use kafka_protocol::messages::{RequestHeader, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
+use anyhow::{Result, anyhow};
+use duolog_kafka_client::{Address, Connection};
+use kafka_protocol::messages::RequestHeader;
+use kafka_protocol::protocol::{Encodable, Request};
+use tokio::runtime::{Builder, Runtime};
+
+use super::Bootstrap;
 
 /// A batch's length field counts the bytes after this position.
 pub const LENGTH_END_BYTES: usize = 12;
@@ -22,14 +24,33 @@ pub fn frame<R: Request>(version: i16, request: &R) -> Result<Vec<u8>> {
     Ok(frame)
 }
 
-/// Sends a request and reads its response. The stream must not be used after an error.
-pub fn call<R: Request>(stream: &mut TcpStream, version: i16, request: &R) -> Result<R::Response> {
-    stream.write_all(&frame(version, request)?)?;
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let mut body = vec![0; u32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut body)?;
-    let mut body = Bytes::from(body);
-    ResponseHeader::decode(&mut body, R::Response::header_version(version))?;
-    R::Response::decode(&mut body, version)
+/// A blocking connection to one node.
+pub struct Link {
+    pub(super) connection: Connection,
+    runtime: Runtime,
+    limit: Duration,
+}
+
+impl Link {
+    /// Connects with the TLS settings and the login of `bootstrap`. `limit` applies to each request.
+    pub fn open(bootstrap: &Bootstrap, address: &str, limit: Duration) -> Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let address: Address = address.parse()?;
+        let connection = runtime.block_on(Connection::open(&address, &bootstrap.security, limit))?;
+        Ok(Self { connection, runtime, limit })
+    }
+
+    /// Connects to the first node that responds.
+    pub fn open_any(bootstrap: &Bootstrap, limit: Duration) -> Result<Self> {
+        let mut result = Err(anyhow!("the cluster has no Kafka address"));
+        for address in bootstrap.addresses() {
+            result = result.or_else(|_| Self::open(bootstrap, address, limit));
+        }
+        result
+    }
+
+    /// Sends a request and reads its response. The link must not be used after an error.
+    pub fn call<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response> {
+        Ok(self.runtime.block_on(self.connection.exchange("request", version, request, self.limit))?)
+    }
 }

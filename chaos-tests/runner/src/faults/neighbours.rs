@@ -1,7 +1,7 @@
 //! Slow, stalled and greedy clients of one node. No mode may lose data, and the node must stay within its memory limit.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ use tokio::net::TcpSocket;
 use tokio::time::sleep;
 
 use super::FaultContext;
+use crate::client::wire::{self, Link};
 use crate::cluster::{Cluster, Node};
-use crate::wire;
 use crate::workload::{Shared, Threads, topics};
 
 const TOPIC: &str = "chaos-neighbours";
@@ -62,9 +62,9 @@ pub fn prepare(shared: &Shared, cluster: &Cluster) -> Result<()> {
     topics::create_all(&shared.bootstrap, &[NewTopic::new(TOPIC, 1, TopicReplication::Fixed(-1))])?;
     let request = produce(0)?;
     let store = || -> Option<bool> {
-        let mut stream = TcpStream::connect(address(leader(cluster)?.local.ports.kafka)).ok()?;
-        stream.set_read_timeout(Some(PREPARE_LIMIT)).ok()?;
-        let response = wire::call(&mut stream, VERSION, &request).ok()?;
+        let address = address(leader(cluster)?.local.ports.kafka).to_string();
+        let mut link = Link::open(&shared.bootstrap, &address, PREPARE_LIMIT).ok()?;
+        let response = link.call(VERSION, &request).ok()?;
         Some(response.responses.first()?.partition_responses.first()?.error_code == 0)
     };
     for _ in 0..BACKLOG_BATCHES / shared.load.slowdown() {

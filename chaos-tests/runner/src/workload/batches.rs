@@ -1,7 +1,6 @@
 //! Reads the batch headers of a partition after the run. librdkafka does not expose a record's producer id, epoch and
 //! sequence, which are needed to distinguish a broker's duplicate from a client's resend under a new epoch.
 
-use std::net::TcpStream;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 
 use super::Shared;
 use crate::client;
-use crate::wire::{self, LENGTH_END_BYTES};
+use crate::client::wire::{LENGTH_END_BYTES, Link};
 
 const FETCH_VERSION: i16 = 11;
 const FETCH_BYTES_MAX: i32 = 4 << 20;
@@ -59,10 +58,9 @@ fn record_from_leader(
     let leader =
         partitions.find(|partition| partition.id() == partition_key.partition).map(|partition| partition.leader());
     let leader = metadata.brokers().iter().find(|broker| Some(broker.id()) == leader).context("it has no leader")?;
-    let mut stream = TcpStream::connect((leader.host(), u16::try_from(leader.port())?))?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
+    let mut link = Link::open(&shared.bootstrap, &format!("{}:{}", leader.host(), leader.port()), TIMEOUT)?;
     while !offsets.is_empty() {
-        let (records, start) = (fetch(&mut stream, topic, partition_key.partition, offsets.start)?, offsets.start);
+        let (records, start) = (fetch(&mut link, topic, partition_key.partition, offsets.start)?, offsets.start);
         let mut rest = &records[..];
         // The last batch may be truncated; only its header is needed.
         while let Ok(view) = BatchView::parse(rest) {
@@ -79,14 +77,14 @@ fn record_from_leader(
 }
 
 /// One Fetch request; returns the record batches.
-fn fetch(stream: &mut TcpStream, topic: &str, partition: i32, offset: i64) -> Result<Bytes> {
+fn fetch(link: &mut Link, topic: &str, partition: i32, offset: i64) -> Result<Bytes> {
     let partition = FetchPartition::default()
         .with_partition(partition)
         .with_fetch_offset(offset)
         .with_partition_max_bytes(FETCH_BYTES_MAX);
     let topic = FetchTopic::default().with_topic(TopicName(topic.to_owned().into())).with_partitions(vec![partition]);
     let request = FetchRequest::default().with_max_bytes(FETCH_BYTES_MAX).with_topics(vec![topic]);
-    let response = wire::call(stream, FETCH_VERSION, &request)?;
+    let response = link.call(FETCH_VERSION, &request)?;
     let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
     let data = data.context("the response has no partition")?;
     ensure!(data.error_code == 0, "the leader responds with error code {}", data.error_code);

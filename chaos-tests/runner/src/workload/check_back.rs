@@ -21,8 +21,8 @@ use super::messages::kafka::read_all;
 use super::rounds::{self, Producer};
 use super::{Shared, Stop, Threads, topics};
 
-const TOPIC: &str = "chaos-orders";
-const CHECK_TOPIC: &str = "chaos-order-checks";
+pub(super) const TOPIC: &str = "chaos-orders";
+pub(super) const CHECK_TOPIC: &str = "chaos-order-checks";
 const PARTITIONS: i32 = 2;
 const ROUND_PREPARES: u64 = 6;
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
@@ -37,9 +37,10 @@ pub struct CheckBack {
 
 impl CheckBack {
     pub fn create_topics(shared: &Shared) -> Result<()> {
-        topics::create_durable(shared, CHECK_TOPIC, 1, &[])?;
-        let configs = [("duolog.check.topic", CHECK_TOPIC), ("duolog.check.interval.ms", "500")];
-        topics::create_durable(shared, TOPIC, PARTITIONS, &configs)
+        let check_topic = shared.prefixed(CHECK_TOPIC);
+        topics::create_durable(shared, &check_topic, 1, &[])?;
+        let configs = [("duolog.check.topic", check_topic.as_str()), ("duolog.check.interval.ms", "500")];
+        topics::create_durable(shared, &shared.prefixed(TOPIC), PARTITIONS, &configs)
     }
 
     pub fn start(shared: &Arc<Shared>) -> Self {
@@ -63,7 +64,7 @@ impl CheckBack {
 
 /// The verdicts of a round share their batches with the prepares of the next one, and with an ordinary record.
 fn transact(shared: &Shared, database: &Database, stop: &Stop) -> Result<()> {
-    let producer = Producer::connect(shared, TOPIC)?;
+    let producer = Producer::connect(shared, &shared.prefixed(TOPIC))?;
     let partition = |number: u64| (number % PARTITIONS as u64) as i32;
     for round in (0_u64..).take_while(|_| !stop.is_requested()) {
         let value = Value::Sent { producer: PLAIN_PRODUCER, sequence: round };
@@ -91,8 +92,8 @@ fn transact(shared: &Shared, database: &Database, stop: &Stop) -> Result<()> {
 }
 
 fn respond_to_checks(shared: &Shared, database: &Database, stop: &Stop) -> Result<()> {
-    let producer = Producer::connect(shared, TOPIC)?;
-    rounds::follow(shared, CHECK_TOPIC, 1, stop, |check| {
+    let producer = Producer::connect(shared, &shared.prefixed(TOPIC))?;
+    rounds::follow(shared, &shared.prefixed(CHECK_TOPIC), 1, stop, |check| {
         let header = |key: &str| rounds::header(check, key).with_context(|| format!("a check lacks the header {key}"));
         let id = header(CHECK_ID_HEADER)?.parse()?;
         send_verdict(&producer, header(CHECK_PARTITION_HEADER)?.parse()?, id, database.check(&shared.recorder, id))
@@ -106,7 +107,7 @@ fn send_verdict(producer: &Producer, partition: i32, id: u64, end: End) -> Resul
 }
 
 fn read(shared: &Shared, stop: &Stop) -> Result<()> {
-    rounds::follow(shared, TOPIC, PARTITIONS, stop, |message| {
+    rounds::follow(shared, &shared.prefixed(TOPIC), PARTITIONS, stop, |message| {
         record_read(shared, message);
         Ok(())
     })
@@ -114,7 +115,7 @@ fn read(shared: &Shared, stop: &Stop) -> Result<()> {
 
 /// Reads the topic from the start to the end.
 pub fn read_back(shared: &Shared) -> Result<()> {
-    read_all(shared, TOPIC, PARTITIONS, |message| record_read(shared, message)).map(drop)
+    read_all(shared, &shared.prefixed(TOPIC), PARTITIONS, |message| record_read(shared, message)).map(drop)
 }
 
 fn record_read(shared: &Shared, message: &BorrowedMessage<'_>) {

@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn a_member_reads_after_its_offset_fetch_reached_a_former_coordinator() {
         let cluster = MockCluster::new(1).unwrap();
-        let bootstrap = cluster.bootstrap_servers();
+        let bootstrap = client::Bootstrap::from(cluster.bootstrap_servers());
         cluster.create_topic("orders", 1, 1).unwrap();
         let producer: BaseProducer = client::base(&bootstrap).create().unwrap();
         producer.send(BaseRecord::<(), _>::to("orders").payload("first")).unwrap();

@@ -11,6 +11,7 @@ pub mod group;
 pub mod messages;
 pub mod probe;
 pub mod producer;
+pub mod removal;
 pub mod replay;
 mod rounds;
 pub mod shares;
@@ -27,11 +28,14 @@ use duolog_checker::history::messages::MessageTopic;
 use duolog_checker::history::{PartitionKey, Topic};
 use duolog_checker::recorder::Recorder;
 
+use crate::client::Bootstrap;
 use crate::load::Load;
 
 /// State shared by all clients.
 pub struct Shared {
-    pub bootstrap: String,
+    pub bootstrap: Bootstrap,
+    /// Empty, unless [`Shared::with_prefix`] has set it.
+    pub prefix: String,
     pub topics: Vec<Topic>,
     /// The topics of RocketMQ clients, if any.
     pub message_topics: Vec<MessageTopic>,
@@ -42,6 +46,20 @@ pub struct Shared {
 }
 
 impl Shared {
+    /// Puts a prefix before every topic, group and transactional id of the run.
+    pub fn with_prefix(mut self, prefix: &str) -> Self {
+        let of_kafka = self.topics.iter_mut().map(|topic| &mut topic.name);
+        let of_messages = self.message_topics.iter_mut().flat_map(|topic| [&mut topic.name, &mut topic.group]);
+        for name in of_kafka.chain(of_messages).chain([&mut self.prefix, &mut self.bootstrap.unused_group]) {
+            name.insert_str(0, prefix);
+        }
+        self
+    }
+
+    fn prefixed(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
     pub fn name(&self, topic: u16) -> &str {
         &self.topics[usize::from(topic)].name
     }

@@ -19,7 +19,7 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(60);
 
 /// An idempotent producer of one topic.
 pub struct Producer {
-    topic: &'static str,
+    topic: String,
     kafka: ThreadedProducer<Reports>,
 }
 
@@ -49,15 +49,15 @@ impl ProducerContext for Reports {
 }
 
 impl Producer {
-    pub fn connect(shared: &Shared, topic: &'static str) -> Result<Self> {
-        Ok(Self { topic, kafka: client::producer(&shared.bootstrap).create_with_context(Reports)? })
+    pub fn connect(shared: &Shared, topic: &str) -> Result<Self> {
+        Ok(Self { topic: topic.to_owned(), kafka: client::producer(&shared.bootstrap).create_with_context(Reports)? })
     }
 
     /// # Errors
     /// The producer has had a fatal error, which no fault justifies on a `sync/sync` topic.
     pub fn send(&self, partition: i32, payload: &[u8], header: Option<(&str, u64)>) -> Result<Sent> {
         let (sender, receiver) = mpsc::channel();
-        let mut record = BaseRecord::<(), [u8], _>::with_opaque_to(self.topic, Box::new(sender))
+        let mut record = BaseRecord::<(), [u8], _>::with_opaque_to(&self.topic, Box::new(sender))
             .partition(partition)
             .payload(payload);
         if let Some((key, number)) = header {

@@ -9,7 +9,7 @@ use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 
 use super::Shared;
-use crate::client;
+use crate::client::{self, Bootstrap};
 
 pub const PARTITION_COUNT: i32 = 4;
 
@@ -47,7 +47,7 @@ pub fn is_tiered(replication: Sync, flush: Sync) -> bool {
 }
 
 pub fn create(
-    bootstrap: &str,
+    bootstrap: &Bootstrap,
     topics: &[Topic],
     names: ConfigNames,
     message_topics: &[MessageTopic],
@@ -71,7 +71,7 @@ pub fn create_durable(shared: &Shared, name: &str, partition_count: i32, configs
     create_all(&shared.bootstrap, &[tier(topic, shared.with_bucket, LOCAL_MS)])
 }
 
-pub fn create_all(bootstrap: &str, new_topics: &[NewTopic]) -> Result<()> {
+pub fn create_all(bootstrap: &Bootstrap, new_topics: &[NewTopic]) -> Result<()> {
     let admin: AdminClient<DefaultClientContext> = client::base(bootstrap).create()?;
     let options = AdminOptions::new().request_timeout(Some(CREATE_LIMIT)).operation_timeout(Some(CREATE_LIMIT));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -16,7 +16,7 @@ use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use duolog_chaos::client;
+use duolog_chaos::client::{self, Bootstrap};
 use duolog_chaos::cluster::{Cluster, Plan};
 use duolog_chaos::load::Load;
 use duolog_chaos::workload::topics::{self, ConfigNames};
@@ -80,7 +80,7 @@ impl ProducerContext for Acks {
 
 /// Sends numbers to a topic until stopped, and returns the acknowledgements.
 fn load(
-    bootstrap: &str,
+    bootstrap: &Bootstrap,
     topic: &str,
     records: Records,
     first: u64,
@@ -116,7 +116,7 @@ fn load(
 }
 
 /// The records of a topic as (number, offset), by partition.
-fn read(bootstrap: &str, topic: &Topic) -> BTreeMap<i32, Vec<(u64, i64)>> {
+fn read(bootstrap: &Bootstrap, topic: &Topic) -> BTreeMap<i32, Vec<(u64, i64)>> {
     let consumer: BaseConsumer =
         client::reader(bootstrap).set("socket.timeout.ms", "120000").create().expect("a consumer");
     let mut ends = BTreeMap::new();
@@ -228,7 +228,7 @@ fn start() -> (Cluster, PathBuf, PathBuf) {
 #[test]
 fn direct_writes_survive_cluster_power_loss() {
     let (mut cluster, _, dir) = start();
-    let (bootstrap, modes) = (cluster.bootstrap(), topics::of_modes(&["sync-sync".to_owned()], false));
+    let (bootstrap, modes) = (Bootstrap::from(cluster.bootstrap()), topics::of_modes(&["sync-sync".to_owned()], false));
     topics::create(&bootstrap, &modes, ConfigNames::Duolog, &[], false).expect("topics");
     let (topic, stop, ready) = (&modes[0], AtomicBool::new(false), AtomicUsize::new(0));
     let acks = thread::scope(|scope| {
@@ -253,7 +253,7 @@ fn direct_writes_survive_cluster_power_loss() {
 #[test]
 fn flushed_data_survives_cluster_power_loss() {
     let (mut cluster, binary, dir) = start();
-    let bootstrap = cluster.bootstrap();
+    let bootstrap = Bootstrap::from(cluster.bootstrap());
     let modes = topics::of_modes(&[], false);
     topics::create(&bootstrap, &modes, ConfigNames::Duolog, &[], false).expect("topics");
     // The records that every later read must find.

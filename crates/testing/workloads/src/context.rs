@@ -1,5 +1,6 @@
 //! The parameters of a run, and the state that its clients share.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,8 +9,9 @@ use duolog_checker::history::messages::{End, MessageEvent, MessageTopic};
 use duolog_checker::history::{Event, Value};
 use duolog_checker::ledger::{Ledger, Obligation};
 use duolog_checker::recorder::Recorder;
-use duolog_net::Network;
 use tokio::sync::watch;
+
+use crate::access::Access;
 
 /// The broker waits up to three seconds for a leader before it responds.
 pub const CALL_LIMIT: Duration = Duration::from_secs(4);
@@ -20,15 +22,17 @@ pub const CONSUMERS_PER_TOPIC: usize = 2;
 /// The cluster and the load of a run.
 pub struct Setup {
     pub recorder: Arc<Recorder>,
-    pub network: Network,
+    pub access: Access,
+    /// Precedes the ids of gRPC clients, and the groups that `topics` does not name.
+    pub prefix: String,
     /// Every node that the cluster may have during the run.
     pub nodes: Vec<Node>,
     /// Whether clients should try the node with this index now. It may be down.
     pub is_present: Box<dyn Fn(usize) -> bool + Send + Sync>,
-    /// At most one of them is for the remoting clients.
+    /// Only normal and remoting topics may have asynchronous replication.
     pub topics: Vec<MessageTopic>,
-    /// The broker group of each partition of the remoting clients' topic.
-    pub remoting_groups: Vec<u16>,
+    /// The broker group of each partition of the remoting clients' topics, by topic name.
+    pub remoting_groups: BTreeMap<String, Vec<u16>>,
     /// Divides the number of gRPC producers.
     pub producers_divisor: u32,
     /// Divides the rate of each producer.
@@ -39,12 +43,11 @@ pub struct Setup {
     pub skew: Duration,
 }
 
-/// Where clients reach a node.
+/// Where clients reach a node, as `HOST:PORT`.
 pub struct Node {
-    pub host: String,
-    pub grpc_port: u16,
-    /// The first port of the remoting protocol.
-    pub remoting_port: u16,
+    pub grpc: String,
+    /// The first port of the remoting protocol. Behind a load balancer, all nodes have the same.
+    pub remoting: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,6 +9,7 @@
 //! Each request is recorded as successful, rejected or unknown. [`duolog_checker::check::messages`] checks the history.
 //! The caller creates the topics, and reads them with a Kafka client.
 
+mod access;
 mod codec;
 mod context;
 mod grpc;
@@ -23,9 +24,11 @@ use duolog_checker::history::messages::MessageEvent;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+pub use access::{Access, Signer};
 pub use codec::value_of_record;
-use context::{Context, PAUSE, Phase};
+use context::{CALL_LIMIT, Context, PAUSE, Phase};
 pub use context::{Node, Setup};
+pub use grpc::DEAD_LETTER_READERS;
 
 /// The longest time without progress after the faults. A half message is checked every 30 s, so a check lost in the
 /// last fault delays it by that much.
@@ -77,6 +80,18 @@ impl MessageClients {
         context.enter(Phase::Over);
         join(others).await
     }
+}
+
+/// Sends a request that changes nothing to both listeners of a node. Wrong settings would otherwise look like violations.
+///
+/// # Errors
+/// A listener does not respond, or the gRPC listener rejects the signature.
+pub async fn check_access(access: &Access, node: &Node) -> Result<()> {
+    let failed = |address: &str| format!("cannot use the RocketMQ listener at {address}");
+    let grpc = async { timeout(CALL_LIMIT, grpc::check_access(access, &node.grpc)).await? };
+    grpc.await.with_context(|| failed(&node.grpc))?;
+    let remoting = async { timeout(CALL_LIMIT, remoting::check_access(access, &node.remoting)).await? };
+    remoting.await.with_context(|| failed(&node.remoting))
 }
 
 async fn join(mut tasks: JoinSet<()>) -> Result<()> {

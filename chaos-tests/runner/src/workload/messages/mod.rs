@@ -3,12 +3,13 @@
 pub(super) mod kafka;
 pub mod topics;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
 use duolog_checker::history::messages::Kind;
-use duolog_workloads::{MessageClients, Node, Setup};
+use duolog_workloads::{Access, MessageClients, Node, Setup};
 use tokio::runtime::{Builder, Runtime};
 
 use super::{Shared, Threads};
@@ -16,6 +17,8 @@ use super::{Shared, Threads};
 /// A long run on few cores leaves a large backlog.
 const DRAIN_LIMIT: Duration = Duration::from_secs(900);
 const INVISIBLE: Duration = Duration::from_secs(5);
+/// The configs of a broadcasting group.
+pub const BROADCASTING_CONFIGS: [&str; 2] = ["consumption.mode=broadcasting", "consumption.start=first"];
 
 /// The running RocketMQ clients.
 pub struct Messages {
@@ -26,17 +29,33 @@ pub struct Messages {
 }
 
 impl Messages {
-    pub fn start(
+    /// Starts the clients of [`topics::all`] on the runner's own cluster.
+    pub fn start_on_loopback(
         shared: &Arc<Shared>,
         grpc_ports: &[u16],
         remoting_ports: &[u16],
         remoting_groups: Vec<u16>,
     ) -> Result<Messages> {
-        let node = |(&grpc_port, &remoting_port)| Node { host: "127.0.0.1".to_owned(), grpc_port, remoting_port };
+        let address = |port: &u16| format!("127.0.0.1:{port}");
+        let nodes = grpc_ports
+            .iter()
+            .zip(remoting_ports)
+            .map(|(grpc, remoting)| Node { grpc: address(grpc), remoting: address(remoting) });
+        Self::start(shared, Access::default(), nodes.collect(), [(topics::remoting().name, remoting_groups)].into())
+    }
+
+    /// [`Setup`] describes the arguments.
+    pub fn start(
+        shared: &Arc<Shared>,
+        access: Access,
+        nodes: Vec<Node>,
+        remoting_groups: BTreeMap<String, Vec<u16>>,
+    ) -> Result<Messages> {
         let setup = Setup {
             recorder: Arc::clone(&shared.recorder),
-            network: Default::default(),
-            nodes: grpc_ports.iter().zip(remoting_ports).map(node).collect(),
+            access,
+            prefix: shared.prefix.clone(),
+            nodes,
             is_present: Box::new(|_| true),
             topics: shared.message_topics.clone(),
             remoting_groups,

@@ -1,7 +1,7 @@
-//! The topics of RocketMQ clients: each message type in the modes that guarantee no loss on kills.
+//! The topics of RocketMQ clients.
 
-use duolog_checker::history::Sync;
 use duolog_checker::history::messages::{Kind, MessageTopic};
+use duolog_checker::history::{Sync, Topic};
 
 use crate::load::Load;
 use crate::workload::topics::PARTITION_COUNT;
@@ -23,6 +23,26 @@ pub fn all(load: Load, seed: u64) -> Vec<MessageTopic> {
     topics.push(topic(Kind::Letters, Sync::Async));
     topics.push(topic(Kind::Filtered, Sync::Async));
     topics.push(remoting());
+    topics
+}
+
+/// A gRPC topic and a remoting topic in the mode of each of `modes`, and the other types of [`all`] in these modes.
+pub fn of_modes(modes: &[Topic], load: Load, seed: u64) -> Vec<MessageTopic> {
+    const IN_EVERY_MODE: [Kind; 2] = [Kind::Normal, Kind::Remoting];
+    let mut topics = Vec::new();
+    for &Topic { replication, flush, .. } in modes {
+        let in_mode =
+            all(load, seed).into_iter().filter(|topic| (topic.replication, topic.flush) == (replication, flush));
+        let others = in_mode.map(|topic| topic.kind).filter(|kind| !IN_EVERY_MODE.contains(kind));
+        for kind in IN_EVERY_MODE.into_iter().chain(others) {
+            let name = format!("{}-{}-{}", word(kind), replication.as_str(), flush.as_str());
+            let mut topic = MessageTopic { group: format!("{name}-group"), name, replication, ..topic(kind, flush) };
+            if topic.may_lose() {
+                topic.broadcast_members = 0;
+            }
+            topics.push(topic);
+        }
+    }
     topics
 }
 

@@ -3,7 +3,6 @@
 //! It sends no heartbeats: as in Kafka, the leader of a partition does not check membership.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::TcpStream;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ use kafka_protocol::messages::{GroupId, MetadataRequest, ShareFetchRequest, Topi
 
 use super::{LOCK_MS, NAME, record};
 use crate::client::REQUEST_TIMEOUT;
-use crate::wire::{self, LENGTH_END_BYTES};
+use crate::client::wire::{LENGTH_END_BYTES, Link};
 use crate::workload::{Shared, Stop};
 
 const METADATA_VERSION: i16 = 12;
@@ -58,7 +57,7 @@ struct Consumer<'a> {
 }
 
 pub fn run(shared: &Shared, partition: i32, load_end: &Stop, stop: &Stop) {
-    let nodes = shared.bootstrap.split(',').map(str::to_owned).collect();
+    let nodes = shared.bootstrap.addresses().map(str::to_owned).collect();
     let mut consumer = Consumer { shared, partition, load_end, nodes, held: Vec::new() };
     for turn in (0..).take_while(|_| !stop.is_requested()) {
         // Faults end sessions. If none succeeds, the records stay unsettled.
@@ -70,7 +69,7 @@ pub fn run(shared: &Shared, partition: i32, load_end: &Stop, stop: &Stop) {
 
 /// Completes one short session with a cluster of one node.
 pub fn run_briefly(shared: &Shared, partition: i32) -> Result<()> {
-    let (never, nodes) = (Stop::default(), [shared.bootstrap.clone()].into());
+    let (never, nodes) = (Stop::default(), [shared.bootstrap.to_string()].into());
     let mut consumer = Consumer { shared, partition, load_end: &never, nodes, held: Vec::new() };
     let mut result = Ok(());
     wait_until(BRIEF_SESSION_LIMIT, || {
@@ -83,12 +82,14 @@ pub fn run_briefly(shared: &Shared, partition: i32) -> Result<()> {
 
 impl Consumer<'_> {
     fn run_session(&mut self, turn: usize, fetches: i32, stop: &Stop) -> Result<()> {
+        let shared = self.shared;
+        let connect = |address: &str| Link::open(&shared.bootstrap, address, REQUEST_TIMEOUT);
         let mut any = connect(self.nodes.iter().nth(turn % self.nodes.len()).expect("the index is below the length"))?;
         let leader = self.find_leader(&mut any)?;
-        let mut stream = connect(&leader.address)?;
-        ensure!(self.find_leader(&mut stream)? == leader, "the leader has changed");
+        let mut link = connect(&leader.address)?;
+        ensure!(self.find_leader(&mut link)? == leader, "the leader has changed");
         let template = ShareFetchRequest::default()
-            .with_group_id(Some(GroupId(NAME.into())))
+            .with_group_id(Some(GroupId(self.shared.prefixed(NAME).into())))
             .with_member_id(Some(format!("{:016x}", rand::random::<u64>()).into()))
             .with_max_wait_ms(500)
             .with_min_bytes(1)
@@ -98,10 +99,10 @@ impl Consumer<'_> {
             .with_topics(vec![leader.topic.clone()]);
         for epoch in (0..fetches).take_while(|_| !stop.is_requested()) {
             let start_ms = self.shared.recorder.now_ms();
-            let data = self.fetch(&mut stream, template.clone().with_share_session_epoch(epoch))?;
+            let data = self.fetch(&mut link, template.clone().with_share_session_epoch(epoch))?;
             self.hold(data, start_ms)?;
             if !self.held.is_empty() {
-                ensure!(self.find_leader(&mut stream)? == leader, "the leader has changed");
+                ensure!(self.find_leader(&mut link)? == leader, "the leader has changed");
                 self.held.iter_mut().for_each(|delivery| delivery.leader_epoch = Some(leader.epoch));
                 sleep(self.shared.load.interval(PAUSE));
             }
@@ -109,10 +110,11 @@ impl Consumer<'_> {
         Ok(())
     }
 
-    fn find_leader(&mut self, stream: &mut TcpStream) -> Result<Leader> {
-        let topics = vec![MetadataRequestTopic::default().with_name(Some(TopicName(NAME.into())))];
+    fn find_leader(&mut self, link: &mut Link) -> Result<Leader> {
+        let topics =
+            vec![MetadataRequestTopic::default().with_name(Some(TopicName(self.shared.prefixed(NAME).into())))];
         let request = MetadataRequest::default().with_topics(Some(topics)).with_allow_auto_topic_creation(false);
-        let response = wire::call(stream, METADATA_VERSION, &request)?;
+        let response = link.call(METADATA_VERSION, &request)?;
         let mut addresses: BTreeMap<_, _> =
             response.brokers.iter().map(|node| (node.node_id.0, format!("{}:{}", node.host, node.port))).collect();
         self.nodes.extend(addresses.values().cloned());
@@ -131,7 +133,7 @@ impl Consumer<'_> {
     }
 
     /// Sends the fetch with the acknowledgements for the held records.
-    fn fetch(&mut self, stream: &mut TcpStream, mut request: ShareFetchRequest) -> Result<PartitionData> {
+    fn fetch(&mut self, link: &mut Link, mut request: ShareFetchRequest) -> Result<PartitionData> {
         let mut partition = FetchPartition::default().with_partition_index(self.partition);
         for delivery in &mut self.held {
             let ShareRecord { offset, value, .. } = delivery.record;
@@ -145,7 +147,7 @@ impl Consumer<'_> {
         }
         request.topics[0].partitions.push(partition);
         let returned_ms = self.shared.recorder.now_ms();
-        let response = wire::call(stream, SHARE_FETCH_VERSION, &request)?;
+        let response = link.call(SHARE_FETCH_VERSION, &request)?;
         ensure!(response.error_code == 0, "the session has ended with error code {}", response.error_code);
         let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let result = data.as_ref().map(|data| ResponseError::try_from_code(data.acknowledge_error_code));
@@ -180,12 +182,6 @@ impl Consumer<'_> {
     fn record_held(&mut self) {
         self.held.drain(..).for_each(|delivery| record(self.shared, ShareEvent::Delivered(delivery)));
     }
-}
-
-fn connect(address: &str) -> Result<TcpStream> {
-    let stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-    Ok(stream)
 }
 
 /// The values of record batches, by offset.

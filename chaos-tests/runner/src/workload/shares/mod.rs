@@ -16,8 +16,7 @@ use super::rounds::{self, Producer};
 use super::{Shared, Stop, Threads, topics};
 
 /// The name of the topic and of the group.
-const NAME: &str = "chaos-jobs";
-const DEAD_LETTER_TOPIC: &str = "dlq.chaos-jobs";
+pub(super) const NAME: &str = "chaos-jobs";
 const PARTITIONS: i32 = 2;
 const CONSUMERS_PER_PARTITION: i32 = 2;
 const LOCK_MS: u64 = 2_000;
@@ -35,12 +34,17 @@ pub struct Shares {
 impl Shares {
     /// Creates the topics, and sets the group's configs with `alter_group`.
     pub fn create_topics(shared: &Shared, alter_group: impl FnOnce(&str, &[String]) -> Result<()>) -> Result<()> {
-        topics::create_durable(shared, DEAD_LETTER_TOPIC, 1, &[("errors.deadletterqueue.group.enable", "true")])?;
+        topics::create_durable(
+            shared,
+            &dead_letter_topic(shared),
+            1,
+            &[("errors.deadletterqueue.group.enable", "true")],
+        )?;
         let configs =
-            group_configs(DEAD_LETTER_TOPIC, LOCK_MS).into_iter().map(|(key, value)| format!("{key}={value}"));
-        alter_group(NAME, &configs.collect::<Vec<_>>())?;
+            group_configs(&dead_letter_topic(shared), LOCK_MS).into_iter().map(|(key, value)| format!("{key}={value}"));
+        alter_group(&shared.prefixed(NAME), &configs.collect::<Vec<_>>())?;
         // The topic comes last, so a node that knows it also knows the group's configs.
-        topics::create_durable(shared, NAME, PARTITIONS, &[])
+        topics::create_durable(shared, &shared.prefixed(NAME), PARTITIONS, &[])
     }
 
     pub fn start(shared: &Arc<Shared>) -> Self {
@@ -72,8 +76,13 @@ pub fn read_first(shared: &Shared) -> Result<()> {
     (0..PARTITIONS).try_for_each(|partition| consumer::run_briefly(shared, partition))
 }
 
+/// By default, the broker accepts only a name that begins with `dlq.`.
+pub(super) fn dead_letter_topic(shared: &Shared) -> String {
+    format!("dlq.{}", shared.prefixed(NAME))
+}
+
 fn produce(shared: &Shared, stop: &Stop) -> Result<()> {
-    let producer = Producer::connect(shared, NAME)?;
+    let producer = Producer::connect(shared, &shared.prefixed(NAME))?;
     for round in (0_u64..).take_while(|_| !stop.is_requested()) {
         let partition = (round % PARTITIONS as u64) as i32;
         let values =
@@ -91,7 +100,7 @@ fn produce(shared: &Shared, stop: &Stop) -> Result<()> {
 }
 
 fn read_dead_letters(shared: &Shared, stop: &Stop) -> Result<()> {
-    rounds::follow(shared, DEAD_LETTER_TOPIC, 1, stop, |letter| {
+    rounds::follow(shared, &dead_letter_topic(shared), 1, stop, |letter| {
         let value = Value::of_payload(letter.payload().unwrap_or_default());
         let event = ShareEvent::of_dead_letter(value, |key| rounds::header(letter, key));
         record(shared, event.context("a dead letter lacks a header")?);

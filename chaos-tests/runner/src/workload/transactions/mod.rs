@@ -16,8 +16,8 @@ use super::topics::{self, ConfigNames};
 use super::{Shared, Stop, Threads};
 use crate::client;
 
-const INPUT_TOPIC: &str = "chaos-input";
-const WORKERS: u32 = 3;
+pub(super) const INPUT_TOPIC: &str = "chaos-input";
+pub(super) const WORKERS: u32 = 3;
 /// The interval between the input records of a worker.
 const INPUT_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -33,7 +33,7 @@ impl Transactions {
     /// Creates the input topic and one account topic per mode.
     pub fn create_topics(shared: &Shared, names: ConfigNames) -> Result<()> {
         let input = Topic {
-            name: INPUT_TOPIC.to_owned(),
+            name: shared.prefixed(INPUT_TOPIC),
             replication: Sync::Sync,
             flush: Sync::Sync,
             partition_count: WORKERS as i32,
@@ -76,9 +76,10 @@ pub fn read_back(shared: &Shared) -> Result<()> {
 fn produce_input(shared: &Shared, stop: &Stop) -> Result<()> {
     let producer: ThreadedProducer<DefaultProducerContext> =
         client::producer(&shared.bootstrap).set("enable.idempotence", "false").create()?;
+    let topic = shared.prefixed(INPUT_TOPIC);
     while !stop.is_requested() {
         for partition in 0..WORKERS as i32 {
-            let _ = producer.send(BaseRecord::<(), _>::to(INPUT_TOPIC).partition(partition).payload("transfer"));
+            let _ = producer.send(BaseRecord::<(), _>::to(&topic).partition(partition).payload("transfer"));
         }
         std::thread::sleep(shared.load.interval(INPUT_INTERVAL));
     }
@@ -86,8 +87,12 @@ fn produce_input(shared: &Shared, stop: &Stop) -> Result<()> {
 }
 
 /// The account topic with the mode of one of the run's topics.
-fn account_topic(shared: &Shared, topic: u16) -> String {
-    format!("accounts-{}", shared.name(topic))
+pub(super) fn account_topic(shared: &Shared, topic: u16) -> String {
+    format!("{}-accounts", shared.name(topic))
+}
+
+pub(super) fn input_group(shared: &Shared, worker: u32) -> String {
+    format!("{}chaos-input-group-{worker}", shared.prefix)
 }
 
 fn record(shared: &Shared, event: TransactionEvent) {

@@ -16,7 +16,7 @@ use rdkafka::message::Message;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 use rdkafka::{Offset, TopicPartitionList};
 
-use super::{INPUT_TOPIC, WORKERS, account_topic, record};
+use super::{INPUT_TOPIC, WORKERS, account_topic, input_group, record};
 use crate::client;
 use crate::workload::{Shared, Stop};
 
@@ -55,7 +55,7 @@ struct Worker<'a> {
 
 pub fn run(shared: &Shared, number: u32, stop: &Stop) -> Result<()> {
     let consumer = consumer(shared, number)?;
-    consumer.assign(&input(number, Offset::Offset(0))?)?;
+    consumer.assign(&input(shared, number, Offset::Offset(0))?)?;
     let mut worker = Worker { shared, number, consumer, producer: None, input_end: 0, next_transaction: number.into() };
     let mut random = SplitMix64(number.into());
     while !stop.is_requested() {
@@ -78,7 +78,7 @@ pub fn run(shared: &Shared, number: u32, stop: &Stop) -> Result<()> {
 pub fn record_final_offset(shared: &Shared, worker: u32) -> Result<()> {
     let consumer = consumer(shared, worker)?;
     wait_until(RECOVERY_LIMIT, || {
-        let offset = committed_offset(&consumer, worker);
+        let offset = committed_offset(shared, &consumer, worker);
         offset.map(|offset| record(shared, TransactionEvent::FinalOffset { worker, offset })).is_some()
     });
     Ok(())
@@ -105,7 +105,7 @@ impl Worker<'_> {
         }
         self.send(&producer, rest)?;
         if !inputs.is_empty() {
-            let offsets = input(self.number, Offset::Offset(inputs.end)).ok()?;
+            let offsets = input(self.shared, self.number, Offset::Offset(inputs.end)).ok()?;
             producer.send_offsets_to_transaction(&offsets, &self.consumer.group_metadata()?, CALL_LIMIT).ok()?;
         }
         // An abort would discard the records that are still in the client.
@@ -133,7 +133,7 @@ impl Worker<'_> {
         let timeout_ms = TRANSACTION_TIMEOUT.as_millis().to_string();
         let mut config = client::producer(&self.shared.bootstrap);
         config
-            .set("transactional.id", format!("chaos-worker-{}", self.number))
+            .set("transactional.id", format!("{}chaos-worker-{}", self.shared.prefix, self.number))
             .set("transaction.timeout.ms", &timeout_ms)
             // It must not exceed the transaction timeout.
             .set("message.timeout.ms", &timeout_ms);
@@ -144,7 +144,7 @@ impl Worker<'_> {
 
     /// The next inputs after the committed offset. There may be none.
     fn consume(&mut self) -> Option<Range<i64>> {
-        let start = committed_offset(&self.consumer, self.number)?;
+        let start = committed_offset(self.shared, &self.consumer, self.number)?;
         let deadline = Instant::now() + PAUSE;
         while self.input_end < start + INPUTS_MAX && Instant::now() < deadline {
             if let Some(Ok(message)) = self.consumer.poll(PAUSE) {
@@ -167,20 +167,20 @@ impl Worker<'_> {
 fn consumer(shared: &Shared, worker: u32) -> Result<BaseConsumer> {
     let mut config = client::reader(&shared.bootstrap);
     // With this isolation level, offset queries wait for pending offsets (KIP-447).
-    config.set("isolation.level", "read_committed").set("group.id", format!("chaos-input-group-{worker}"));
+    config.set("isolation.level", "read_committed").set("group.id", input_group(shared, worker));
     Ok(config.create()?)
 }
 
-fn input(worker: u32, offset: Offset) -> Result<TopicPartitionList> {
+fn input(shared: &Shared, worker: u32, offset: Offset) -> Result<TopicPartitionList> {
     let mut list = TopicPartitionList::new();
-    list.add_partition_offset(INPUT_TOPIC, worker as i32, offset)?;
+    list.add_partition_offset(&shared.prefixed(INPUT_TOPIC), worker as i32, offset)?;
     Ok(list)
 }
 
 /// The stable committed offset, or 0 if there is none. `None` if the query failed.
-fn committed_offset(consumer: &BaseConsumer, worker: u32) -> Option<i64> {
-    let found = consumer.committed_offsets(input(worker, Offset::Invalid).ok()?, CALL_LIMIT).ok()?;
-    let partition = found.find_partition(INPUT_TOPIC, worker as i32)?;
+fn committed_offset(shared: &Shared, consumer: &BaseConsumer, worker: u32) -> Option<i64> {
+    let found = consumer.committed_offsets(input(shared, worker, Offset::Invalid).ok()?, CALL_LIMIT).ok()?;
+    let partition = found.find_partition(&shared.prefixed(INPUT_TOPIC), worker as i32)?;
     partition.error().ok()?;
     Some(if let Offset::Offset(offset) = partition.offset() { offset } else { 0 })
 }

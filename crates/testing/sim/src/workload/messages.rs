@@ -7,7 +7,7 @@ use duolog_broker::api::TopicRef;
 use duolog_checker::history::messages::{Kind, MessageEvent, MessagePosition, MessageTopic, Outcome};
 use duolog_checker::history::{Event, Sync, Value};
 use duolog_simulator::{Random, host};
-use duolog_workloads::{MessageClients, Node, Setup};
+use duolog_workloads::{Access, MessageClients, Node, Setup};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
@@ -42,14 +42,17 @@ pub fn topics(theme: Theme, random: &mut Random) -> Vec<MessageTopic> {
 pub async fn run(clients: Clients) {
     let (cluster, nodes) = (&clients.cluster, clients.cluster.nodes.clone());
     let Some(remoting) = cluster.message_topics.iter().find(|topic| topic.kind == Kind::Remoting) else { return };
-    let address = |id| Node { host: host(id), grpc_port: ROCKETMQ_PORT, remoting_port: REMOTING_PORT };
+    let address =
+        |id| Node { grpc: format!("{}:{ROCKETMQ_PORT}", host(id)), remoting: format!("{}:{REMOTING_PORT}", host(id)) };
+    let groups = broker_groups(cluster, &remoting.name).expect("the topic was created");
     clients.messages.replace(Some(MessageClients::start(Setup {
         recorder: clients.recorder.clone(),
-        network: cluster.links.network(Reader::MayStop),
+        access: Access { network: cluster.links.network(Reader::MayStop), ..Access::default() },
+        prefix: String::new(),
         nodes: nodes.iter().map(|node| address(node.id)).collect(),
         is_present: Box::new(move |node| nodes[node].is_present()),
         topics: cluster.message_topics.to_vec(),
-        remoting_groups: broker_groups(cluster, &remoting.name).expect("the topic was created"),
+        remoting_groups: [(remoting.name.clone(), groups)].into(),
         producers_divisor: 2,
         slowdown: clients.profile.divisor(),
         invisible: INVISIBLE,

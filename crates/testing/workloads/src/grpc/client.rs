@@ -6,7 +6,9 @@ use std::time::Duration;
 use duolog_checker::history::messages::Outcome;
 use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
 use duolog_rocketmq::proto::telemetry_command::Command;
-use duolog_rocketmq::proto::{Code, RecoverOrphanedTransactionCommand, Settings, Status, TelemetryCommand};
+use duolog_rocketmq::proto::{
+    ClientType, Code, HeartbeatRequest, RecoverOrphanedTransactionCommand, Settings, Status, TelemetryCommand,
+};
 use hyper_util::rt::TokioIo;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -14,7 +16,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response};
 
-use crate::context::{CALL_LIMIT, Context, Node, PAUSE};
+use crate::access::Access;
+use crate::context::{CALL_LIMIT, Context, PAUSE};
 
 pub type Stub = MessagingServiceClient<Channel>;
 
@@ -61,6 +64,7 @@ impl std::fmt::Display for Failure {
 impl Client {
     /// `first` selects the node to use first.
     pub fn new(id: String, context: &Arc<Context>, first: usize) -> Client {
+        let id = format!("{}{id}", context.setup.prefix);
         let stubs = vec![None; context.setup.nodes.len()];
         Client { id, context: Arc::clone(context), stubs, turn: first, streams: JoinSet::new() }
     }
@@ -103,7 +107,8 @@ impl Client {
             self.turn();
             return Err(Failure::NotSent);
         };
-        let request = named(&self.id, request, limit);
+        let mut request = named(&self.context.setup.access, &self.id, request);
+        request.set_timeout(limit);
         let failure = match tokio::time::timeout(limit, call(stub, request)).await {
             Ok(Ok(response)) => return Ok(response.into_inner()),
             Ok(Err(status)) => Failure::of(&status),
@@ -151,25 +156,40 @@ pub fn perhaps_done(outcome: Outcome) -> Outcome {
     }
 }
 
-async fn connect(context: &Arc<Context>, node: usize) -> Option<Stub> {
-    let Node { host, grpc_port, .. } = &context.setup.nodes[node];
-    let endpoint = Endpoint::from_shared(format!("http://{host}:{grpc_port}")).expect("a node has a valid address");
-    let context = Arc::clone(context);
-    let connector = tower::service_fn(move |_| {
-        let context = Arc::clone(&context);
-        async move {
-            let Node { host, grpc_port, .. } = &context.setup.nodes[node];
-            context.setup.network.connect(host, *grpc_port).await.map(TokioIo::new)
-        }
-    });
-    let channel = endpoint.connect_timeout(CONNECT_LIMIT).connect_with_connector(connector).await.ok()?;
-    Some(MessagingServiceClient::new(channel))
+/// Sends the heartbeat of a producer.
+pub async fn check_access(access: &Access, address: &str) -> anyhow::Result<()> {
+    let heartbeat = HeartbeatRequest { client_type: ClientType::Producer.into(), group: None };
+    let mut stub = open(access, address, CALL_LIMIT).await?;
+    let response = stub.heartbeat(named(access, "duolog-chaos", heartbeat)).await?;
+    let status = response.into_inner().status.unwrap_or_default();
+    anyhow::ensure!(
+        status.code() != Code::Unauthorized,
+        "{}; set the signing secret with `duolog profile set --signing-secret-file` or DUOLOG_CLIENT_SIGNING_SECRET",
+        status.message
+    );
+    Ok(())
 }
 
-fn named<R>(id: &str, request: R, limit: Duration) -> Request<R> {
+async fn connect(context: &Context, node: usize) -> Option<Stub> {
+    open(&context.setup.access, &context.setup.nodes[node].grpc, CONNECT_LIMIT).await.ok()
+}
+
+async fn open(access: &Access, address: &str, limit: Duration) -> Result<Stub, tonic::transport::Error> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
+    let (access, address) = (access.clone(), address.to_owned());
+    let connector = tower::service_fn(move |_| {
+        let (access, address) = (access.clone(), address.clone());
+        async move { access.connect(&address, access.grpc_tls.as_ref()).await.map(TokioIo::new) }
+    });
+    let channel = endpoint.connect_timeout(limit).connect_with_connector(connector).await?;
+    Ok(MessagingServiceClient::new(channel))
+}
+
+/// Adds the client's id and the signature.
+fn named<R>(access: &Access, id: &str, request: R) -> Request<R> {
     let mut request = Request::new(request);
     request.metadata_mut().insert("x-mq-client-id", id.parse().expect("ids are plain text"));
-    request.set_timeout(limit);
+    access.sign_grpc(request.metadata_mut());
     request
 }
 
@@ -185,8 +205,7 @@ async fn follow(
     let (to_node, commands) = mpsc::channel(4);
     let command = TelemetryCommand { status: None, command: Some(Command::Settings(settings.clone())) };
     to_node.send(command).await.ok()?;
-    let mut request = Request::new(ReceiverStream::new(commands));
-    request.metadata_mut().insert("x-mq-client-id", id.parse().expect("ids are plain text"));
+    let request = named(&context.setup.access, id, ReceiverStream::new(commands));
     let opened = tokio::time::timeout(CALL_LIMIT, stub.telemetry(request)).await;
     let mut from_node = opened.ok()?.ok()?.into_inner();
     while let Ok(Some(telemetry)) = from_node.message().await {

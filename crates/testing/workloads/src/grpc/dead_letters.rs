@@ -15,15 +15,17 @@ use crate::context::{CALL_LIMIT, Context, PAUSE, Phase};
 const BATCH: i32 = 32;
 const POLL: Duration = Duration::from_secs(1);
 const INVISIBLE: Duration = Duration::from_secs(10);
-const GROUP: &str = "readers-of-dead-letters";
+/// The group of the reader, without the prefix.
+pub const DEAD_LETTER_READERS: &str = "readers-of-dead-letters";
 
 /// Reads the dead-letter topic, which is created with the first dead letter.
 pub async fn read(context: Arc<Context>, topic: u16) {
     let name = format!("%DLQ%{}", context.topic(topic).group);
+    let readers = format!("{}{DEAD_LETTER_READERS}", context.setup.prefix);
     let mut client = Client::new(format!("reader of dead letters {topic}"), &context, usize::from(topic));
     while context.phase() != Phase::Over {
         let request = ReceiveMessageRequest {
-            group: Some(codec::resource(GROUP)),
+            group: Some(codec::resource(&readers)),
             message_queue: Some(MessageQueue {
                 topic: Some(codec::resource(&name)),
                 id: -1,
@@ -43,7 +45,7 @@ pub async fn read(context: Arc<Context>, topic: u16) {
             tokio::time::sleep(PAUSE).await;
             continue;
         }
-        let (group, topic) = (Some(codec::resource(GROUP)), Some(codec::resource(&name)));
+        let (group, topic) = (Some(codec::resource(&readers)), Some(codec::resource(&name)));
         let request = AckMessageRequest { group, topic, entries };
         let _ =
             client.call(request, CALL_LIMIT, |mut stub, request| async move { stub.ack_message(request).await }).await;

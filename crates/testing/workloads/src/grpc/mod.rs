@@ -17,6 +17,9 @@ use tokio::task::JoinSet;
 
 use crate::context::{CONSUMERS_PER_TOPIC, Context};
 
+pub use client::check_access;
+pub use dead_letters::DEAD_LETTER_READERS;
+
 /// Clients that respond to transaction checks. A single one would be saturated by repeated checks while nodes are down.
 const CHECK_RESPONDERS: u32 = 8;
 

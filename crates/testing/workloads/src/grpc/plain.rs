@@ -42,7 +42,10 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32) {
         }
         let is_doomed = is_letter && decisions::is_doomed(value);
         let form = if is_doomed { Form::Doomed } else { Form::Plain };
-        if let Attempt::Acked(_) = send(&context, &mut client, topic, value, form, message).await {
+        // The run cannot wait for a message that may be lost. It waits until the deliveries cease.
+        if let Attempt::Acked(_) = send(&context, &mut client, topic, value, form, message).await
+            && !context.topic(topic).may_lose()
+        {
             if context.topic(topic).wants(value) {
                 context.ledger.owe(if is_doomed { Obligation::Letter } else { Obligation::Message }, value);
             }

@@ -1,21 +1,22 @@
 //! A client of one broker, with one request in flight.
 //!
 //! Like the Java client, it refreshes its route only periodically, so it keeps using a former leader. After a failure it
-//! uses the broker's VIP port on the next node. In both cases a node must forward its requests.
+//! uses the broker's VIP port on the next node. In both cases a node must forward its requests. Behind a load
+//! balancer, the balancer chooses the node of each connection.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_checker::history::messages::Outcome;
-use duolog_net::{Network, Socket};
 use duolog_rocketmq::testing::{Frame, SUCCESS};
 use duolog_types::{BrokerGroupId, BrokerPorts};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Queue;
-use crate::context::{CALL_LIMIT, Context, Node, PAUSE};
+use crate::access::{Access, Stream, split};
+use crate::context::{CALL_LIMIT, Context, PAUSE};
 
 /// Half of the Java client's interval, so that a short run refreshes its routes during the faults.
 const ROUTE_INTERVAL: Duration = Duration::from_secs(15);
@@ -33,7 +34,7 @@ pub struct Client {
     turn: usize,
     /// The broker's address, and the time of the last route request. `None` before the first route.
     route: Option<(String, Instant)>,
-    socket: Option<Socket>,
+    socket: Option<Stream>,
 }
 
 impl Client {
@@ -52,16 +53,16 @@ impl Client {
             sleep(PAUSE).await;
             return Err("no name server gave a route".to_owned());
         };
-        let error =
-            match timeout(CALL_LIMIT, exchange(&self.context.setup.network, &mut self.socket, &address, request)).await
-            {
-                Ok(Ok(response)) if response.code == SUCCESS || EMPTY_RESULTS.contains(&response.code) => {
-                    return Ok(response);
-                }
-                Ok(Ok(response)) => format!("code {}: {}", response.code, response.remark),
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("no response in {} ms", CALL_LIMIT.as_millis()),
-            };
+        let error = match timeout(CALL_LIMIT, exchange(&self.context.setup.access, &mut self.socket, &address, request))
+            .await
+        {
+            Ok(Ok(response)) if response.code == SUCCESS || EMPTY_RESULTS.contains(&response.code) => {
+                return Ok(response);
+            }
+            Ok(Ok(response)) => format!("code {}: {}", response.code, response.remark),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("no response in {} ms", CALL_LIMIT.as_millis()),
+        };
         self.socket = None;
         self.route = Some((self.next_address(self.queue.broker_group), routed_at));
         sleep(PAUSE).await;
@@ -74,15 +75,12 @@ impl Client {
             return;
         }
         let (name_server, request, mut socket) = (self.next_address(0), Frame::route(&self.topic), None);
-        let found = match timeout(
-            ROUTE_LIMIT,
-            exchange(&self.context.setup.network, &mut socket, &name_server, &request),
-        )
-        .await
-        {
-            Ok(Ok(route)) if route.code == SUCCESS => broker_address(&route, &self.queue.broker_name()),
-            _ => None,
-        };
+        let found =
+            match timeout(ROUTE_LIMIT, exchange(&self.context.setup.access, &mut socket, &name_server, &request)).await
+            {
+                Ok(Ok(route)) if route.code == SUCCESS => broker_address(&route, &self.queue.broker_name()),
+                _ => None,
+            };
         let old = self.route.take().map(|(address, _)| address);
         self.route = found.or(old).map(|address| (address, Instant::now()));
         self.socket = None;
@@ -91,9 +89,16 @@ impl Client {
     /// A broker group's VIP port on the next node. That of group 0 is the name server's.
     fn next_address(&mut self, broker_group: u16) -> String {
         self.turn += 1;
-        let Node { host, remoting_port, .. } = &self.context.setup.nodes[self.context.node_at(self.turn)];
-        format!("{host}:{}", BrokerPorts::of(*remoting_port, BrokerGroupId(broker_group.into())).vip)
+        let (host, first_port) = split(&self.context.setup.nodes[self.context.node_at(self.turn)].remoting);
+        format!("{host}:{}", BrokerPorts::of(first_port, BrokerGroupId(broker_group.into())).vip)
     }
+}
+
+/// Requests the list of brokers.
+pub async fn check_access(access: &Access, address: &str) -> anyhow::Result<()> {
+    const GET_BROKER_CLUSTER_INFO: i32 = 106;
+    exchange(access, &mut None, address, &Frame::new(GET_BROKER_CLUSTER_INFO, &[])).await?;
+    Ok(())
 }
 
 /// No error code proves that a request had no effect.
@@ -117,13 +122,13 @@ fn broker_address(route: &Frame, name: &str) -> Option<String> {
 }
 
 /// Connects if necessary. The caller must drop the socket after an error or a timeout.
-async fn exchange(network: &Network, socket: &mut Option<Socket>, address: &str, request: &Frame) -> io::Result<Frame> {
+async fn exchange(access: &Access, socket: &mut Option<Stream>, address: &str, request: &Frame) -> io::Result<Frame> {
     if socket.is_none() {
-        let (host, port) = address.rsplit_once(':').expect("an address has a port");
-        *socket = Some(network.connect(host, port.parse().expect("a port is a number")).await?);
+        *socket = Some(access.connect(address, access.remoting_tls.as_ref()).await?);
     }
     let socket = socket.as_mut().expect("it is connected");
-    socket.write_all(&request.encode()).await?;
+    socket.write_all(&access.encode(request)).await?;
+    socket.flush().await?;
     loop {
         let length = socket.read_u32().await?;
         let mut bytes = vec![0_u8; length as usize];

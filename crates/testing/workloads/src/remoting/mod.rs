@@ -1,7 +1,7 @@
-//! The clients of RocketMQ's remoting protocol, on one topic.
+//! The clients of RocketMQ's remoting protocol.
 //!
 //! Each queue has a producer of ordered messages, and two consumers that compete for its lock. Each broker has a
-//! producer of half messages, and a reader of its retry queue.
+//! reader of its retry queue and, with synchronous replication, a producer of half messages.
 
 mod client;
 mod consumer;
@@ -16,6 +16,8 @@ use tokio::task::JoinSet;
 
 use crate::context::{CONSUMERS_PER_TOPIC, Context};
 
+pub use client::check_access;
+
 /// A partition as the remoting protocol addresses it.
 #[derive(Clone, Copy)]
 struct Queue {
@@ -23,6 +25,8 @@ struct Queue {
     broker_group: u16,
     /// Its position among the topic's partitions in that broker group.
     id: usize,
+    /// Its position among the queues of all topics.
+    number: u32,
 }
 
 impl Queue {
@@ -32,18 +36,22 @@ impl Queue {
 }
 
 pub fn spawn(context: &Arc<Context>, producers: &mut JoinSet<()>, others: &mut JoinSet<()>) {
-    let Some((topic, _)) = (0..).zip(&context.setup.topics).find(|(_, of)| of.kind == Kind::Remoting) else { return };
-    let groups = &context.setup.remoting_groups;
-    for (at, &broker_group) in groups.iter().enumerate() {
+    let topics = (0_u16..).zip(&context.setup.topics).filter(|(_, of)| of.kind == Kind::Remoting);
+    let partitions = topics.flat_map(|(topic, of)| (0..of.partition_count as usize).map(move |at| (topic, at)));
+    for (number, (topic, at)) in (0..).zip(partitions) {
+        let groups = &context.setup.remoting_groups[&context.topic(topic).name];
+        let broker_group = groups[at];
         let id = groups[..at].iter().filter(|group| **group == broker_group).count();
-        let queue = Queue { partition_key: PartitionKey { topic, partition: at as i32 }, broker_group, id };
+        let queue = Queue { partition_key: PartitionKey { topic, partition: at as i32 }, broker_group, id, number };
         producers.spawn(producer::send_ordered(Arc::clone(context), queue));
         let greatest_commit = Arc::new(AtomicI64::new(0));
         for reader in 0..CONSUMERS_PER_TOPIC as u32 {
             others.spawn(consumer::run(Arc::clone(context), queue, reader, Arc::clone(&greatest_commit)));
         }
         if id == 0 {
-            producers.spawn(producer::send_halves(Arc::clone(context), queue));
+            if !context.topic(topic).may_lose() {
+                producers.spawn(producer::send_halves(Arc::clone(context), queue));
+            }
             others.spawn(consumer::read_retries(Arc::clone(context), queue));
         }
     }

@@ -28,11 +28,22 @@ pub async fn send_ordered(context: Arc<Context>, queue: Queue) {
     let mut client = Client::new(&context, &context.topic(queue.partition_key.topic).name, queue);
     let order = queue.partition_key.partition.cast_unsigned();
     let (mut pace, mut sequence) = (Pace::new(&context, ORDERED_PER_SECOND), 0);
+    let (producer, may_lose) = (60_000 + queue.number, context.topic(queue.partition_key.topic).may_lose());
     while pace.tick().await {
-        let value = Value::Sent { producer: 60_000 + order, sequence };
+        let value = Value::Sent { producer, sequence };
+        if send(&context, &mut client, queue, value, Form::Ordered { order }).await.is_some() {
+            if !may_lose {
+                context.ledger.owe(Obligation::Message, value);
+            }
+            sequence += 1;
+        }
+    }
+    // A message after the faults is not lost. The run waits for it, and thus for all that precede it in the queue.
+    let (value, mut retries) = (Value::Sent { producer, sequence }, EndRetries::begin());
+    while may_lose && retries.allow_attempt(&context) {
         if send(&context, &mut client, queue, value, Form::Ordered { order }).await.is_some() {
             context.ledger.owe(Obligation::Message, value);
-            sequence += 1;
+            break;
         }
     }
 }
@@ -42,7 +53,7 @@ pub async fn send_halves(context: Arc<Context>, queue: Queue) {
     let mut client = Client::new(&context, &context.topic(queue.partition_key.topic).name, queue);
     let (mut pace, mut sequence) = (Pace::new(&context, HALVES_PER_SECOND), 0);
     while pace.tick().await {
-        let value = Value::Sent { producer: 61_000 + queue.partition_key.partition.cast_unsigned(), sequence };
+        let value = Value::Sent { producer: 61_000 + queue.number, sequence };
         sequence += 1;
         let (end, _) = decisions::decided(value);
         if let Some(response) = send(&context, &mut client, queue, value, Form::Half { end, checked: false }).await {
@@ -58,6 +69,7 @@ async fn send(context: &Context, client: &mut Client, queue: Queue, value: Value
     let properties = codec::properties(value) + if is_half { "TRAN_MSG\u{1}true\u{2}" } else { "" };
     let born_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let request = Frame { body: value.payload(), ..Frame::send(&context.topic(topic).name, "") };
+    let request = request.with("a", format!("{}producers", context.setup.prefix));
     let request = request.with("e", queue.id).with("g", born_ms).with("i", properties);
     let start_ms = context.now_ms();
     let response = client.call(&request).await;

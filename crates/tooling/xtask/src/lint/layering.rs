@@ -43,7 +43,7 @@ const BELOW: &[(&str, &[&str])] = &[
     ("simulator", &["net", "bucket", "commit-log", "scenario-macro"]),
     ("sim", &["kafka", "simulator", "workloads"]),
     ("workloads", &["rocketmq", "checker"]),
-    ("chaos", &["workloads", "local-cluster", "admin-api"]),
+    ("chaos", &["workloads", "cli"]),
     ("bench", &["local-cluster"]),
     ("chaos-preload", &[]),
     ("fuzz", &["kafka", "rocketmq", "test-broker"]),

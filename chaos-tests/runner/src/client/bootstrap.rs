@@ -1,0 +1,85 @@
+//! The Kafka addresses of a cluster, with the TLS files and the login for them.
+
+use std::fmt;
+
+use duolog_kafka_client::Security;
+use duolog_security::tls::ClientFiles;
+use rdkafka::ClientConfig;
+
+/// It is displayed as its addresses. It has no `Debug`, because it holds a password.
+#[derive(Clone)]
+pub struct Bootstrap {
+    /// `HOST:PORT`, with commas.
+    pub(super) servers: String,
+    pub(super) security: Security,
+    pub(super) tls_files: Option<ClientFiles>,
+    pub(super) needs_ipv6: bool,
+    /// librdkafka needs a group even for a reader that never joins it.
+    pub(crate) unused_group: String,
+}
+
+/// Plaintext without a login.
+impl From<String> for Bootstrap {
+    fn from(servers: String) -> Self {
+        let unused_group = "chaos-unused".to_owned();
+        Self { servers, security: Security::default(), tls_files: None, needs_ipv6: false, unused_group }
+    }
+}
+
+impl fmt::Display for Bootstrap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.servers)
+    }
+}
+
+impl Bootstrap {
+    pub fn addresses(&self) -> impl Iterator<Item = &str> {
+        self.servers.split(',')
+    }
+
+    pub(super) fn configure(&self, config: &mut ClientConfig) {
+        if self.needs_ipv6 {
+            config.set("broker.address.family", "any");
+        }
+        let protocol = match (&self.security.login, &self.tls_files) {
+            (None, None) => return,
+            (None, Some(_)) => "ssl",
+            (Some(_), None) => "sasl_plaintext",
+            (Some(_), Some(_)) => "sasl_ssl",
+        };
+        // The timeout includes the handshake and the login, and all clients connect at once.
+        config.set("security.protocol", protocol).set("socket.connection.setup.timeout.ms", "3000");
+        if let Some(login) = &self.security.login {
+            config.set("sasl.mechanism", login.mechanism.to_string());
+            config.set("sasl.username", &login.user).set("sasl.password", &login.password);
+        }
+        if let Some(ClientFiles { ca, certificate, .. }) = &self.tls_files {
+            // The OpenSSL of the release archive knows only the CA directory of the build machine.
+            config.set("ssl.ca.location", ca.as_ref().map_or("probe".to_owned(), |ca| ca.display().to_string()));
+            if let Some(files) = certificate {
+                config.set("ssl.certificate.location", files.chain.to_string_lossy());
+                config.set("ssl.key.location", files.key.to_string_lossy());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_kafka_client::Login;
+    use duolog_security::sasl::Mechanism;
+    use rdkafka::producer::BaseProducer;
+
+    use super::*;
+
+    #[test]
+    fn librdkafka_has_tls_and_scram() {
+        let mut bootstrap = Bootstrap::from(String::new());
+        let (user, password) = ("ann".to_owned(), "secret".to_owned());
+        bootstrap.security.login = Some(Login { user, password, mechanism: Mechanism::ScramSha256 });
+        bootstrap.tls_files = Some(ClientFiles::default());
+        let config = crate::client::base(&bootstrap);
+        assert_eq!(config.get("security.protocol"), Some("sasl_ssl"));
+        config.create::<BaseProducer>().unwrap();
+    }
+}

@@ -1,0 +1,122 @@
+//! A running cluster that the runner did not start: its listeners, the credentials for them, and its admin API.
+
+use std::collections::BTreeMap;
+use std::net::ToSocketAddrs;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use duolog_admin_api::{AlterConfigs, Cluster, TopicDetails};
+use duolog_checker::history::messages::Kind;
+use duolog_cli::Remote;
+use duolog_kafka_client::Address;
+use duolog_security::tls::Connector;
+use duolog_workloads::{Access, Node, Signer, check_access};
+use serde::de::DeserializeOwned;
+
+use super::Bootstrap;
+use super::wire::Link;
+use crate::workload::Shared;
+use crate::workload::messages::{BROADCASTING_CONFIGS, Messages};
+
+const LIMIT: Duration = Duration::from_secs(15);
+
+/// All its methods block.
+pub struct Deployment {
+    pub bootstrap: Bootstrap,
+    /// Replaces the remoting addresses of the nodes, for example with that of a load balancer.
+    pub name_server: Option<Address>,
+    remote: Remote,
+}
+
+impl Deployment {
+    /// Finds the cluster as a `duolog` command does with `-b` and `--profile`, and tries the Kafka login.
+    pub fn connect(address: Option<&str>, profile: Option<&str>) -> Result<Self> {
+        let remote = block_on(Remote::discover(address, profile))?;
+        let servers: Vec<String> = remote.kafka.iter().map(ToString::to_string).collect();
+        let lacks_ipv4 = |server: &String| server.to_socket_addrs().is_ok_and(|mut all| all.all(|one| one.is_ipv6()));
+        let mut bootstrap = Bootstrap {
+            security: remote.security.clone(),
+            tls_files: remote.tls_files.clone(),
+            needs_ipv6: servers.iter().any(lacks_ipv4),
+            ..Bootstrap::from(servers.join(","))
+        };
+        // librdkafka fails if it has a login for a listener without SASL.
+        if !Link::open_any(&bootstrap, LIMIT)?.connection.is_logged_in() {
+            bootstrap.security.login = None;
+        }
+        Ok(Self { bootstrap, name_server: None, remote })
+    }
+
+    /// Apache Kafka has none.
+    pub fn has_admin_api(&self) -> bool {
+        self.remote.has_admin_api()
+    }
+
+    /// Asks any node, each for up to `limit`. The path is relative to `/api/v1`.
+    pub fn get<T: DeserializeOwned>(&self, path: &str, limit: Duration) -> Result<T> {
+        block_on(self.remote.get(path, limit))
+    }
+
+    /// Returns the body that one node has at an absolute path. Any status but 2xx is an error.
+    pub fn get_at(&self, address: &str, path: &str, limit: Duration) -> Result<String> {
+        let address: Address = address.parse()?;
+        block_on(self.remote.get_at(&address, path, limit))
+    }
+
+    /// Sets configs of the form `KEY=VALUE`.
+    pub fn alter_group(&self, group: &str, configs: &[impl AsRef<str>]) -> Result<()> {
+        let pairs = configs.iter().map(|config| config.as_ref().split_once('=').expect("a config has a value"));
+        let set = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let change = AlterConfigs { durability: None, set, delete: Vec::new() };
+        block_on(self.remote.alter_group(group, &change))
+            .with_context(|| format!("cannot set the configs of group {group}"))
+    }
+
+    /// Checks that RocketMQ clients can use every node.
+    pub fn check_rocketmq(&self) -> Result<()> {
+        let access = self.rocketmq_access()?;
+        self.rocketmq_nodes()?.iter().try_for_each(|node| block_on(check_access(&access, node)))
+    }
+
+    /// Starts the RocketMQ clients. Their topics must exist.
+    pub fn start_messages(&self, shared: &Arc<Shared>) -> Result<Messages> {
+        let mut remoting_groups = BTreeMap::new();
+        for topic in &shared.message_topics {
+            if topic.broadcast_members > 0 {
+                self.alter_group(&topic.broadcasting_group(), &BROADCASTING_CONFIGS)?;
+            }
+            if topic.kind == Kind::Remoting {
+                let details: TopicDetails = self.get(&format!("/topics/{}", topic.name), LIMIT)?;
+                let groups = details.partitions.iter().map(|partition| partition.broker_group as u16);
+                remoting_groups.insert(topic.name.clone(), groups.collect());
+            }
+        }
+        Messages::start(shared, self.rocketmq_access()?, self.rocketmq_nodes()?, remoting_groups)
+    }
+
+    fn rocketmq_access(&self) -> Result<Access> {
+        let Remote { security, tls_files, signing_secret, .. } = &self.remote;
+        let user = security.login.as_ref().map(|login| login.user.clone());
+        Ok(Access {
+            grpc_tls: tls_files.as_ref().map(|files| Connector::for_client(files, true)).transpose()?,
+            remoting_tls: security.tls.clone(),
+            signer: user.zip(signing_secret.clone()).map(|(user, secret)| Signer { user, secret }),
+            ..Access::default()
+        })
+    }
+
+    fn rocketmq_nodes(&self) -> Result<Vec<Node>> {
+        let nodes = self.get::<Cluster>("/cluster", LIMIT)?.nodes.into_iter().map(|node| {
+            let id = node.id;
+            let remoting = self.name_server.as_ref().map(ToString::to_string).or(node.remoting_address);
+            let both = node.rocketmq_address.zip(remoting).map(|(grpc, remoting)| Node { grpc, remoting });
+            both.with_context(|| format!("node {id} does not advertise both RocketMQ listeners"))
+        });
+        nodes.collect()
+    }
+}
+
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
+}
