@@ -39,7 +39,9 @@ pub fn check(view: &View, findings: &mut Findings) {
         findings.inconclusive.push(format!("only {} faults in {} s", all.len(), load_ms / 1_000));
     }
     for event in &view.history.events {
-        if let Event::Acked { sent_ms: Some(sent_ms), time_ms, partition_key, .. } = event {
+        if let Event::Acked { sent_ms: Some(sent_ms), time_ms, partition_key, .. } = event
+            && *time_ms >= view.first_fault_ms()
+        {
             let longest = &mut findings.topics[usize::from(partition_key.topic)].longest_wait_ms;
             *longest = (*longest).max(time_ms.saturating_sub(*sent_ms));
         }
@@ -160,6 +162,9 @@ mod tests {
         let mut fixture = Fixture::clean();
         fixture.acknowledge_once_more(700);
         assert_eq!(Vec::from_iter(passes(&fixture).topics.iter().map(|counts| counts.longest_wait_ms)), [0, 700]);
+        fixture.keep_kills(0);
+        fixture.fault_of_follower(11_000, Fault::Kill);
+        assert_eq!(check(&fixture.history).topics[usize::from(ASYNC)].longest_wait_ms, 0, "before the first fault");
     }
 
     #[test]

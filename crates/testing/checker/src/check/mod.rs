@@ -53,7 +53,7 @@ pub struct TopicCounts {
     pub duplicates: u64,
     /// The longest time under load without an acknowledgement.
     pub longest_no_ack_ms: u64,
-    /// The longest time from the send of a record to its acknowledgement.
+    /// The longest time from the send of a record to its acknowledgement, since the first fault.
     pub longest_wait_ms: u64,
 }
 

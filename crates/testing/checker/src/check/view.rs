@@ -73,6 +73,11 @@ impl<'a> View<'a> {
         self.history.run.subject == Subject::PlainKafka && self.topic(partition_key).replication == Sync::Async
     }
 
+    /// The start of the first fault, or 0. Waits that end earlier are those of starting clients.
+    pub fn first_fault_ms(&self) -> u64 {
+        self.faults.first().map_or(0, |fault| fault.time_ms)
+    }
+
     pub fn final_value(&self, partition_key: PartitionKey, offset: i64) -> Option<Value> {
         self.final_by_offset.get(&partition_key)?.get(&offset).copied()
     }

@@ -46,15 +46,15 @@ pub struct MessageCounts {
     pub sent_back: u64,
     /// The longest time under load without an acknowledged send.
     pub longest_no_ack_ms: u64,
-    /// The longest time from the start of a send to its producer's next acknowledgement.
+    /// The longest time from the start of a send to its producer's next acknowledgement, since the first fault.
     pub longest_wait_ms: u64,
 }
 
-pub fn count(view: &MessageView, findings: &mut Findings) {
-    findings.messages = (0..view.topics.len() as u16).map(|topic| of_topic(view, topic)).collect();
+pub fn count(view: &MessageView, first_fault_ms: u64, findings: &mut Findings) {
+    findings.messages = (0..view.topics.len() as u16).map(|topic| of_topic(view, topic, first_fault_ms)).collect();
 }
 
-fn of_topic(view: &MessageView, topic: u16) -> MessageCounts {
+fn of_topic(view: &MessageView, topic: u16, first_fault_ms: u64) -> MessageCounts {
     let mut counts = MessageCounts { longest_no_ack_ms: longest_no_ack_ms(view, topic), ..MessageCounts::default() };
     for sends in view.sends.values().filter(|sends| sends.topic == topic) {
         let is_acked = sends.acked_ms().is_some();
@@ -93,7 +93,7 @@ fn of_topic(view: &MessageView, topic: u16) -> MessageCounts {
         counts.recalled_late += u64::from(matches!(recall.outcome, Outcome::Rejected(_)));
     }
     counts.dead_letters = view.dead_letters.keys().filter(|spot| spot.topic == topic).count() as u64;
-    counts.longest_wait_ms = longest_wait_ms(view, topic);
+    counts.longest_wait_ms = longest_wait_ms(view, topic, first_fault_ms);
     count_remoting(view, topic, &mut counts);
     counts
 }
@@ -119,7 +119,7 @@ fn count_remoting(view: &MessageView, topic: u16, counts: &mut MessageCounts) {
 }
 
 /// Some producers retry a message, and others go on with the next one. Each has one send in flight.
-fn longest_wait_ms(view: &MessageView, topic: u16) -> u64 {
+fn longest_wait_ms(view: &MessageView, topic: u16, first_fault_ms: u64) -> u64 {
     let (mut longest, mut waiting_since) = (0, BTreeMap::new());
     for (value, sends) in view.sends.iter().filter(|(_, sends)| sends.topic == topic) {
         let Value::Sent { producer, .. } = *value else { continue };
@@ -129,7 +129,9 @@ fn longest_wait_ms(view: &MessageView, topic: u16) -> u64 {
                 continue;
             }
             let since_ms = *waiting_since.entry(producer).or_insert(attempt.start_ms);
-            longest = attempt.time_ms.saturating_sub(since_ms).max(longest);
+            if attempt.time_ms >= first_fault_ms {
+                longest = attempt.time_ms.saturating_sub(since_ms).max(longest);
+            }
             if *attempt.outcome == Outcome::Ok {
                 waiting_since.remove(&producer);
             }

@@ -31,7 +31,7 @@ pub fn check(records: &View, findings: &mut Findings) {
         return;
     }
     let view = MessageView::new(history);
-    counts::count(&view, findings);
+    counts::count(&view, records.first_fault_ms(), findings);
     contents::check(&view, findings);
     lost::check(&view, &records.faults, findings);
     after_ack::check(&view, findings);
