@@ -15,6 +15,7 @@
 
 pub mod client;
 pub mod cluster;
+pub mod deployment;
 pub mod faults;
 pub mod load;
 pub mod net;
@@ -24,6 +25,5 @@ pub mod preload;
 pub mod report;
 mod restore;
 pub mod run;
-pub mod target;
 mod watchdog;
 pub mod workload;

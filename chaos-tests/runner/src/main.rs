@@ -3,33 +3,36 @@
 //! Exit codes: 0 passed, 1 violated, 2 the runner failed, 3 inconclusive.
 
 use std::fs::File;
-use std::io::BufReader;
+use std::io::{BufReader, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
-use clap::Parser;
+use clap::{Args, Parser, ValueEnum};
 use duolog_checker::check::{self, Findings, Verdict};
 use duolog_checker::history::{Event, History};
+use duolog_kafka_client::Address;
 
+use duolog_chaos::deployment::{self, Commands};
 use duolog_chaos::faults::Kind;
 use duolog_chaos::load::Load;
-use duolog_chaos::report::{self, ReportNotes};
+use duolog_chaos::report::{self, ReportNotes, progress};
+use duolog_chaos::run::clients::Workloads;
 use duolog_chaos::run::{self, Outcome, Scenario, Settings};
-use duolog_chaos::target;
 use duolog_chaos::workload::topics::ConfigNames;
 
 #[derive(Parser)]
 #[command(
     name = "duolog chaos",
-    about = "Injects faults into a temporary cluster under load and checks the client history, or tests your own cluster without faults",
+    about = "Injects faults into a temporary cluster or your own under load, and checks the client history",
     after_help = "Examples:
   duolog chaos --duration 60s
   duolog chaos --faults kill,partition,one-way --duration 10m --report chaos.html
   duolog chaos --scenario scale
   duolog chaos --upgrade-from old/bin/duolog --binary new/bin/duolog
-  duolog chaos --target 10.0.0.1:9092,10.0.0.2:9092 --duration 60s
+  duolog chaos --target --commands dev
+  duolog chaos --target --profile staging --commands systemd --duration 10m
   duolog chaos --check history.jsonl --report chaos.html
 
 Exit codes: 0 passed, 1 violated, 2 the runner failed, 3 inconclusive. See docs/operations/chaos.md."
@@ -44,9 +47,6 @@ struct Options {
     /// Give --binary one more feature level than it has. Only the quick build supports this.
     #[arg(long, requires = "upgrade_from")]
     rehearsal_level: bool,
-    /// Test a running cluster without faults, on temporary topics. HOST:PORT[,HOST:PORT…] of its Kafka listeners.
-    #[arg(long, value_name = "ADDRESSES", conflicts_with_all = ["check", "faults", "upgrade_from", "nodes", "tls", "dir", "keep"])]
-    target: Option<String>,
     /// The duration of load and faults: `60s`, `10m`.
     #[arg(long, default_value = "60s", value_parser = parse_duration)]
     duration: Duration,
@@ -62,9 +62,9 @@ struct Options {
     /// Use mutual TLS between the nodes.
     #[arg(long)]
     tls: bool,
-    /// Comma-separated faults to inject. Default: all that this machine and node count support.
-    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
-    faults: Vec<Kind>,
+    /// Comma-separated faults to inject. Default: all that this machine and node count support, or all of --commands.
+    #[arg(long, value_delimiter = ',', value_name = "NAMES", long_help = faults_help())]
+    faults: Vec<String>,
     /// Run a scenario instead of random faults. Its steps add to the duration.
     #[arg(long, conflicts_with_all = ["check", "faults", "upgrade_from", "nodes", "target"])]
     scenario: Option<Scenario>,
@@ -89,8 +89,8 @@ struct Options {
     /// Select the modes with Kafka's topic configs instead of `duolog.*`.
     #[arg(long)]
     kafka_config_names: bool,
-    /// Test only this mode: `sync-sync`, `sync-async`, `async-sync`, `async-async`. May be repeated.
-    #[arg(long)]
+    /// Test only this mode. May be repeated.
+    #[arg(long, value_parser = ["sync-sync", "sync-async", "async-sync", "async-async"])]
     mode: Vec<String>,
     /// Records per second and topic.
     #[arg(long, default_value_t = 300)]
@@ -110,6 +110,38 @@ struct Options {
     /// Check a stored history.jsonl instead of starting a run.
     #[arg(long, value_name = "FILE")]
     check: Option<PathBuf>,
+    #[command(flatten)]
+    deployment: DeploymentOptions,
+}
+
+#[derive(Args)]
+#[command(next_help_heading = "Your own cluster")]
+#[group(requires = "target")]
+struct DeploymentOptions {
+    /// Test a running cluster, on temporary topics. Default: the profile's address, or else that of `duolog dev`.
+    #[arg(long, value_name = "ADDRESSES", conflicts_with_all = ["check", "upgrade_from", "nodes", "tls"])]
+    target: Option<Option<String>>,
+    /// The saved profile with the address, the TLS files and the login, or `none`. Default: the current one.
+    #[arg(long, value_name = "NAME")]
+    profile: Option<String>,
+    /// The commands that inject faults: dev, compose, kubernetes, systemd, or a file. May be repeated. Default: no faults.
+    #[arg(long, value_name = "PRESET|FILE")]
+    commands: Vec<String>,
+    /// Set a variable of the commands. May be repeated.
+    #[arg(long, value_name = "NAME=VALUE")]
+    set: Vec<String>,
+    /// A command that takes longer is killed, and the run is inconclusive.
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
+    command_timeout: Duration,
+    /// The address for classic RocketMQ clients, such as a load balancer. Default: those of the nodes.
+    #[arg(long, value_name = "HOST:PORT")]
+    name_server: Option<Address>,
+    /// Use only Kafka's protocol and contract, as for another broker: one topic with acks=all, and one with acks=1.
+    #[arg(long, conflicts_with_all = ["mode", "kafka_config_names", "name_server"])]
+    plain_kafka: bool,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 fn main() -> ExitCode {
@@ -118,7 +150,7 @@ fn main() -> ExitCode {
         Ok(Verdict::Violated) => ExitCode::from(1),
         Ok(Verdict::Inconclusive) => ExitCode::from(3),
         Err(error) => {
-            eprintln!("chaos: {error:#}");
+            progress(&format!("{error:#}"));
             ExitCode::from(2)
         }
     }
@@ -127,7 +159,7 @@ fn main() -> ExitCode {
 fn run(options: &Options) -> Result<Verdict> {
     let Outcome { history, findings, remarks } = match &options.check {
         Some(file) => check_again(file)?,
-        None if options.target.is_some() => run_target(options)?,
+        None if options.deployment.target.is_some() => run_target(options)?,
         None => run_new(options)?,
     };
     write_report(options, &history, &findings, &remarks)?;
@@ -135,7 +167,8 @@ fn run(options: &Options) -> Result<Verdict> {
         true => report::json(&history, &findings, &remarks),
         false => report::table(&history, &findings, &remarks),
     };
-    print!("{text}");
+    // The exit code has the verdict even if the terminal is gone.
+    let _ = write!(std::io::stdout(), "{text}");
     Ok(findings.verdict())
 }
 
@@ -163,7 +196,6 @@ fn run_new(options: &Options) -> Result<Outcome> {
         bail!("--nodes must be 1 or 3, not {}", options.nodes);
     }
     let seed = seed(options)?;
-    let name = format!("duolog-chaos-{seed}-{}", std::process::id());
     let binary = binary(options)?;
     if options.rehearsal_level && Load::for_binary(&binary)? != Load::Light {
         bail!("--rehearsal-level: {} is not a quick build; omit the option", binary.display());
@@ -173,54 +205,60 @@ fn run_new(options: &Options) -> Result<Outcome> {
         binary,
         upgrade_from: options.upgrade_from.clone(),
         rehearsal_level: options.rehearsal_level,
-        dir: options.dir.clone().unwrap_or_else(|| std::env::temp_dir().join(name)),
+        dir: dir(options, seed),
         duration: options.duration,
         seed,
         node_count: options.nodes,
         tls: options.tls,
-        with_groups: !options.no_groups,
-        with_messages: !options.no_messages,
-        with_transactions: !options.no_transactions,
-        with_share_group: !options.no_share_group,
-        with_check_back: !options.no_check_back,
+        workloads: workloads(options),
         with_bucket: !options.no_bucket,
-        config_names: config_names(options),
-        modes: options.mode.clone(),
-        records_per_second: options.rate,
         faults: if options.scenario.is_some() { Vec::new() } else { chosen(options)? },
         scenario: options.scenario,
         keep: options.keep,
     };
-    let json = options.json;
-    let progress = |text: &str| eprintln!("chaos: {text}");
     progress(&format!("seed {seed}"));
     if settings.load == Load::Light {
         progress("light load; `cargo xtask chaos --release` runs the full load");
     }
-    let mut on_fault = |event: &Event| {
-        if json {
-            println!("{}", serde_json::to_string(event).expect("an event becomes JSON"));
-        } else if let Event::FaultBegan { time_ms, node, fault, leads, detail, .. } = event {
-            let (seconds, what, leads) = (*time_ms as f64 / 1e3, fault.as_str(), leads.len());
-            eprintln!("chaos: {seconds:>7.1} s  {what:<9} node {node}, leader of {leads:>2} partitions  {detail}");
-        }
-    };
-    let outcome = run::run(&settings, &progress, &mut on_fault);
+    let outcome = run::run(&settings, &progress, &mut |event| print_fault(options, event));
     outcome.with_context(|| format!("data and logs are in {}", settings.dir.display()))
 }
 
 fn run_target(options: &Options) -> Result<Outcome> {
-    let settings = target::Settings {
-        bootstrap: options.target.clone().unwrap_or_default(),
+    let (deployment, seed) = (&options.deployment, seed(options)?);
+    let mut commands = Commands::load(&deployment.commands, &deployment.set, &options.faults)?;
+    // Only some commands need the binary, and their check reports its absence.
+    commands.environment.push(("DUOLOG", binary(options).unwrap_or_else(|_| "duolog".into()).display().to_string()));
+    let settings = deployment::Settings {
+        address: deployment.target.clone().flatten(),
+        profile: deployment.profile.clone(),
+        name_server: deployment.name_server.clone(),
+        commands,
+        command_limit: deployment.command_timeout,
+        is_confirmed: deployment.yes,
         duration: options.duration,
-        load: options.load.unwrap_or_default(),
-        seed: seed(options)?,
-        with_groups: !options.no_groups,
-        config_names: config_names(options),
-        modes: options.mode.clone(),
-        records_per_second: options.rate,
+        load: options.load,
+        seed,
+        workloads: workloads(options),
+        dir: dir(options, seed),
+        keep: options.keep,
     };
-    target::run(&settings, &|text| eprintln!("chaos: {text}"))
+    deployment::run(settings, &|event| print_fault(options, event))
+}
+
+/// A closed terminal must not end the run during a fault.
+fn print_fault(options: &Options, event: &Event) {
+    if options.json {
+        let _ = writeln!(std::io::stdout(), "{}", serde_json::to_string(event).expect("an event becomes JSON"));
+    } else if let Event::FaultBegan { time_ms, node, fault, leads, detail, .. } = event {
+        let (seconds, what, leads) = (*time_ms as f64 / 1e3, fault.as_str(), leads.len());
+        progress(&format!("{seconds:>7.1} s  {what:<9} node {node}, leader of {leads:>2} partitions  {detail}"));
+    }
+}
+
+fn dir(options: &Options, seed: u64) -> PathBuf {
+    let name = format!("duolog-chaos-{seed}-{}", std::process::id());
+    options.dir.clone().unwrap_or_else(|| std::env::temp_dir().join(name))
 }
 
 fn seed(options: &Options) -> Result<u64> {
@@ -228,8 +266,19 @@ fn seed(options: &Options) -> Result<u64> {
     Ok(options.seed.unwrap_or(now.as_nanos() as u64 % 1_000_000))
 }
 
-fn config_names(options: &Options) -> ConfigNames {
-    if options.kafka_config_names { ConfigNames::Kafka } else { ConfigNames::Duolog }
+fn workloads(options: &Options) -> Workloads {
+    let is_duolog = !options.deployment.plain_kafka;
+    let names = if options.kafka_config_names { ConfigNames::Kafka } else { ConfigNames::Duolog };
+    Workloads {
+        with_groups: !options.no_groups,
+        with_messages: is_duolog && !options.no_messages,
+        with_transactions: is_duolog && !options.no_transactions,
+        with_share_group: is_duolog && !options.no_share_group,
+        with_check_back: is_duolog && !options.no_check_back,
+        config_names: if is_duolog { names } else { ConfigNames::PlainKafka },
+        modes: options.mode.clone(),
+        records_per_second: options.rate,
+    }
 }
 
 /// Finds the `duolog` binary.
@@ -251,18 +300,31 @@ fn binary(options: &Options) -> Result<PathBuf> {
 
 /// The requested faults, or all that are supported here.
 fn chosen(options: &Options) -> Result<Vec<Kind>> {
-    let mut kinds = if options.faults.is_empty() { Kind::all().collect() } else { options.faults.clone() };
+    let parse = |name: &String| {
+        Kind::from_str(name, false).ok().with_context(|| format!("--faults {name}: unknown fault; --help lists them"))
+    };
+    let named = options.faults.iter().map(parse).collect::<Result<Vec<_>>>()?;
+    let mut kinds = if named.is_empty() { Kind::all().collect() } else { named.clone() };
     if options.no_bucket && options.faults.is_empty() {
         kinds.retain(|kind| *kind != Kind::Bucket);
     }
     if options.nodes == 1 {
-        let unsupported = options.faults.iter().find(|kind| kind.needs_peers());
+        let unsupported = named.iter().find(|kind| kind.needs_peers());
         if let Some(kind) = unsupported {
             bail!("--faults {}: expected at least 3 nodes, found --nodes 1", kind.name());
         }
         kinds.retain(|kind| !kind.needs_peers());
     }
     Ok(kinds)
+}
+
+fn faults_help() -> String {
+    let head =
+        "Comma-separated faults to inject. Default: all. With --target, --commands defines them. Otherwise they are:";
+    let values = Kind::all().filter_map(|kind| kind.to_possible_value());
+    values.fold(head.to_owned(), |text, value| {
+        format!("{text}\n- {}: {}", value.get_name(), value.get_help().cloned().unwrap_or_default())
+    })
 }
 
 fn parse_duration(text: &str) -> Result<Duration, String> {

@@ -17,7 +17,7 @@ use crate::workload::{Shared, Stop};
 const EVERY: Duration = Duration::from_millis(500);
 const PAGE_LIMIT: Duration = Duration::from_millis(500);
 /// A node hashes its entire state, which has millions of rows after an hour.
-const STATE_HASH_LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const STATE_HASH_LIMIT: Duration = Duration::from_secs(60);
 
 /// The metric that carries a partition's high watermark, labelled `topic` and `partition`.
 const HIGH_WATERMARK_METRIC: &str = "duolog_partition_high_watermark{";

@@ -1,8 +1,9 @@
 //! Names the slow steps after the faults, and ends a run that is stuck in one. A blocked client call cannot be cancelled.
 
-use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
+
+use crate::report::progress;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// The exit code of a run that could not be carried out.
@@ -12,13 +13,12 @@ const EXIT_CODE: i32 = 2;
 pub struct Watchdog(Sender<&'static str>);
 
 impl Watchdog {
-    /// The process exits if one step takes `limit`. The kernel then kills the nodes.
-    pub fn start(limit: Duration, dir: PathBuf) -> Self {
+    /// The process exits if one step takes `limit`. The kernel then kills its nodes. `remains` says what is left behind.
+    pub fn start(limit: Duration, remains: String) -> Self {
         let (sender, steps) = mpsc::channel();
         std::thread::spawn(move || {
             if let Some(step) = find_stuck(&steps, REPORT_INTERVAL, limit) {
-                let (seconds, dir) = (limit.as_secs(), dir.display());
-                eprintln!("chaos: FAILED: timed out after {seconds} s waiting for {step}; data and logs are in {dir}");
+                progress(&format!("FAILED: timed out after {} s waiting for {step}; {remains}", limit.as_secs()));
                 std::process::exit(EXIT_CODE);
             }
         });
@@ -40,7 +40,7 @@ fn find_stuck(steps: &Receiver<&'static str>, interval: Duration, limit: Duratio
             Err(RecvTimeoutError::Disconnected) => return None,
             Err(RecvTimeoutError::Timeout) => {
                 waited += interval;
-                eprintln!("chaos: still waiting for {step} after {} s", waited.as_secs());
+                progress(&format!("still waiting for {step} after {} s", waited.as_secs()));
             }
         }
     }

@@ -1,13 +1,10 @@
 //! A running cluster that the runner did not start: its listeners, the credentials for them, and its admin API.
 
-use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use duolog_admin_api::{AlterConfigs, Cluster, TopicDetails};
-use duolog_checker::history::messages::Kind;
+use duolog_admin_api::{AlterConfigs, Cluster};
 use duolog_cli::Remote;
 use duolog_kafka_client::Address;
 use duolog_security::tls::Connector;
@@ -16,10 +13,8 @@ use serde::de::DeserializeOwned;
 
 use super::Bootstrap;
 use super::wire::Link;
-use crate::workload::Shared;
-use crate::workload::messages::{BROADCASTING_CONFIGS, Messages};
 
-const LIMIT: Duration = Duration::from_secs(15);
+pub(crate) const LIMIT: Duration = Duration::from_secs(15);
 
 /// All its methods block.
 pub struct Deployment {
@@ -58,12 +53,6 @@ impl Deployment {
         block_on(self.remote.get(path, limit))
     }
 
-    /// Returns the body that one node has at an absolute path. Any status but 2xx is an error.
-    pub fn get_at(&self, address: &str, path: &str, limit: Duration) -> Result<String> {
-        let address: Address = address.parse()?;
-        block_on(self.remote.get_at(&address, path, limit))
-    }
-
     /// Sets configs of the form `KEY=VALUE`.
     pub fn alter_group(&self, group: &str, configs: &[impl AsRef<str>]) -> Result<()> {
         let pairs = configs.iter().map(|config| config.as_ref().split_once('=').expect("a config has a value"));
@@ -79,23 +68,7 @@ impl Deployment {
         self.rocketmq_nodes()?.iter().try_for_each(|node| block_on(check_access(&access, node)))
     }
 
-    /// Starts the RocketMQ clients. Their topics must exist.
-    pub fn start_messages(&self, shared: &Arc<Shared>) -> Result<Messages> {
-        let mut remoting_groups = BTreeMap::new();
-        for topic in &shared.message_topics {
-            if topic.broadcast_members > 0 {
-                self.alter_group(&topic.broadcasting_group(), &BROADCASTING_CONFIGS)?;
-            }
-            if topic.kind == Kind::Remoting {
-                let details: TopicDetails = self.get(&format!("/topics/{}", topic.name), LIMIT)?;
-                let groups = details.partitions.iter().map(|partition| partition.broker_group as u16);
-                remoting_groups.insert(topic.name.clone(), groups.collect());
-            }
-        }
-        Messages::start(shared, self.rocketmq_access()?, self.rocketmq_nodes()?, remoting_groups)
-    }
-
-    fn rocketmq_access(&self) -> Result<Access> {
+    pub(crate) fn rocketmq_access(&self) -> Result<Access> {
         let Remote { security, tls_files, signing_secret, .. } = &self.remote;
         let user = security.login.as_ref().map(|login| login.user.clone());
         Ok(Access {
@@ -106,7 +79,7 @@ impl Deployment {
         })
     }
 
-    fn rocketmq_nodes(&self) -> Result<Vec<Node>> {
+    pub(crate) fn rocketmq_nodes(&self) -> Result<Vec<Node>> {
         let nodes = self.get::<Cluster>("/cluster", LIMIT)?.nodes.into_iter().map(|node| {
             let id = node.id;
             let remoting = self.name_server.as_ref().map(ToString::to_string).or(node.remoting_address);

@@ -97,16 +97,9 @@ impl<'a> FaultContext<'a> {
         nodes.sample(&mut self.random, nodes.len()).copied().collect()
     }
 
-    /// Two in three times the leader of a random partition, else any node.
     pub fn victim(&mut self) -> u32 {
-        let partition_keys: Vec<_> = self.shared.partition_keys().collect();
-        let partition = partition_keys[self.random.random_range(0..partition_keys.len())];
-        let any = self.random.random_range(self.nodes());
-        let leader = self.leaders.of(partition).filter(|leader| *leader < self.node_count());
-        match leader {
-            Some(leader) if self.chance(2, 3) => leader,
-            _ => any,
-        }
+        let nodes = Vec::from_iter(self.nodes());
+        super::victim(self.shared, self.leaders, &nodes, &mut self.random)
     }
 
     pub fn chance(&mut self, of: u32, among: u32) -> bool {

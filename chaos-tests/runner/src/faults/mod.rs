@@ -28,8 +28,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::ValueEnum;
+use rand::RngExt;
+use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
+use crate::observe::Leaders;
+use crate::workload::Shared;
 pub use context::FaultContext;
 use upgrade::Upgrade;
 
@@ -173,11 +177,8 @@ pub fn run(context: &mut FaultContext, kinds: &[Kind], duration: Duration) -> Re
         }
         match sick {
             None => {
-                if context.deck.is_empty() {
-                    context.deck = kinds.iter().flat_map(|kind| std::iter::repeat_n(*kind, kind.weight())).collect();
-                    context.deck.shuffle(&mut context.random);
-                }
-                let kind = context.deck.pop().expect("a run has at least one kind of fault");
+                let cards = kinds.iter().flat_map(|kind| std::iter::repeat_n(*kind, kind.weight()));
+                let kind = draw(&mut context.deck, cards, &mut context.random);
                 context.next_round();
                 kind.inject(context)?;
             }
@@ -190,6 +191,23 @@ pub fn run(context: &mut FaultContext, kinds: &[Kind], duration: Duration) -> Re
         }
     }
     Ok(())
+}
+
+/// Takes the next fault. An empty deck is first refilled with `cards` in random order.
+pub(crate) fn draw<T>(deck: &mut Vec<T>, cards: impl Iterator<Item = T>, random: &mut StdRng) -> T {
+    if deck.is_empty() {
+        deck.extend(cards);
+        deck.shuffle(random);
+    }
+    deck.pop().expect("a run has at least one kind of fault")
+}
+
+/// Two in three times the leader of a random partition, else any of `nodes`.
+pub(crate) fn victim(shared: &Shared, leaders: &Leaders, nodes: &[u32], random: &mut StdRng) -> u32 {
+    let partition_keys: Vec<_> = shared.partition_keys().collect();
+    let partition = partition_keys[random.random_range(0..partition_keys.len())];
+    let any = nodes[random.random_range(0..nodes.len())];
+    leaders.of(partition).filter(|leader| nodes.contains(leader) && random.random_ratio(2, 3)).unwrap_or(any)
 }
 
 #[cfg(test)]

@@ -12,18 +12,33 @@ pub fn table(history: &History, counts: &[MessageCounts]) -> String {
     if counts.is_empty() {
         return text;
     }
+    let width = history.message_topics.iter().map(|topic| topic.name.len()).fold(16, usize::max);
     let _ = writeln!(
         text,
-        "\n{:<27} {:>7} {:>7} {:>8} {:>10} {:>11} {:>7} {:>11}  details",
-        "RocketMQ clients", "sent", "unknown", "rejected", "delivered", "redelivered", "acked", "no ack, ms"
+        "\n{:<width$} {:>7} {:>7} {:>8} {:>10} {:>11} {:>7} {:>9} {:>6} {:>10} {:>12}  details",
+        "RocketMQ clients",
+        "sent",
+        "unknown",
+        "rejected",
+        "delivered",
+        "redelivered",
+        "acked",
+        "lost: ok",
+        "not ok",
+        "no ack, ms",
+        "max wait, ms"
     );
     for (topic, counts) in history.message_topics.iter().zip(counts) {
         let MessageCounts { acked, open, rejected, delivered, redelivered, consumer_acked, longest_no_ack_ms, .. } =
             counts;
         let _ = writeln!(
             text,
-            "{:<27} {acked:>7} {open:>7} {rejected:>8} {delivered:>10} {redelivered:>11} {consumer_acked:>7} {longest_no_ack_ms:>11}  {}",
+            "{:<width$} {acked:>7} {open:>7} {rejected:>8} {delivered:>10} {redelivered:>11} {consumer_acked:>7} \
+             {:>9} {:>6} {longest_no_ack_ms:>10} {:>12}  {}",
             topic.name,
+            counts.lost_allowed,
+            counts.lost - counts.lost_allowed,
+            counts.longest_wait_ms,
             besides(topic.kind, counts)
         );
     }

@@ -15,7 +15,7 @@ pub const LIMIT: Duration = Duration::from_secs(30);
 
 /// Probes a topic. The tail readers must still be running, because they consume the records.
 pub fn run(shared: &Arc<Shared>, topic: u16, producer_id: u32) -> Result<()> {
-    let settings = producer::Settings { topic, producer: producer_id, records_per_second: 1 };
+    let settings = producer::Settings { topic, producer: producer_id, records_per_second: 1, has_acks_1: false };
     let from = shared.recorder.len();
     let begin = Instant::now();
     let kafka = producer::connect(shared, &settings)?;

@@ -29,10 +29,12 @@ pub struct Settings {
     /// Unique in the run.
     pub producer: u32,
     pub records_per_second: u32,
+    /// Whether it sends with `acks=1`, which excludes idempotence.
+    pub has_acks_1: bool,
 }
 
 pub fn run(shared: &Arc<Shared>, settings: &Settings, stop: &Stop) -> Result<()> {
-    let &Settings { topic, producer, records_per_second } = settings;
+    let &Settings { topic, producer, records_per_second, .. } = settings;
     let mut kafka = connect(shared, settings)?;
     // The records of a burst share their requests. The two producers of a topic alternate.
     let burst = if shared.load == Load::Light { records_per_second } else { 1 };
@@ -76,6 +78,9 @@ pub fn connect(shared: &Arc<Shared>, settings: &Settings) -> Result<ThreadedProd
     if shared.load == Load::Light {
         // A burst becomes one batch per partition.
         config.set("linger.ms", "50");
+    }
+    if settings.has_acks_1 {
+        config.set("acks", "1").set("enable.idempotence", "false");
     }
     Ok(ThreadedProducer::from_config_and_context(&config, context)?)
 }

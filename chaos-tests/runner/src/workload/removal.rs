@@ -1,4 +1,4 @@
-//! The removal of a run's topics and groups from a deployment. It goes by exact names, never by a pattern.
+//! The removal of a run's topics and groups from a deployment. It goes by exact names, except for the members of a broadcasting group.
 //!
 //! Transactional ids remain until they expire, because Kafka's protocol cannot delete them.
 
@@ -6,6 +6,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use duolog_admin_api::GroupList;
 use duolog_checker::history::shares::group_configs;
 use duolog_workloads::DEAD_LETTER_READERS;
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
@@ -17,7 +18,7 @@ use rdkafka::error::RDKafkaErrorCode::{GroupIdNotFound, UnknownTopicOrPartition}
 use super::messages::BROADCASTING_CONFIGS;
 use super::{Shared, check_back, group, shares, transactions};
 use crate::client;
-use crate::client::deployment::block_on;
+use crate::client::deployment::{Deployment, block_on};
 use crate::client::wire::Link;
 
 const REQUEST_LIMIT: Duration = Duration::from_secs(15);
@@ -65,16 +66,31 @@ pub fn check_unused(shared: &Shared) -> Result<()> {
 }
 
 /// Deletes the topics, groups and group configs of the run. Its clients must have stopped.
-pub fn remove(shared: &Shared) -> Result<()> {
+pub fn remove(shared: &Shared, deployment: &Deployment) -> Result<()> {
     ensure!(!shared.prefix.is_empty(), "names without a prefix may belong to others");
-    let admin: Admin = client::base(&shared.bootstrap).create()?;
-    let found = retry(|| existing_topics(shared, &admin))?;
+    // Each attempt has a new client, because librdkafka keeps a stale coordinator after DeleteGroups fails.
+    let admin = || client::base(&shared.bootstrap).create::<Admin>();
+    let found = retry(|| existing_topics(shared, &admin()?))?;
     let options = AdminOptions::new().request_timeout(Some(REQUEST_LIMIT)).operation_timeout(Some(REQUEST_LIMIT));
     // A failed step does not stop the others. The topics precede the groups, whose offsets a pop queue would commit again.
+    let of_topics = retry(|| block_on(delete_topics(&admin()?, &options, &found)));
+    let of_groups = retry(|| {
+        let names = [groups(shared), member_groups(shared, deployment)?].concat();
+        block_on(delete_groups(&admin()?, &options, &names))
+    });
+    // The config of a broadcasting group selects the coordinator of its members' groups, so it goes last.
     let of_configs = retry(|| reset_groups(shared, found.contains(&shares::dead_letter_topic(shared))));
-    let of_topics = retry(|| block_on(delete_topics(&admin, &options, &found)));
-    let of_groups = retry(|| block_on(delete_groups(&admin, &options, &groups(shared))));
     of_topics.and(of_groups).and(of_configs)
+}
+
+/// The broker keeps a group `GROUP@MEMBER` for each member of a broadcasting group. The member's name depends on its login.
+fn member_groups(shared: &Shared, deployment: &Deployment) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for start in broadcasting_groups(shared).map(|group| format!("{group}@")) {
+        let GroupList { groups, .. } = deployment.get("/groups", REQUEST_LIMIT)?;
+        names.extend(groups.into_iter().map(|group| group.id).filter(|id| id.starts_with(&start)));
+    }
+    Ok(names)
 }
 
 fn existing_topics(shared: &Shared, admin: &Admin) -> Result<Vec<String>> {

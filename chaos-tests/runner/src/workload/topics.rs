@@ -18,13 +18,15 @@ const LOCAL_MS: &str = "2000";
 const HALF_MESSAGES_LOCAL_MS: &str = "60000";
 const CREATE_LIMIT: Duration = Duration::from_secs(30);
 
-/// The topic configs that select the mode. Both sets are supported.
+/// The topic configs that select the mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigNames {
     /// `duolog.replication` and `duolog.flush`.
     Duolog,
     /// `min.insync.replicas` and `flush.messages` wherever they can select the mode.
     Kafka,
+    /// Three replicas and `min.insync.replicas=2`. The producer's `acks` selects the mode.
+    PlainKafka,
 }
 
 /// The four modes, or those among them that `only` names.
@@ -39,6 +41,18 @@ pub fn of_modes(only: &[String], has_group: bool) -> Vec<Topic> {
         }
     }
     topics
+}
+
+/// The two modes of a broker with Kafka's contract.
+pub fn of_acks(has_group: bool) -> Vec<Topic> {
+    let topic = |name: &str, replication| Topic {
+        name: name.to_owned(),
+        replication,
+        flush: Sync::Async,
+        partition_count: PARTITION_COUNT,
+        has_group,
+    };
+    vec![topic("acks-all", Sync::Sync), topic("acks-1", Sync::Async)]
 }
 
 /// The other modes stay local, so that the cleaner has batches to pack, and backups have packs to reuse.
@@ -93,6 +107,9 @@ fn new_topic(topic: &Topic, names: ConfigNames) -> NewTopic<'_> {
     match names {
         ConfigNames::Duolog => {
             new.set("duolog.replication", topic.replication.as_str()).set("duolog.flush", topic.flush.as_str())
+        }
+        ConfigNames::PlainKafka => {
+            NewTopic { replication: TopicReplication::Fixed(3), ..new }.set("min.insync.replicas", "2")
         }
         ConfigNames::Kafka => {
             // No Kafka config makes the replication of a batch with acks=all asynchronous.

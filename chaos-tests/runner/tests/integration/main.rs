@@ -2,3 +2,4 @@
 
 mod cluster_power_loss;
 mod preload;
+mod target;

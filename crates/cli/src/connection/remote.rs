@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Parser;
-use duolog_admin_api::{AlterConfigs, Configs, PREFIX};
+use duolog_admin_api::{AlterConfigs, Configs, PREFIX, segment};
 use duolog_kafka_client::{Address, Security};
 use duolog_security::tls::ClientFiles;
 use futures_util::future::select_ok;
@@ -70,14 +70,9 @@ impl Remote {
         Ok(api::parse(path, &body)?)
     }
 
-    /// Returns the body that one node has at an absolute path.
-    pub async fn get_at(&self, address: &Address, path: &str, limit: Duration) -> anyhow::Result<String> {
-        Ok(self.cluster.api()?.with(limit, Retry::Never).get_text_at(address, path).await?)
-    }
-
     /// Changes the configs of a consumer group.
     pub async fn alter_group(&self, group: &str, change: &AlterConfigs) -> anyhow::Result<()> {
-        let path = format!("{}/configs", crate::group::path(group));
+        let path = format!("/groups/{}/configs", segment(group));
         self.cluster.api()?.patch::<Configs>(&path, change).await?;
         Ok(())
     }

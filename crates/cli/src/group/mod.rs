@@ -53,6 +53,6 @@ impl ConsumerGroupCommand {
     }
 }
 
-pub(crate) fn path(group: &str) -> String {
+fn path(group: &str) -> String {
     format!("/groups/{}", segment(group))
 }

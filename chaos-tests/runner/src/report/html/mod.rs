@@ -6,9 +6,9 @@ mod series;
 use std::fmt::Write;
 
 use duolog_checker::check::{Findings, TopicCounts, Verdict};
-use duolog_checker::history::History;
+use duolog_checker::history::{History, Subject};
 
-use super::{ReportNotes, besides, describe, guarantee, longest_no_ack_ms, shown, violations_of, workloads};
+use super::{ReportNotes, besides, describe, guarantee, longest_no_ack_ms, mode, shown, violations_of, workloads};
 use series::Timeline;
 
 const THEME: &str = include_str!("../../../../../crates/console/web/src/theme.css");
@@ -24,8 +24,10 @@ pub fn page(history: &History, findings: &Findings, remarks: &ReportNotes) -> St
         history.run.seed
     );
     html += &header(history, findings, timeline.bands.len());
+    // The ids of a deployment need not start at 0.
+    let numbered_nodes = if history.run.subject == Subject::Temporary { history.run.node_count } else { 0 };
     let hint = "<p class='muted'>Shaded periods have a fault. Point at a bar to see its details.</p>";
-    html += &section("Timeline", &(plot::timeline(&timeline, history.run.node_count) + hint));
+    html += &section("Timeline", &(plot::timeline(&timeline, numbered_nodes) + hint));
     html += &list("Violations", findings.violations.len(), shown(findings).map(|found| describe(history, found)));
     html += &list("Why the run is inconclusive", findings.inconclusive.len(), findings.inconclusive.iter().cloned());
     html += &modes(history, findings);
@@ -78,14 +80,14 @@ fn header(history: &History, findings: &Findings, faults: usize) -> String {
 fn modes(history: &History, findings: &Findings) -> String {
     let mut html = String::from(
         "<table>\n<tr><th>Replication/flush<th class='words'>Guarantee under these faults<th>Acknowledged<th>Seen\
-         <th>Lost, allowed<th>Lost, not allowed<th>Duplicates<th>Longest without an ack<th>Verdict\n",
+         <th>Lost, allowed<th>Lost, not allowed<th>Duplicates<th>Longest without an ack<th>Longest wait<th>Verdict\n",
     );
     for (index, (topic, counts)) in history.topics.iter().zip(&findings.topics).enumerate() {
         let _ = writeln!(
             html,
-            "<tr><td>{}<td class='words'>{}{} ms<td>{}",
-            escape(&topic.mode()),
-            escape(guarantee(topic.replication)),
+            "<tr><td>{}<td class='words'>{}{} ms<td>{} ms<td>{}",
+            escape(&mode(history, topic)),
+            escape(guarantee(history, topic)),
             cells(&[
                 counts.acked,
                 counts.consumed,
@@ -94,6 +96,7 @@ fn modes(history: &History, findings: &Findings) -> String {
                 counts.duplicates,
                 counts.longest_no_ack_ms
             ]),
+            grouped(counts.longest_wait_ms),
             badge(violations_of(findings, index))
         );
     }
@@ -106,14 +109,14 @@ fn messages(history: &History, findings: &Findings) -> String {
     }
     let mut html = String::from(
         "<table>\n<tr><th>Topic<th>Acknowledged<th>Unknown<th>Rejected<th>Delivered<th>Redelivered<th>Consumer acks\
-         <th>Longest without an ack<th class='words'>Details<th>Verdict\n",
+         <th>Lost, allowed<th>Lost, not allowed<th>Longest without an ack<th>Longest wait<th class='words'>Details<th>Verdict\n",
     );
     for (topic, counts) in history.message_topics.iter().zip(&findings.messages) {
         let prefix = format!("topic {}:", topic.name);
         let broken = findings.violations.iter().filter(|violation| violation.text.starts_with(&prefix)).count();
         let _ = writeln!(
             html,
-            "<tr><td>{}{} ms<td class='words'>{}<td>{}",
+            "<tr><td>{}{} ms<td>{} ms<td class='words'>{}<td>{}",
             escape(&topic.name),
             cells(&[
                 counts.acked,
@@ -122,8 +125,11 @@ fn messages(history: &History, findings: &Findings) -> String {
                 counts.delivered,
                 counts.redelivered,
                 counts.consumer_acked,
+                counts.lost_allowed,
+                counts.lost - counts.lost_allowed,
                 counts.longest_no_ack_ms
             ]),
+            grouped(counts.longest_wait_ms),
             escape(&besides(topic.kind, counts)),
             badge(broken)
         );

@@ -86,16 +86,16 @@ struct Plot<'a> {
 }
 
 impl Plot<'_> {
-    /// One row per node, including those that joined during the run.
+    /// One row for each id below `node_count`, and for each other node with a fault.
     fn faults(&mut self, node_count: u32) {
         let timeline = self.timeline;
-        let rows = timeline.bands.iter().map(|band| band.node + 1).fold(node_count, u32::max);
-        self.panel("Faults", ROW * f64::from(rows));
-        for node in 0..rows {
-            self.label(self.row(node as usize), &format!("node {node}"));
+        let rows = BTreeSet::from_iter(timeline.bands.iter().map(|band| band.node).chain(0..node_count));
+        self.panel("Faults", ROW * rows.len() as f64);
+        for (row, node) in rows.iter().enumerate() {
+            self.label(self.row(row), &format!("node {node}"));
         }
         for Band { node, fault, begin_ms, end_ms, leads, detail } in &timeline.bands {
-            let (name, y) = (name_of_fault(*fault), self.row(*node as usize));
+            let (name, y) = (name_of_fault(*fault), self.row(rows.range(..node).count()));
             let (time, length_ms) = (clock(*begin_ms), end_ms.saturating_sub(*begin_ms));
             let title = format!("{name} of node {node} at {time}, {length_ms} ms; it led {leads} partitions. {detail}");
             let (x, width) = self.span(*begin_ms, *end_ms);

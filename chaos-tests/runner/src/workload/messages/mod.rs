@@ -8,11 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use duolog_admin_api::TopicDetails;
 use duolog_checker::history::messages::Kind;
 use duolog_workloads::{Access, MessageClients, Node, Setup};
 use tokio::runtime::{Builder, Runtime};
 
 use super::{Shared, Threads};
+use crate::client::deployment::{self, Deployment};
 
 /// A long run on few cores leaves a large backlog.
 const DRAIN_LIMIT: Duration = Duration::from_secs(900);
@@ -29,6 +31,22 @@ pub struct Messages {
 }
 
 impl Messages {
+    /// Starts the RocketMQ clients. Their topics must exist.
+    pub fn start_on_deployment(shared: &Arc<Shared>, deployment: &Deployment) -> Result<Messages> {
+        let mut remoting_groups = BTreeMap::new();
+        for topic in &shared.message_topics {
+            if topic.broadcast_members > 0 {
+                deployment.alter_group(&topic.broadcasting_group(), &BROADCASTING_CONFIGS)?;
+            }
+            if topic.kind == Kind::Remoting {
+                let details: TopicDetails = deployment.get(&format!("/topics/{}", topic.name), deployment::LIMIT)?;
+                let groups = details.partitions.iter().map(|partition| partition.broker_group as u16);
+                remoting_groups.insert(topic.name.clone(), groups.collect());
+            }
+        }
+        Messages::start(shared, deployment.rocketmq_access()?, deployment.rocketmq_nodes()?, remoting_groups)
+    }
+
     /// Starts the clients of [`topics::all`] on the runner's own cluster.
     pub fn start_on_loopback(
         shared: &Arc<Shared>,

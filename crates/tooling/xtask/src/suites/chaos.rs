@@ -29,9 +29,9 @@ pub struct Options {
     /// Write an HTML report with plots to this file.
     #[arg(long)]
     report: Option<String>,
-    /// The number of nodes: 1 or 3.
-    #[arg(long, default_value_t = 3)]
-    nodes: u32,
+    /// The number of nodes: 1 or 3. Default: 3.
+    #[arg(long)]
+    nodes: Option<u32>,
     /// Upgrade to the quick build with one more feature level, roll back, upgrade again and raise the level.
     #[arg(long)]
     upgrade: bool,
@@ -50,11 +50,16 @@ pub fn run(options: &Options) -> Result<()> {
     } else {
         command.arg("--binary").arg(server);
     }
-    command.args(["--duration", &options.duration, "--nodes", &options.nodes.to_string()]);
+    command.args(["--duration", &options.duration]);
+    command.args(options.nodes.map(|count| format!("--nodes={count}")));
     command.args(options.seed.map(|seed| format!("--seed={seed}")));
     command.args(options.faults.as_ref().map(|names| format!("--faults={names}")));
     command.args(options.report.as_ref().map(|file| format!("--report={file}")));
     command.args(options.json.then_some("--json")).args(&options.rest);
+    // Faults on a running cluster are never repeated unasked, and Ctrl-C must wait for their undo.
+    if options.rest.iter().any(|option| option.starts_with("--target")) {
+        return build::exec(&mut command);
+    }
     for attempt in 1..=ATTEMPTS_MAX {
         let status = command.status().with_context(|| format!("cannot run {}", runner.display()))?;
         match status.code() {

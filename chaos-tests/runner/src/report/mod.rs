@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use duolog_checker::check::check_back::CheckBackCounts;
@@ -11,7 +12,7 @@ use duolog_checker::check::restored::RestoredCounts;
 use duolog_checker::check::shares::ShareCounts;
 use duolog_checker::check::transactions::TransactionCounts;
 use duolog_checker::check::{Findings, TopicCounts, Verdict, Violation};
-use duolog_checker::history::{BucketCounts, History, Sync};
+use duolog_checker::history::{BucketCounts, History, Subject, Sync, Topic};
 use serde::Serialize;
 
 pub mod html;
@@ -62,6 +63,11 @@ struct Summary<'a> {
     kept: Option<&'a Path>,
 }
 
+/// Prints a status message. Unlike `eprintln!`, it survives a closed terminal.
+pub fn progress(text: &str) {
+    let _ = writeln!(std::io::stderr(), "chaos: {text}");
+}
+
 pub fn json(history: &History, findings: &Findings, remarks: &ReportNotes) -> String {
     let mut lines = String::new();
     for violation in shown(findings) {
@@ -84,7 +90,12 @@ pub fn json(history: &History, findings: &Findings, remarks: &ReportNotes) -> St
         longest_no_ack_ms: longest_no_ack_ms(findings),
         seed: history.run.seed,
         duration_ms: history.run.load_end_ms - history.run.load_begin_ms,
-        modes: history.topics.iter().zip(&findings.topics).map(|(topic, counts)| (topic.mode(), counts)).collect(),
+        modes: history
+            .topics
+            .iter()
+            .zip(&findings.topics)
+            .map(|(topic, counts)| (mode(history, topic), counts))
+            .collect(),
         messages: history.message_topics.iter().map(|topic| topic.name.as_str()).zip(&findings.messages).collect(),
         kafka_transactions: &findings.transactions,
         share_group: findings.shares,
@@ -111,8 +122,8 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
     );
     let _ = writeln!(
         text,
-        "{:<12} {:<47} {:>9} {:>9} {:>9} {:>6} {:>10}  verdict",
-        "mode", "guarantee under these faults", "acked", "consumed", "lost: ok", "not ok", "no ack, ms"
+        "{:<12} {:<47} {:>9} {:>9} {:>9} {:>6} {:>10} {:>12}  verdict",
+        "mode", "guarantee under these faults", "acked", "consumed", "lost: ok", "not ok", "no ack, ms", "max wait, ms"
     );
     for (index, (topic, counts)) in history.topics.iter().zip(&findings.topics).enumerate() {
         let verdict = match violations_of(findings, index) {
@@ -121,14 +132,15 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
         };
         let _ = writeln!(
             text,
-            "{:<12} {:<47} {:>9} {:>9} {:>9} {:>6} {:>10}  {verdict}",
-            topic.mode(),
-            guarantee(topic.replication),
+            "{:<12} {:<47} {:>9} {:>9} {:>9} {:>6} {:>10} {:>12}  {verdict}",
+            mode(history, topic),
+            guarantee(history, topic),
             counts.acked,
             counts.consumed,
             counts.lost_allowed,
             counts.lost_violation,
-            counts.longest_no_ack_ms
+            counts.longest_no_ack_ms,
+            counts.longest_wait_ms
         );
     }
     text += &messages::table(history, &findings.messages);
@@ -162,7 +174,7 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
         let _ = writeln!(text, "inconclusive: {reason}");
     }
     if let Some(kept) = &remarks.kept {
-        let _ = writeln!(text, "data, logs and history are kept in {}", kept.display());
+        let _ = writeln!(text, "the files of the run are kept in {}", kept.display());
     }
     let _ = writeln!(
         text,
@@ -219,8 +231,17 @@ fn violations_of(findings: &Findings, topic: usize) -> usize {
     findings.violations.iter().filter(|violation| violation.topic == Some(topic as u16)).count()
 }
 
-fn guarantee(replication: Sync) -> &'static str {
-    match replication {
+fn mode(history: &History, topic: &Topic) -> String {
+    match (history.run.subject, topic.replication) {
+        (Subject::PlainKafka, Sync::Sync) => "acks=all".to_owned(),
+        (Subject::PlainKafka, Sync::Async) => "acks=1".to_owned(),
+        _ => topic.mode(),
+    }
+}
+
+fn guarantee(history: &History, topic: &Topic) -> &'static str {
+    match topic.replication {
+        Sync::Async if history.run.subject == Subject::PlainKafka => "may lose unread records, and repeat others",
         Sync::Sync => "no acknowledged record is lost",
         Sync::Async => "may lose a failed leader's last 2 s, if unread",
     }
@@ -271,7 +292,7 @@ mod tests {
         for key in ["acked", "open", "redelivered", "consumer_acked", "dead_letters"] {
             assert!(!last["messages"]["letters"][key].is_null(), "{key} is missing in {last}");
         }
-        for key in ["acked", "consumed", "lost_allowed", "lost_violation"] {
+        for key in ["acked", "consumed", "lost_allowed", "lost_violation", "longest_wait_ms"] {
             assert!(!last["modes"]["sync/async"][key].is_null(), "{key} is missing in {last}");
         }
     }
