@@ -4,6 +4,7 @@
 #   rocketmq.sh install            fetches the servers and the clients with Maven, and compiles Setup.java and bench/load/rocketmq
 #   rocketmq.sh start 1|3          starts an empty cluster of 1 or 3 brokers; three replicate under a controller
 #   rocketmq.sh settle             waits until all replicas are in sync
+#   rocketmq.sh restart-brokers    starts those of three brokers that have exited, and waits until all replicas are in sync
 #   rocketmq.sh stop               stops it and deletes its data
 #   rocketmq.sh pids               prints "NAME PID" for each running process
 #   rocketmq.sh master             prints the process id of the master
@@ -117,6 +118,8 @@ EOF
   echo "${ROCKETMQ_EXTRA:-}"
 }
 
+launch_broker() { launch_server "broker-$1" "${ROCKETMQ_HEAP:-1g}" broker.BrokerStartup -c broker.conf; }
+
 # launch_proxy NAME MODE ARGUMENTS…
 launch_proxy() {
   mkdir -p "$run/$1"
@@ -159,7 +162,7 @@ start() {
     if [ "$proxy" = local ]; then
       launch_proxy "broker-$index" local -bc "$run/broker-$index/broker.conf"
     else
-      launch_server "broker-$index" "${ROCKETMQ_HEAP:-1g}" broker.BrokerStartup -c broker.conf
+      launch_broker "$index"
     fi
   done
   for index in $(seq 0 $(($1 - 1))); do wait_until "broker $index" listens "broker-$index" "$(broker_port "$index")"; done
@@ -173,6 +176,15 @@ start() {
   fi
 }
 
+restart_brokers() {
+  local index
+  for index in 0 1 2; do
+    pid_of "broker-$index" > /dev/null || launch_broker "$index"
+    wait_until "broker $index" listens "broker-$index" "$(broker_port "$index")"
+  done
+  settle
+}
+
 master() {
   local address
   address=$(master_address)
@@ -182,6 +194,7 @@ master() {
 
 case ${1:-} in
   install | start | settle | stop | pids | master | classic | mqadmin) "$@" ;;
+  restart-brokers) restart_brokers ;;
   classic-4) exec java -Xmx400m $quick_jvm "${client_jvm[@]}" -cp "$classic_4_libs/*" "${@:2}" ;;
   setup) classic Setup "$name_server" ;;
   classic-load) exec java "${load_jvm[@]}" -cp "$classes:$server_libs/*" ClassicLoad ;;
