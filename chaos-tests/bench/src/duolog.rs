@@ -47,6 +47,8 @@ pub struct Setup {
     pub round_trip_ms: Option<u32>,
     /// Further keys of `node.toml`.
     pub config: Option<serde_json::Value>,
+    /// Returns further keys for the node with these ports.
+    pub node_config: Option<fn(&Duolog, Ports) -> serde_json::Value>,
 }
 
 pub struct Duolog {
@@ -199,6 +201,11 @@ impl Duolog {
         Ok(Metrics(self.nodes.lock().iter().map(read).collect::<Result<_>>()?))
     }
 
+    /// Reads the log of each node.
+    pub fn logs(&self) -> Result<Vec<String>> {
+        self.nodes.lock().iter().map(|node| Ok(fs::read_to_string(node.log())?)).collect()
+    }
+
     /// The directory with the files of all nodes.
     pub fn dir(&self) -> &Path {
         &self.dir
@@ -218,6 +225,13 @@ impl Duolog {
 
     pub fn restart(&self, node: u32) -> Result<()> {
         self.launch(node)?;
+        self.wait_ready()
+    }
+
+    /// Starts the nodes that have exited, and waits until all are ready.
+    pub fn restart_exited(&self) -> Result<()> {
+        let mut exited = (0..self.port_ids.len() as u32).filter(|node| self.pid(*node).is_err());
+        exited.try_for_each(|node| self.launch(node))?;
         self.wait_ready()
     }
 
@@ -261,6 +275,9 @@ impl Duolog {
         if let Some(keys) = &self.setup.config {
             config.merge(keys.clone());
         }
+        if let Some(keys_of) = self.setup.node_config {
+            config.merge(keys_of(self, node.ports));
+        }
         config.write(node)?;
         let check = client_command(&self.binary).args(["config", "check"]).arg(node.config()).output();
         let check = check.with_context(|| format!("cannot run {}", self.binary.display()))?;
@@ -279,7 +296,7 @@ impl Duolog {
         })
     }
 
-    fn ports(&self) -> impl Iterator<Item = Ports> {
+    pub fn ports(&self) -> impl Iterator<Item = Ports> {
         self.port_ids.clone().map(Ports::default_of)
     }
 

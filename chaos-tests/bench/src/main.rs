@@ -4,6 +4,7 @@
 mod counts;
 mod disk;
 mod duolog;
+mod fail_over;
 mod figures;
 mod kafka;
 mod load;
@@ -54,9 +55,13 @@ struct Options {
     /// Add this round trip between the Duolog nodes. Clients are not delayed. `modes` and `distance` keep their own.
     #[arg(long, value_name = "MS", requires = "no_peer")]
     round_trip_ms: Option<u32>,
-    /// The JSON file of the results. Its cases are kept unless they are measured again. Default: a new file in the cache.
+    /// The JSON file of the results. Its cases are kept unless they are measured again. Default: a new file beside the data.
     #[arg(long, value_name = "FILE")]
     results: Option<PathBuf>,
+    /// Keep Duolog's data and the load programs in DIR/duolog-bench. Default: in the cache.
+    /// Different cases `fail-over-…` can run at the same time in different directories.
+    #[arg(long)]
+    dir: Option<PathBuf>,
     /// Write the plot of the table to this SVG file.
     #[arg(long, value_name = "FILE")]
     plot: Option<PathBuf>,
@@ -75,9 +80,12 @@ struct Options {
     /// The warm-up of a peer starts no further pass over the cases after this many seconds.
     #[arg(long, default_value_t = 600)]
     warm_up_seconds: u64,
-    /// The duration of the case `elections`, in minutes.
+    /// The duration of the cases `elections` and `elections-busy`, in seconds.
+    #[arg(long, default_value_t = 600, value_parser = value_parser!(u32).range(1..))]
+    election_seconds: u32,
+    /// The kills per side in the cases `fail-over-kill` and `fail-over-classic`.
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
-    minutes: u32,
+    kills: u32,
     /// The payload of a run of Kafka's Java tools, and of a topic of `latency-beside-cleaner`, in MiB.
     /// The backlog of a `bucket` case is twice as large.
     #[arg(long, default_value_t = 400)]
@@ -109,7 +117,8 @@ struct Lab {
     rounds: u32,
     seconds: u32,
     warm_up_limit: Duration,
-    minutes: u32,
+    election_seconds: u32,
+    kills: u32,
     load_bytes: u64,
     retained_bytes: u64,
     shrink: u32,
@@ -160,7 +169,10 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> Result<()> {
-    let dir = user_dir("XDG_CACHE_HOME", ".cache")?.join("bench");
+    let dir = match &options.dir {
+        Some(dir) => std::path::absolute(dir)?.join("duolog-bench"),
+        None => user_dir("XDG_CACHE_HOME", ".cache")?.join("bench"),
+    };
     let mut report = match &options.results {
         Some(path) if options.no_run || path.exists() => Report::open(path.clone())?,
         Some(path) => Report::new(path.clone()),
@@ -200,7 +212,8 @@ fn measure(options: &Options, dir: PathBuf, report: &mut Report) -> Result<()> {
         rounds: options.rounds,
         seconds: options.seconds,
         warm_up_limit: Duration::from_secs(options.warm_up_seconds),
-        minutes: options.minutes,
+        election_seconds: options.election_seconds,
+        kills: options.kills,
         load_bytes: options.load_mib << 20,
         retained_bytes: options.retained_gib << 30,
         shrink: options.shrink,

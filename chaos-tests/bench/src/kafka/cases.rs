@@ -63,7 +63,7 @@ const KIB: Payload = Payload::Random { bytes: 1_024 };
 const SIZES: [(&str, Payload); 2] = [("1k", KIB), ("100b", Payload::Random { bytes: 100 })];
 
 pub fn suites() -> Vec<Suite> {
-    use Against::{Baseline, FreshPeer, Itself, Nothing, WarmPeer};
+    use Against::{Baseline, FreshPeer, Itself, WarmPeer};
     let hot_path = |against, cases: &[(&str, HotPath)]| {
         suite(against, cases.iter().map(|&(name, case)| (name, Case::HotPath(case))))
     };
@@ -117,9 +117,7 @@ pub fn suites() -> Vec<Suite> {
         suite(Itself, [("limit-300-consumers", Case::Neighbours(Neighbours::WithStream))]),
         Suite { nodes: 1, ..suite(WarmPeer, beside) },
         suite(FreshPeer, [("wait-frozen-follower", Case::Neighbours(Neighbours::FrozenFollower))]),
-        hot_path(Baseline, &[("leader-kill", HotPath::LeaderKill)]),
         hot_path(FreshPeer, &[("leader-kill-versus-kafka", HotPath::LeaderKill)]),
-        hot_path(Nothing, &[("elections", HotPath::Elections)]),
         suite(WarmPeer, java_tools()),
         Suite { is_secure: true, ..suite(WarmPeer, secure) },
         hot_path(WarmPeer, &[("share-accept", HotPath::Share("")), ("share-release", HotPath::Share("-release 10"))]),

@@ -5,10 +5,10 @@ use std::process::Command;
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 
 use super::backlog::{self, Backlog};
-use crate::duolog::{Duolog, Metrics};
+use crate::duolog::Duolog;
 use crate::figures::Figures;
 use crate::load::LoadProcess;
 use crate::round::{self, Bench};
@@ -61,8 +61,6 @@ pub enum Case {
     Memory,
     /// The longest wait of [`CALLS_1`] when its leader is killed.
     LeaderKill,
-    /// The elections during a long run of single records, streams and cleaning.
-    Elections,
 }
 
 pub struct HotPath<'a> {
@@ -94,7 +92,6 @@ impl Bench for HotPath<'_> {
             Case::Connections => self.connections(),
             Case::Memory => self.memory(),
             Case::LeaderKill => self.leader_kills(),
-            Case::Elections => self.elections(),
         }
     }
 
@@ -238,28 +235,6 @@ impl HotPath<'_> {
         process.finish()?;
         self.side.restart(leader)?;
         Ok(wait_ms)
-    }
-
-    /// Small single records run throughout. Each stream beside them is deleted and cleaned, so that the disk suffices.
-    fn elections(&self) -> Result<Figures> {
-        let (cluster, seconds) = (self.duolog()?, self.lab.minutes * 60);
-        let mut calls = self.spawn(&format!("-bytes 100 {CALLS_64}"), seconds)?;
-        calls.await_start()?;
-        let (begin, before) = (Instant::now(), cluster.metrics()?);
-        let mut peak_rss_mib = 0.0;
-        while begin.elapsed().as_secs() < seconds.into() {
-            peak_rss_mib = self.run(STREAM_1K)?.require("peak_rss_mib_per_node")?;
-            cluster.clean()?;
-        }
-        let (mut figures, after) = (calls.await_result()?, cluster.metrics()?);
-        calls.finish()?;
-        let increase = |read: fn(&Metrics, &str) -> Option<f64>, name| Some(read(&after, name)? - read(&before, name)?);
-        let elections = increase(Metrics::sum, "duolog_broker_group_elections_won_total");
-        let terms = increase(Metrics::mean_of_nodes, "duolog_broker_group_term");
-        figures.insert("elections", elections.context("the metrics have no elections")?);
-        figures.insert("new_terms", terms.context("the metrics have no terms")?);
-        figures.insert("peak_rss_mib_per_node", peak_rss_mib);
-        Ok(figures)
     }
 
     pub fn spawn(&self, load: &str, seconds: u32) -> Result<LoadProcess> {

@@ -4,8 +4,8 @@ mod backlog;
 pub mod bucket;
 mod cases;
 mod catch_up;
-mod go;
-mod hot_path;
+pub mod go;
+pub mod hot_path;
 pub mod long;
 pub mod nats;
 mod neighbours;
@@ -30,7 +30,7 @@ use super::report::Report;
 use super::round::{self, Against, Bench};
 use super::script::Script;
 use super::side::Side;
-use super::{Lab, disk, page_cache};
+use super::{Lab, disk, fail_over, page_cache};
 use cases::{Case, END_TO_END_RECORDS, LATENCY_RECORDS_PER_SECOND, LATENCY_SECONDS, Suite, ToolLoad};
 use hot_path::HotPath;
 use payload::Payload;
@@ -52,6 +52,7 @@ pub fn case_names() -> Vec<String> {
         .chain([catch_up::NAME.to_owned()])
         .chain(storage::case_names())
         .chain(scale::NAMES.map(str::to_owned))
+        .chain(fail_over::WITHOUT_PEER.names())
         .chain(long::NAMES.map(str::to_owned))
         .collect()
 }
@@ -78,7 +79,7 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
         }
         let tools = Tools::new(script.clone(), &lab.dir)?;
         let preload = has_slow_flushes.then(|| disk::build_slow_flush(&lab.dir)).transpose()?;
-        let setup = Setup { secure, preload, data_groups, round_trip_ms, config: None };
+        let setup = Setup { secure, preload, data_groups, round_trip_ms, ..Setup::default() };
         let sides = round::sides(lab, against, &script, nodes, setup);
         let prepare = |side| Ok(KafkaBench { side, lab, tools: &tools, program: &program });
         round::compare(lab, against, &sides, &cases, report, prepare)?;
@@ -86,6 +87,7 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     if lab.has_case(catch_up::NAME) {
         catch_up::run(script, lab, &program, report).context("case catch-up")?;
     }
+    fail_over::WITHOUT_PEER.run(script, lab, report)?;
     scale::run(script, lab, &program, report)?;
     long::run(script, lab, &program, report)?;
     storage::run(script, lab, &program, report)
