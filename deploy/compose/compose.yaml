@@ -94,6 +94,7 @@ services:
         duolog cert node node --dir . --host duolog-0 --host duolog-1 --host duolog-2 \
           --host localhost --host 127.0.0.1 --host "${ADVERTISED_HOST:-127.0.0.1}"
         cp ca.crt node.crt node.key /etc/duolog/tls
+        chmod a+rX /etc/duolog/tls /etc/duolog/tls/ca.crt
 
   duolog-0:
     <<: *node
