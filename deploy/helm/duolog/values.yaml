@@ -50,15 +50,18 @@ external:
   type: NodePort
   # NodePort: a name or address that leads to the Kubernetes nodes. LoadBalancer: a domain; clients connect to POD.DOMAIN.
   host: ""
-  # Whether it also serves RocketMQ's classic clients. Each Service then has two more ports per broker group.
+  # Whether it also serves RocketMQ's classic clients. They get one Service for all pods.
   remoting: false
-  # The ports of pod 0, which must be multiples of 10. Each further pod takes the next port.
+  # Whether it also serves the HTTP API, for the command line and for `duolog chaos`.
+  http: false
   nodePorts:
+    # The ports of pod 0, which must be multiples of 10. Each further pod takes the next port.
     kafka: 30090
     rocketmq: 30080
-    # The first of three ports per broker group, which must all end in 000 to 099. Each further pod adds 100.
+    http: 30070
+    # The first of three ports per broker group, for all pods.
     remoting: 31000
-  # With Local, ACLs and the audit log see the client's address. A NodePort then works only on the pod's own machine.
+  # With Local, ACLs and the audit log see the client's address. A NodePort then works only on the machines of its pods.
   externalTrafficPolicy: Cluster
   loadBalancerSourceRanges: []
   annotations: {}
@@ -169,6 +172,10 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities:
     drop: [ALL]
+
+# `duolog chaos` needs it to kill and pause a node, because process 1 of a container ignores those signals.
+# It lets a pod's containers with the same user read each other's files and variables. Default: true without extraContainers.
+shareProcessNamespace: null
 
 # How long a pod delays its stop while the cluster cannot do without it (`duolog cluster can-stop`).
 stopWaitSeconds: 300

@@ -61,20 +61,31 @@ broker-{{ $group }}: {{ mul 3 $group | add 2 }}
 {{- end }}
 {{- end }}
 
-{{/* The external ports, by name. A listener's first port has the name of its protocol. A pod's node port is node + step × ordinal. */}}
-{{- define "duolog.externalPorts" -}}
+{{/* The ports of each pod's external Service, by protocol. A pod's node port is node + ordinal. */}}
+{{- define "duolog.externalPodPorts" -}}
 {{- $external := .Values.external -}}
-kafka: {container: 19092, service: 9092, node: {{ $external.nodePorts.kafka }}, step: 1}
-rocketmq: {container: 18081, service: 8081, node: {{ $external.nodePorts.rocketmq }}, step: 1}
-{{- if $external.remoting }}
-{{- $count := mul 3 (dig "broker_groups" 4 .Values.config) }}
-{{- if and $external.enabled (eq $external.type "NodePort") (gt (add (mod $external.nodePorts.remoting 1000) $count) 100) }}
-{{- fail (printf "external.nodePorts.remoting: pod 0 needs %d node ports that end in 000 to 099; use a multiple of 1000, or external.type LoadBalancer for more than 33 broker groups" $count) }}
+{{- if $external.enabled }}
+kafka: {container: 19092, service: 9092, node: {{ $external.nodePorts.kafka }}}
+rocketmq: {container: 18081, service: 8081, node: {{ $external.nodePorts.rocketmq }}}
+{{- if $external.http }}
+http: {container: 18090, service: 8090, node: {{ $external.nodePorts.http }}}
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The ports of the external Service for classic RocketMQ clients, by name. The first is `remoting`. */}}
+{{- define "duolog.externalRemotingPorts" -}}
+{{- $external := .Values.external -}}
+{{- if and $external.enabled $external.remoting }}
 {{- range $name, $distance := include "duolog.remotingPorts" . | fromYaml }}
-{{ $name }}: {container: {{ add 19876 $distance }}, service: {{ add 9876 $distance }}, node: {{ add $external.nodePorts.remoting $distance }}, step: 100}
+{{ $name }}: {container: {{ add 19876 $distance }}, service: {{ add 9876 $distance }}, node: {{ add $external.nodePorts.remoting $distance }}}
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{- define "duolog.externalPorts" -}}
+{{ include "duolog.externalPodPorts" . }}
+{{ include "duolog.externalRemotingPorts" . }}
 {{- end }}
 
 {{/* The names and addresses for which the node certificate must be valid, one per line. */}}

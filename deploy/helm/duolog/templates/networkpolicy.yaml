@@ -21,6 +21,7 @@ spec:
         - port: 8081
         {{- range include "duolog.remotingPorts" . | fromYaml }}
         - port: {{ add 9876 . }}
+        - port: {{ add 20876 . }}
         {{- end }}
       {{- with .Values.networkPolicy.clientsFrom | default $default }}
       from: {{- toYaml . | nindent 8 }}

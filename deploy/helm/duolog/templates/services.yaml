@@ -23,7 +23,7 @@ spec:
     - { name: {{ $scheme }}, port: 8090, targetPort: {{ $scheme }} }
     - { name: nodes, port: 7070, targetPort: nodes }
 ---
-# The bootstrap address of clients inside Kubernetes.
+# The bootstrap address of clients inside Kubernetes. Classic RocketMQ clients stay on it, because their routes name it.
 apiVersion: v1
 kind: Service
 metadata:
@@ -35,22 +35,29 @@ spec:
   ports:
     - { name: kafka, port: 9092, targetPort: kafka }
     - { name: rocketmq, port: 8081, targetPort: rocketmq }
-    # The name server. Its routes lead to the pods.
-    - { name: remoting, port: 9876, targetPort: remoting }
+    {{- range $port, $distance := include "duolog.remotingPorts" . | fromYaml }}
+    - { name: {{ $port }}, port: {{ add 9876 $distance }}, targetPort: {{ ternary $port (add 20876 $distance) (eq $port "remoting") }} }
+    {{- end }}
     - { name: {{ $scheme }}, port: 8090, targetPort: {{ $scheme }} }
 {{- if .Values.external.enabled }}
 {{- $external := .Values.external }}
+{{- $services := list }}
 {{- range $ordinal := until (int .Values.replicas) }}
-{{- $pod := printf "%s-%d" $name $ordinal }}
+{{- $services = append $services (dict "name" (printf "%s-%d" $name $ordinal) "ordinal" $ordinal "ports" (include "duolog.externalPodPorts" $)) }}
+{{- end }}
+{{- if $external.remoting }}
+{{- $services = append $services (dict "name" $name "ports" (include "duolog.externalRemotingPorts" $)) }}
+{{- end }}
+{{- range $service := $services }}
 {{- $annotations := deepCopy $external.annotations }}
 {{- if eq $external.type "LoadBalancer" }}
-{{- $_ := set $annotations "external-dns.alpha.kubernetes.io/hostname" (printf "%s.%s" $pod $external.host) }}
+{{- $_ := set $annotations "external-dns.alpha.kubernetes.io/hostname" (printf "%s.%s" $service.name $external.host) }}
 {{- end }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $pod }}-external
+  name: {{ $service.name }}-external
   namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "duolog.labels" $ | nindent 4 }}
   {{- with $annotations }}
@@ -62,18 +69,20 @@ spec:
   {{- if and (eq $external.type "LoadBalancer") $external.loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{- toYaml $external.loadBalancerSourceRanges | nindent 4 }}
   {{- end }}
-  # A node may lead a broker group before its pod is ready.
-  publishNotReadyAddresses: true
   selector:
     {{- include "duolog.selector" $ | nindent 4 }}
-    statefulset.kubernetes.io/pod-name: {{ $pod }}
+  {{- if hasKey $service "ordinal" }}
+    statefulset.kubernetes.io/pod-name: {{ $service.name }}
+  # A node may lead a broker group before its pod is ready.
+  publishNotReadyAddresses: true
+  {{- end }}
   ports:
-    {{- range $portName, $port := include "duolog.externalPorts" $ | fromYaml }}
-    - name: {{ $portName }}
+    {{- range $portName, $port := fromYaml $service.ports }}
+    - name: {{ ternary $scheme $portName (eq $portName "http") }}
       port: {{ $port.service }}
       targetPort: {{ $port.container }}
       {{- if eq $external.type "NodePort" }}
-      nodePort: {{ add $port.node (mul $port.step $ordinal) }}
+      nodePort: {{ add $port.node (dig "ordinal" 0 $service) }}
       {{- end }}
     {{- end }}
 {{- end }}

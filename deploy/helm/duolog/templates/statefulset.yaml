@@ -1,6 +1,6 @@
 {{- $name := include "duolog.name" . -}}
 {{- $scheme := include "duolog.scheme" . -}}
-{{- $externalPorts := ternary (include "duolog.externalPorts" . | fromYaml) dict .Values.external.enabled -}}
+{{- $externalPorts := pick (include "duolog.externalPorts" . | fromYaml) "http" "kafka" "remoting" "rocketmq" -}}
 {{- $config := dict
   "cluster_name" $name
   "tls.certificate_path" "/etc/duolog/tls/tls.crt"
@@ -26,15 +26,15 @@
   {{- range $key, $value := .options }}{{ $options = append $options (printf "%s=%v" $key $value) }}{{ end }}
   {{- if $options }}{{ $_ := set $config "bucket.options" (join "," $options) }}{{ end }}
 {{- end }}
-{{- range $index, $protocol := keys (pick $externalPorts "kafka" "remoting" "rocketmq") | sortAlpha }}
+{{- range $index, $protocol := keys $externalPorts | sortAlpha }}
   {{- $port := get $externalPorts $protocol }}
   {{- $host := include "duolog.externalHost" $ }}
-  {{- $advertised := printf "$(POD_NAME).%s:%v" $host $port.service }}
+  {{- $isShared := eq $protocol "remoting" }}
+  {{- $advertised := printf "%s.%s:%v" (ternary $name "$(POD_NAME)" $isShared) $host $port.service }}
   {{- if eq $.Values.external.type "NodePort" }}
     {{- if gt (int $.Values.replicas) 10 }}{{ fail "node ports have room for 10 pods: use external.type LoadBalancer" }}{{ end }}
-    {{- /* Kubernetes cannot add, so the ordinal becomes a digit: the last one, or the hundreds for remoting. */}}
-    {{- $digits := ternary (printf "$(POD_INDEX)%02d" (mod $port.node 100)) "$(POD_INDEX)" (eq $protocol "remoting") }}
-    {{- $advertised = printf "%s:%d%s" $host (div $port.node (mul $port.step 10)) $digits }}
+    {{- /* Kubernetes cannot add, so the ordinal becomes the last digit. */}}
+    {{- $advertised = printf "%s:%v" $host (ternary $port.node (printf "%d$(POD_INDEX)" (div $port.node 10)) $isShared) }}
   {{- end }}
   {{- $address := printf "0.0.0.0:%v" $port.container }}
   {{- range $key, $value := dict "name" "external" "protocol" $protocol "address" $address "advertised" $advertised }}
@@ -44,6 +44,13 @@
 {{- range $key, $value := omit .Values.config "broker_groups" }}
   {{- /* Helm reads numbers as floats, and would print large ones with an exponent. */}}
   {{- $_ := set $config $key (ternary (int64 $value) $value (kindIs "float64" $value)) }}
+{{- end }}
+{{- /* The listener behind the bootstrap Service. It follows the external listeners and those in `config`. */}}
+{{- $index := regexFindAll `listeners\.\d+\.name` (keys $config | join " ") -1 | len }}
+{{- $advertised := printf "%s.%s.svc.%s:9876" $name .Release.Namespace .Values.clusterDomain }}
+{{- $isInsecure := dig "listen.allow_insecure" false $config }}
+{{- range $key, $value := dict "name" "balanced" "protocol" "remoting" "address" "0.0.0.0:20876" "advertised" $advertised "allow_insecure" $isInsecure }}
+  {{- $_ := set $config (printf "listeners.%d.%s" $index $key) $value }}
 {{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -73,6 +80,7 @@ spec:
       automountServiceAccountToken: false
       # The variables for a Service named duolog-… would start with DUOLOG_, like those of the config.
       enableServiceLinks: false
+      shareProcessNamespace: {{ ternary .Values.shareProcessNamespace (empty .Values.extraContainers) (kindIs "bool" .Values.shareProcessNamespace) }}
       {{- $shutdownWaitSeconds := div (dig "broker.shutdown_wait_max_ms" 60000 $config) 1000 }}
       terminationGracePeriodSeconds: {{ ternary 1 (add 60 .Values.stopWaitSeconds $shutdownWaitSeconds) .Values.maintenance }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
@@ -155,10 +163,10 @@ spec:
             - { name: kafka, containerPort: 9092 }
             - { name: rocketmq, containerPort: 8081 }
             # The Services name the further remoting ports by number, so that adding a broker group restarts no pod.
-            - { name: remoting, containerPort: 9876 }
+            - { name: remoting, containerPort: 20876 }
             - { name: {{ $scheme }}, containerPort: 8090 }
             - { name: nodes, containerPort: 7070 }
-            {{- range $portName, $port := pick $externalPorts "kafka" "remoting" "rocketmq" }}
+            {{- range $portName, $port := $externalPorts }}
             - { name: {{ $portName }}-ext, containerPort: {{ $port.container }} }
             {{- end }}
           {{- if .Values.maintenance }}
