@@ -38,10 +38,10 @@ PARTS = [*STATIC, "systemd", "compose", "helm"]
 RELEASE_PARTS = ["archive", "image", "testcontainers", "ratios"]
 
 
-def run_cluster(engine, binary, cluster, directory):
+def run_cluster(engine, binary, runner, cluster, directory):
     with contextlib.ExitStack() as stack:
         stack.callback(engine.clear)
-        cluster(stack, directory, engine, binary).check()
+        cluster(stack, directory, engine, binary, runner).check()
 
 
 def release_checks(engine, release, debian, ubuntu):
@@ -87,6 +87,7 @@ def passes(name, check):
 def main():
     parser = argparse.ArgumentParser(prog="cargo xtask deploy-check")
     parser.add_argument("--binary", type=lambda path: Path(path).resolve())
+    parser.add_argument("--chaos-runner", type=lambda path: Path(path).resolve())
     parser.add_argument("--archive", dest="release", type=lambda path: artifacts.Release(Path(path).resolve()))
     parser.add_argument("--pull", action="store_true")
     for name in ["--base-image", "--ubuntu-image", "--source"]:
@@ -103,6 +104,9 @@ def main():
     if release or set(parts) - set(STATIC):
         if not binary or os.geteuid() != 0:
             parser.error("all parts but `files` and `monitoring` need --binary, and root to create namespaces")
+        runner = options.chaos_runner or binary.with_name("duolog-chaos")
+        if not runner.exists():
+            parser.error(f"{runner} does not exist: name the program with --chaos-runner")
         if not options.isolated:
             podman.keep_network()
             # No address, mount or process outlives these namespaces.
@@ -121,7 +125,7 @@ def main():
         checks += [(name, check) for part, name, check in release_checks(engine, release, debian, ubuntu) if part in parts]
     for part, name, cluster in CLUSTERS:
         if part in parts:
-            checks.append((name, partial(run_cluster, engine, binary, cluster)))
+            checks.append((name, partial(run_cluster, engine, binary, runner, cluster)))
     results = [passes(name, check) for name, check in checks]
     print(f"{results.count(True)} passed, {results.count(False)} failed, {results.count(None)} not run")
     return 1 if False in results else 0

@@ -12,6 +12,7 @@ import time
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+import classic
 from tools import Hosts, attempt, expect, failure, in_background, run, succeeded, wait_while
 
 TOPIC = "orders"
@@ -29,14 +30,15 @@ class Cluster:
     """A subclass has `deploy()`, `addresses(protocol)` by node id, and `duolog(*arguments)`, which attempts a command.
 
     Its `procedures` name the methods to run. `replace` empties node 0, which could start a second cluster.
+    `balance` needs the first addresses of the `balancers`, the `client_host` that they see, and the context manager `dead_node()`.
     """
 
     # None means that the cluster has neither TLS nor authentication.
     ca = None
 
-    def __init__(self, stack, directory, engine, binary):
-        self.stack, self.directory, self.engine, self.binary = stack, directory, engine, binary
-        self.hosts, self.password = Hosts(stack, directory), secrets.token_hex(24)
+    def __init__(self, stack, directory, engine, binary, runner):
+        self.stack, self.directory, self.engine, self.binary, self.runner = stack, directory, engine, binary, runner
+        self.hosts, self.password, self.signing_secret = Hosts(stack, directory), secrets.token_hex(24), secrets.token_hex(24)
         self.acknowledged = set()
         self.logger = logging.Logger("librdkafka")
         self.logger.addHandler(logging.FileHandler(directory / "client.log"))
@@ -108,6 +110,39 @@ class Cluster:
             expect(expected in output and "unreachable" not in output, f"{command}: {output}")
         expect(TOPIC in self.administer("topic", "list"), "the command line does not list the topic")
 
+    def balance(self):
+        """Routes name only the load balancer, so they stay valid while a node is dead."""
+        self.administer("topic", "create", classic.TOPIC, "--partitions", BROKER_GROUPS - 1)
+        brokers = []
+        for host, port in self.balancers:
+            expected = [(host, port + 3 * group + 2) for group in range(1, BROKER_GROUPS)]
+            classic.await_sends(self, expected)
+            with classic.Connection(self, host, port) as connection:
+                expect((route := connection.route()) == expected, f"the route is {route}, not {expected}")
+            with classic.Connection(self, *route[0]) as connection:
+                expect((seen := connection.host_at_broker()) == self.client_host, f"the node sees {seen}, not {self.client_host}")
+            brokers += route
+        with self.dead_node():
+            classic.await_sends(self, brokers)
+
+    def run_chaos(self, preset, *options):
+        """Runs `duolog chaos --target` with a saved profile. It must inject every fault, pass, and remove its topics."""
+        environment = self.engine.environment | {"XDG_CONFIG_HOME": str(self.directory / "config")}
+        host, port = self.addresses("http")[0]
+        login = [f"--tls-ca={self.ca}", "--username=admin", f"--password={self.password}"]
+        run(self.binary, "profile", "create", "check", "-b", f"{host}:{port}", *login, env=environment)
+        environment["DUOLOG_CLIENT_SIGNING_SECRET"] = self.signing_secret
+        command = [self.runner, "--target", "--profile=check", f"--commands={preset}", *options, f"--binary={self.binary}"]
+        result = attempt(*command, "--duration=20s", "--load=light", "--yes", "--json", env=environment, cwd=self.directory, timeout=1200)
+        (self.directory / "chaos.log").write_text(result.stdout + result.stderr)
+        summary = json.loads(succeeded(result).splitlines()[-1])
+        faults = {name for name, count in summary["faults"].items() if count}
+        expect(summary["verdict"] == "passed" and faults == {"kill", "pause", "stop"}, f"chaos reports {summary}")
+        messages = [topic["acked"] for topic in summary["messages"].values()]
+        expect(messages and all(messages), f"a RocketMQ workload sent nothing: {summary}")
+        expect("duolog-chaos" not in (topics := self.administer("topic", "list")), f"chaos left topics behind: {topics}")
+        print(f"  chaos passed with {summary['acked']} Kafka records and {sum(messages)} RocketMQ messages")
+
     def under_load(self, procedure):
         """Every record must be acknowledged, and records must flow before and after the procedure."""
         producer, errors, stopped = Producer(self.client(enable_idempotence=True)), [], threading.Event()
@@ -160,8 +195,11 @@ class Cluster:
 
 
 def expect_clean_stop(engine, container):
-    """The node must not have warned about a variable or a file's mode either."""
     code, result = engine.run("inspect", "--format={{.State.ExitCode}}", container).strip(), engine.attempt("logs", container)
-    log = result.stdout + result.stderr
-    expect(code == "0" and "stopped cleanly" in log, f"{container} did not stop cleanly (exit code {code}): {log[-2000:]}")
-    expect("did you mean" not in log and "has mode" not in log, f"{container} warns: {log[:2000]}")
+    expect_clean_log(container, code, result.stdout + result.stderr)
+
+
+def expect_clean_log(node, exit_code, log):
+    """The node must have stopped cleanly, and not have warned about a variable, a file's mode or its certificate."""
+    expect(exit_code == "0" and "stopped cleanly" in log, f"{node} did not stop cleanly (exit code {exit_code}): {log[-2000:]}")
+    expect(not any(text in log for text in ["did you mean", "has mode", "not valid for"]), f"{node} warns: {log[:2000]}")

@@ -1,14 +1,14 @@
 """The procedures of compose/README.md, run by Docker Compose against podman's Docker API."""
 
+import contextlib
 import json
-import re
 import socket
 import ssl
 import time
 
 from cluster import RAFT_TIMEOUTS, TOPIC, Cluster, expect_clean_stop
 from podman import IMAGE
-from tools import attempt, compose_project, expect, fetch, in_background, run, succeeded, wait_while
+from tools import DEPLOY, attempt, compose_project, expect, expect_failure, fetch, in_background, run, succeeded, wait_while
 
 FIRST_PORTS = {"kafka": 9092, "rocketmq": 8081, "remoting": 9876, "http": 8090}
 
@@ -48,11 +48,13 @@ class Project(Cluster):
 
 class Compose(Project):
     file, services = "compose.yaml", ["duolog-0", "duolog-1", "duolog-2"]
-    procedures = ["connect", "renew", "restart", "replace", "restore"]
+    procedures = ["connect", "renew", "restart", "replace", "restore", "add_haproxy", "balance", "chaos"]
+    balancers = [("127.0.0.1", 10876)]
 
     def deploy(self):
         run(self.project / "setup.sh")
-        self.password = re.search(r"^ADMIN_PASSWORD=(.*)", (self.project / ".env").read_text(), re.MULTILINE)[1]
+        variables = dict(line.split("=") for line in (self.project / ".env").read_text().split())
+        self.password, self.signing_secret = variables["ADMIN_PASSWORD"], variables["ADMIN_SIGNING_SECRET"]
         self.up()
         self.compose("cp", "duolog-0:/etc/duolog/tls/ca.crt", ".")
         self.ca = self.project / "ca.crt"
@@ -82,6 +84,28 @@ class Compose(Project):
         self.compose("down")
         self.engine.run("volume", "rm", "duolog_data-0", "duolog_data-1", "duolog_data-2")
         self.up()
+
+    def add_haproxy(self):
+        """The nodes restart after HAProxy's start, so it must follow their new addresses."""
+        image = self.engine.build_on_debian("duolog-haproxy", DEPLOY / "haproxy/Dockerfile")
+        with (self.project / ".env").open("a") as variables:
+            print(f"HAPROXY_IMAGE={image}", file=variables)
+        self.file += ":haproxy.yaml"
+        self.up("haproxy")
+        self.restart()
+        expect_failure(self.attempt("exec", "-T", "haproxy", "wc", "/etc/duolog/tls/node.key"), "Permission denied")
+        # The engine replaces a client's loopback address.
+        self.client_host = json.loads(self.engine.run("network", "inspect", "duolog_default"))[0]["subnets"][0]["gateway"]
+
+    @contextlib.contextmanager
+    def dead_node(self):
+        self.compose("kill", "duolog-0")
+        yield
+        expect("duolog-0" not in self.compose("ps", "--services", "--status=running"), "the killed node runs")
+        self.up("--no-deps", "duolog-0")
+
+    def chaos(self):
+        self.run_chaos("compose", "--name-server=127.0.0.1:10876")
 
 
 class Development(Project):

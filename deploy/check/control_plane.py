@@ -1,4 +1,4 @@
-"""Kubernetes' real control plane, on the loopback address of the check's network namespace. kubelet.py runs its pods."""
+"""Kubernetes' real control plane, on the loopback address of the check's network namespace. substitutes/kubelet.py runs its pods."""
 
 import json
 import os
@@ -89,11 +89,11 @@ class ControlPlane:
         for name in (f"volume-{number}" for number in range(VOLUMES)):
             yield resource("PersistentVolume", name, spec=spec | {"hostPath": {"path": str(self.directory / name)}})
 
-    def request(self, path, method="GET", body=None):
-        """Calls the core API in the namespace. Polling with kubectl would take too much CPU time."""
+    def request(self, path, method="GET", body=None, api="api/v1"):
+        """Calls an API in the namespace. Polling with kubectl would take too much CPU time."""
         content_type = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": content_type}
-        url, data = f"{SERVER}/api/v1/namespaces/{NAMESPACE}/{path}", body and json.dumps(body).encode()
+        url, data = f"{SERVER}/{api}/namespaces/{NAMESPACE}/{path}", body and json.dumps(body).encode()
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.context))
         with opener.open(urllib.request.Request(url, data, headers, method=method), timeout=120) as response:
             return json.load(response)

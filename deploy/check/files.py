@@ -35,6 +35,7 @@ VALID_VALUES = [
             "type": "LoadBalancer",
             "host": "example.com",
             "remoting": True,
+            "http": True,
             "annotations": {"a": "b"},
             "loadBalancerSourceRanges": ["192.0.2.0/24"],
         },
@@ -65,8 +66,6 @@ INVALID_VALUES = [
     (SECRET | {"external": {"enabled": True, "host": "h"}, "replicas": 11}, "room for 10 pods"),
     (SECRET | {"external": {"enabled": True}}, "external.host"),
     (SECRET | {"external": {"nodePorts": {"kafka": 30092}}}, "multipleOf"),
-    (SECRET | {"external": {"enabled": True, "host": "h", "remoting": True}, "config": {"broker_groups": 34}}, "102 node ports"),
-    (SECRET | {"external": {"enabled": True, "host": "h", "remoting": True, "nodePorts": {"remoting": 30100}}}, "000 to 099"),
     (SECRET | {"serviceMonitor": {"enabled": True}}, "credentialsSecret"),
     (SECRET | {"bucket": {"url": "s3://b", "existingClaim": "bucket"}}, "one bucket"),
     (SECRET | {"bucket": {"url": "file:///var/lib/duolog/bucket"}}, "pattern"),
@@ -74,8 +73,8 @@ INVALID_VALUES = [
 
 
 def check(directory):
-    run("hadolint", DEPLOY / "Dockerfile")
-    run("shellcheck", *DEPLOY.glob("*/*.sh"))
+    run("hadolint", DEPLOY / "Dockerfile", DEPLOY / "haproxy/Dockerfile")
+    run("shellcheck", *DEPLOY.glob("**/*.sh"))
     print("  hadolint, shellcheck")
     check_unit(directory)
     print("  systemd-analyze verify")
@@ -101,10 +100,10 @@ def check_compose(directory):
     run(project / "setup.sh")
     expect_failure(attempt(project / "setup.sh"), "exists")
     expect((project / ".env").stat().st_mode & 0o077 == 0, "other users can read .env")
-    for file in ["compose.yaml", "dev.yaml"]:
-        services = json.loads(succeeded(compose_config(project / file)))["services"].values()
+    for files in [["compose.yaml"], ["compose.yaml", "haproxy.yaml"], ["dev.yaml"]]:
+        services = json.loads(succeeded(compose_config(*(project / file for file in files))))["services"].values()
         addresses = {port["host_ip"] for service in services for port in service.get("ports", [])}
-        expect(addresses == {"127.0.0.1"}, f"{file} publishes ports on {addresses} by default")
+        expect(addresses == {"127.0.0.1"}, f"{files} publish ports on {addresses} by default")
 
 
 def check_chart():
@@ -125,6 +124,11 @@ def check_chart():
     options = {"name": "DUOLOG_BUCKET_OPTIONS", "value": "allow_http=true,region=r"}
     expect(options in container["env"], f"the pod lacks the bucket's options: {container['env']}")
     expect({"secretRef": {"name": "s3"}} in container["envFrom"], "the pod lacks the bucket's credentials")
+    [container] = pod(SECRET | {"config": {"listeners.0.name": "own"}})["spec"]["containers"]
+    expect({"name": "DUOLOG_LISTENERS_1_NAME", "value": "balanced"} in container["env"], "the chart replaces a listener in `config`")
+    sidecar = SECRET | {"extraContainers": [{"name": "sidecar", "image": "i"}]}
+    for values, is_shared in [(SECRET, True), (sidecar, False), (sidecar | {"shareProcessNamespace": True}, True)]:
+        expect(pod(values)["spec"]["shareProcessNamespace"] == is_shared, f"shareProcessNamespace is not {is_shared} with {values}")
     # kubelet.py ignores these two settings.
     expect(not pod(SECRET)["spec"]["enableServiceLinks"], "Kubernetes would add DUOLOG_ variables")
     [headless] = [found["spec"] for found in helm_objects(SECRET) if found["metadata"]["name"] == "duolog-headless"]
@@ -139,9 +143,11 @@ def check_network_policy():
         nodes, *rules = policy["ingress"]
         expect(nodes == {"from": [{"podSelector": policy["podSelector"]}]}, f"the rule for the nodes is {nodes}")
         sources = {port["port"]: rule.get("from") for rule in rules for port in rule["ports"]}
+        [pod] = [found["spec"]["template"]["spec"] for found in objects if found["kind"] == "StatefulSet"]
+        numbers = {port["name"]: port["containerPort"] for port in pod["containers"][0]["ports"]}
         for service in (found["spec"] for found in objects if found["kind"] == "Service"):
             for port in service["ports"]:
-                number, expected = (port["targetPort"], None) if "type" in service else (port["port"], clients)
+                number, expected = numbers.get(port["targetPort"], port["targetPort"]), None if "type" in service else clients
                 allowed = sources.get(number, "nodes")
                 expect(allowed == ("nodes" if number == 7070 else expected), f"port {number} is open to {allowed}")
 

@@ -1,14 +1,16 @@
 """The procedures of helm/README.md, run by Helm and kubectl against a real control plane. The pods run in podman."""
 
+import contextlib
 import json
 import secrets
 import ssl
 
 from cluster import RAFT_TIMEOUTS, TOPIC, Cluster
 from control_plane import ZONE_LABEL, ControlPlane, create, kubectl, resource
-from kubelet import NODE_PORT_ADDRESS, Kubelet
 from podman import IMAGE
-from tools import CHART, attempt, expect, expect_failure, fetch, helm_objects, run, serving, succeeded, wait_while
+from substitutes.kube_proxy import MACHINE_ADDRESS
+from substitutes.kubelet import Kubelet
+from tools import CHART, SUBSTITUTES, attempt, expect, expect_failure, fetch, helm_objects, run, serving, succeeded, wait_while
 
 HOST = "brokers.example"
 CONSOLE = "console.example"
@@ -88,11 +90,13 @@ class Trial(Release):
 
 
 class Secured(Release):
+    client_host = MACHINE_ADDRESS
+
     def deploy(self):
         self.values |= {
             "auth": {"existingSecret": "auth"},
             "tls": {"existingSecret": "tls"},
-            "external": {"enabled": True, "type": self.service_type, "host": HOST, "remoting": True},
+            "external": {"enabled": True, "type": self.service_type, "host": HOST, "remoting": True, "http": bool(self.addresses("http"))},
             "rackLabel": ZONE_LABEL,
             "topologySpreadConstraints": [{"topologyKey": ZONE_LABEL, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}],
             "bucket": {"existingClaim": "bucket"},
@@ -103,21 +107,36 @@ class Secured(Release):
         issued = self.issue([name for name in request["dnsNames"] if name != request["commonName"]] + request["ipAddresses"])
         files = {"ca.crt": "ca.crt", "tls.crt": "node.crt", "tls.key": "node.key"}
         claim = {"storageClassName": "local", "accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}
+        auth = {"admin-password": self.password, "admin-signing-secret": self.signing_secret, "secrets-key": secrets.token_hex(24)}
         create(
             resource("Secret", "tls", stringData={key: (issued / name).read_text() for key, name in files.items()}),
-            resource("Secret", "auth", stringData={"admin-password": self.password, "secrets-key": secrets.token_hex(24)}),
+            resource("Secret", "auth", stringData=auth),
             resource("PersistentVolumeClaim", "bucket", spec=claim),
         )
-        self.hosts.set(HOST, NODE_PORT_ADDRESS)
+        self.hosts.set(HOST, MACHINE_ADDRESS)
         self.helm("install", "--wait")
+
+    @property
+    def balancers(self):
+        return [("duolog.streams.svc.cluster.local", 9876), *self.addresses("remoting")]
+
+    @contextlib.contextmanager
+    def dead_node(self):
+        self.kubelet.restarts_containers = False
+        self.engine.run("kill", "duolog-1-duolog")
+        kubectl("wait", "--for=condition=Ready=false", "--timeout=2m", "pod/duolog-1")
+        yield
+        self.kubelet.restarts_containers = True
 
 
 class LoadBalancers(Secured):
     service_type = "LoadBalancer"
-    procedures = ["connect", "console", "grow"]
+    procedures = ["connect", "console", "grow", "balance"]
 
     def addresses(self, protocol):
-        port = {"kafka": 9092, "rocketmq": 8081, "remoting": 9876}.get(protocol)
+        if protocol == "remoting":
+            return [(f"duolog.{HOST}", 9876)]
+        port = {"kafka": 9092, "rocketmq": 8081}.get(protocol)
         return [(f"duolog-{node}.{HOST}", port) for node in range(3) if port]
 
     def console(self):
@@ -161,11 +180,13 @@ class LoadBalancers(Secured):
 
 class NodePorts(Secured):
     service_type = "NodePort"
-    procedures = ["connect", "restart", "replace", "scale", "restore"]
+    procedures = ["connect", "restart", "replace", "scale", "restore", "balance", "chaos"]
 
     def addresses(self, protocol):
-        first, step = {"kafka": (30090, 1), "rocketmq": (30080, 1), "remoting": (31000, 100), "http": (0, 0)}[protocol]
-        return [(HOST, first + step * node) for node in range(self.values["replicas"]) if first]
+        if protocol == "remoting":
+            return [(HOST, 31000)]
+        first = {"kafka": 30090, "rocketmq": 30080, "http": 30070}[protocol]
+        return [(HOST, first + node) for node in range(self.values["replicas"])]
 
     def replace(self):
         def volume():
@@ -201,3 +222,6 @@ class NodePorts(Secured):
         plan = json.loads(self.administer("backup", "restore", backup, "--output=json"))
         self.helm("upgrade", f"--set-string=bucket.restore={plan['cluster_id']}")
         kubectl("delete", "pod", RELEASE, timeout=600)
+
+    def chaos(self):
+        self.run_chaos("kubernetes", f"--set=KUBECTL={SUBSTITUTES}/kubectl.sh")

@@ -114,6 +114,13 @@ class Podman:
         shutil.copy("/etc/ssl/certs/ca-certificates.crt", programs / "etc/ssl/certs")
         return self.build(programs, None, f"--build-context=certificates={programs}")
 
+    def build_on_debian(self, name, file):
+        """Builds a Dockerfile that installs Debian's packages. Returns the image's name."""
+        image = f"localhost/{name}:local"
+        options = ["--network=host", "--pull-never", "--layers=false", f"--build-arg=BASE_IMAGE={self.base()}", "--tag", image]
+        online("podman", "build", *options, "--file", file, file.parent, env=self.environment)
+        return image
+
     def clear(self):
         """Removes all but the images."""
         self.run("pod", "rm", "--all", "--force", "--time=0")

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the tools, and runs check.py. Usage: run.sh [--binary PATH] [files] [monitoring] [systemd] [compose] [helm]
+# Installs the tools, and runs check.py. Usage: run.sh [--binary PATH] [--chaos-runner PATH] [files] [monitoring] [systemd] [compose] [helm]
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/duolog/deploy-check
@@ -10,7 +10,7 @@ fail() { echo "$1" >&2 && exit 1; }
 is_current() { cmp -s "$here/$2" "$cache/$1/.manifest"; }
 
 missing=()
-for need in ip:iproute2 nsenter:util-linux openssl systemd-analyze:systemd \
+for need in ip:iproute2 nsenter:util-linux openssl ssh:openssh-client systemd-analyze:systemd \
   podman runc debootstrap iptables catatonit patchelf netavark aardvark-dns; do
   PATH=$PATH:/usr/sbin:/usr/lib/podman:/usr/libexec/podman command -v "${need%:*}" > /dev/null || missing+=("${need#*:}")
 done

@@ -14,6 +14,7 @@ import yaml
 
 DEPLOY = Path(__file__).resolve().parent.parent
 CHART = DEPLOY / "helm/duolog"
+SUBSTITUTES = DEPLOY / "check/substitutes"
 REQUIRED_VALUES = {"image": {"repository": "duolog"}, "auth": {"existingSecret": "auth"}}
 
 
@@ -148,5 +149,5 @@ def compose_project(directory):
     return Path(shutil.copytree(DEPLOY / "compose", directory / "deploy/compose", ignore=ignored))
 
 
-def compose_config(file):
-    return attempt("docker-compose", "--file", file, "config", "--format", "json")
+def compose_config(*files):
+    return attempt("docker-compose", *(f"--file={file}" for file in files), "config", "--format", "json")

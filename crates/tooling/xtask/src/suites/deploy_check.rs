@@ -1,4 +1,4 @@
-//! `deploy-check`: builds the server and runs `deploy/check/run.sh`.
+//! `deploy-check`: builds the server and the chaos runner, and runs `deploy/check/run.sh`.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -16,6 +16,9 @@ pub struct Options {
     /// The Duolog binary to run. Default: build the one that the tests use.
     #[arg(long)]
     binary: Option<PathBuf>,
+    /// The `duolog-chaos` that kills the nodes. Default: build it.
+    #[arg(long)]
+    chaos_runner: Option<PathBuf>,
 }
 
 /// Replaces this process with the script, so that its exit code and signals are those of the command.
@@ -23,8 +26,10 @@ pub fn run(options: &Options) -> Result<()> {
     let script = build::root().join("deploy/check/run.sh");
     let mut command = Command::new(&script);
     if options.parts.is_empty() || options.parts.iter().any(|part| part != "files" && part != "monitoring") {
-        let built = || build::binary(build::SERVER, Profile::Quick);
-        command.arg("--binary").arg(options.binary.clone().map_or_else(built, Ok)?);
+        let program =
+            |given: Option<PathBuf>, name: &str| given.map_or_else(|| build::binary(name, Profile::Quick), Ok);
+        command.arg("--binary").arg(program(options.binary.clone(), build::SERVER)?);
+        command.arg("--chaos-runner").arg(program(options.chaos_runner.clone(), build::CHAOS_RUNNER)?);
     }
     Err(command.args(&options.parts).exec()).with_context(|| format!("cannot run {}", script.display()))
 }

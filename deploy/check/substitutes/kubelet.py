@@ -1,7 +1,7 @@
-"""A substitute for the kubelet and kube-proxy, which would change the machine's cgroups and kernel settings.
+"""A substitute for the kubelet, which would change the machine's cgroups and kernel settings.
 
 It runs every scheduled pod with `podman kube play`. It adds what podman 4.3 lacks: `$(VARIABLE)`, fsGroup, the mode of a Secret's
-files, HTTP probes, the preStop hook, and Services. It never restarts a container.
+files, HTTP probes, and the preStop hook. It restarts a container only after SIGKILL, so that no crash is hidden.
 """
 
 import base64
@@ -16,10 +16,11 @@ from datetime import UTC, datetime
 
 from cluster import expect_clean_stop
 from control_plane import NAMESPACE
+from substitutes.kube_proxy import KubeProxy
 from tools import fetch, in_background, install
 
 NETWORK = "pods"
-NODE_PORT_ADDRESS = "127.0.1.1"
+KILLED = "exited 137"
 # The kubelet does not verify certificates either.
 UNVERIFIED = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 UNVERIFIED.check_hostname, UNVERIFIED.verify_mode = False, ssl.CERT_NONE
@@ -32,6 +33,7 @@ class Kubelet:
         # podman builds its pause image with the first pod.
         self.playing = threading.Lock()
         engine.run("network", "create", NETWORK)
+        self.proxy, self.restarts_containers = KubeProxy(stack, plane, hosts), True
         self._spawn("watch", self._watch)
         stack.callback(self._close)
 
@@ -52,6 +54,7 @@ class Kubelet:
 
     def _watch(self):
         while not self.closed.wait(1):
+            self.proxy.update()
             for pod in self.plane.request("pods?fieldSelector=spec.nodeName!=")["items"]:
                 if pod["metadata"]["uid"] not in self.threads:
                     self._spawn(pod["metadata"]["uid"], self._run, pod)
@@ -66,10 +69,16 @@ class Kubelet:
                 ready = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": f"{datetime.now(UTC):%FT%TZ}"}
                 status = {"phase": "Running", "podIP": address, "conditions": [ready]}
                 self.plane.request(f"pods/{name}/status", "PATCH", {"status": status})
+            elif not is_ready and self.restarts_containers:
+                self._restart_if_killed(f"{name}-{node['name']}")
             was_ready = is_ready
             if self.closed.wait(3):
                 return
         self._stop(pod)
+
+    def _restart_if_killed(self, container):
+        if self.engine.run("inspect", "--format={{.State.Status}} {{.State.ExitCode}}", container).strip() == KILLED:
+            self.engine.run("start", container)
 
     def _stop(self, pod):
         name, node = pod["metadata"]["name"], pod["spec"]["containers"][0]
@@ -91,10 +100,11 @@ class Kubelet:
         directory.mkdir()
         for container in spec["containers"] + spec.get("initContainers", []):
             container["env"] = [{"name": key, "value": value} for key, value in self._environment(pod, container).items()]
-            for handled in ["envFrom", "livenessProbe"]:
+            for handled in ["envFrom", "livenessProbe", "ports"]:
                 container.pop(handled, None)
-        spec["containers"][0]["ports"] = list(self._published(pod))
         spec["volumes"] = [self._volume(volume, directory, spec["securityContext"]["fsGroup"]) for volume in spec["volumes"]]
+        # podman stops a pod with its last container. In Kubernetes, the pod keeps its address.
+        spec["containers"].append({"name": "idle", "image": spec["containers"][0]["image"], "command": ["sleep", "infinity"]})
         spec["restartPolicy"] = "Never"
         file = directory / "pod.json"
         file.write_text(json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}))
@@ -146,20 +156,6 @@ class Kubelet:
         else:
             install(path, 0, group, 0o2777)
         return {"name": volume["name"], "hostPath": {"path": str(path)}}
-
-    def _published(self, pod):
-        """A published port for each port of the Services that lead to this pod from outside."""
-        labels = pod["metadata"]["labels"]
-        for service in self.plane.request("services")["items"]:
-            spec = service["spec"]
-            if spec["type"] == "ClusterIP" or not spec["selector"].items() <= labels.items():
-                continue
-            address, key = NODE_PORT_ADDRESS, "nodePort"
-            if spec["type"] == "LoadBalancer":
-                address, key = f"127.0.2.{int(labels['apps.kubernetes.io/pod-index']) + 1}", "port"
-                self.hosts.set(service["metadata"]["annotations"]["external-dns.alpha.kubernetes.io/hostname"], address)
-            for port in spec["ports"]:
-                yield {"hostIP": address, "hostPort": port[key], "containerPort": port["targetPort"]}
 
 
 def responds(address, container, probe):
