@@ -240,9 +240,9 @@ impl Peer {
 
     fn case_names(self) -> Vec<String> {
         match self {
-            Peer::Kafka => kafka::case_names(),
+            Peer::Kafka => kafka::case_names().into_iter().chain(fail_over::WITHOUT_PEER.names()).collect(),
             Peer::Nats => kafka::nats::case_names(),
-            Peer::Rocketmq => rocketmq::case_names(),
+            Peer::Rocketmq => rocketmq::case_names().into_iter().chain(fail_over::OF_ROCKETMQ.names()).collect(),
             Peer::S3 => kafka::bucket::case_names(),
         }
     }
@@ -258,9 +258,13 @@ impl Peer {
 
     fn run(self, script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
         match self {
-            Peer::Kafka => kafka::run(script, lab, report),
+            Peer::Kafka => {
+                kafka::run(script, lab, report).and_then(|()| fail_over::WITHOUT_PEER.run(script, lab, report))
+            }
             Peer::Nats => kafka::nats::run(script, lab, report),
-            Peer::Rocketmq => rocketmq::run(script, lab, report),
+            Peer::Rocketmq => {
+                rocketmq::run(script, lab, report).and_then(|()| fail_over::OF_ROCKETMQ.run(script, lab, report))
+            }
             Peer::S3 => kafka::bucket::run(script, lab, report),
         }
     }

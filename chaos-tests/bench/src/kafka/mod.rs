@@ -30,7 +30,7 @@ use super::report::Report;
 use super::round::{self, Against, Bench};
 use super::script::Script;
 use super::side::Side;
-use super::{Lab, disk, fail_over, page_cache};
+use super::{Lab, disk, page_cache};
 use cases::{Case, END_TO_END_RECORDS, LATENCY_RECORDS_PER_SECOND, LATENCY_SECONDS, Suite, ToolLoad};
 use hot_path::HotPath;
 use payload::Payload;
@@ -52,7 +52,6 @@ pub fn case_names() -> Vec<String> {
         .chain([catch_up::NAME.to_owned()])
         .chain(storage::case_names())
         .chain(scale::NAMES.map(str::to_owned))
-        .chain(fail_over::WITHOUT_PEER.names())
         .chain(long::NAMES.map(str::to_owned))
         .collect()
 }
@@ -87,7 +86,6 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     if lab.has_case(catch_up::NAME) {
         catch_up::run(script, lab, &program, report).context("case catch-up")?;
     }
-    fail_over::WITHOUT_PEER.run(script, lab, report)?;
     scale::run(script, lab, &program, report)?;
     long::run(script, lab, &program, report)?;
     storage::run(script, lab, &program, report)

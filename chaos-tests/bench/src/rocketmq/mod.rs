@@ -18,7 +18,7 @@ use super::report::Report;
 use super::round::{self, Against, Bench};
 use super::script::Script;
 use super::side::{Side, send_signal};
-use super::{Lab, fail_over, kafka};
+use super::{Lab, kafka};
 use cases::{Case, Load, Suite};
 use side::{Client, PROXY_PORT};
 
@@ -40,12 +40,7 @@ const LEADER_KILL_SETTINGS: &str = "seconds=40 rate=500";
 const KILL_AFTER: Duration = Duration::from_secs(6);
 
 pub fn case_names() -> Vec<String> {
-    cases::suites()
-        .into_iter()
-        .flat_map(|suite| suite.cases)
-        .map(|(name, _)| name)
-        .chain(fail_over::OF_ROCKETMQ.names())
-        .collect()
+    cases::suites().into_iter().flat_map(|suite| suite.cases).map(|(name, _)| name).collect()
 }
 
 /// Returns the script for a cluster with a name and ports of its own.
@@ -88,7 +83,7 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
             Ok(bench)
         })?;
     }
-    fail_over::OF_ROCKETMQ.run(script, lab, report)
+    Ok(())
 }
 
 /// One side in one round.
