@@ -337,17 +337,6 @@ impl Cluster {
         self.shared.leader_of(group)
     }
 
-    /// Waits for the successors of suspected leaders, in the broker groups that `is_wanted` selects. Only a node with a replica
-    /// suspects. Returns whether it has waited. See [`RaftGroup::wait_for_successor`] for the time limit.
-    pub async fn wait_for_successors(&self, is_wanted: impl Fn(BrokerGroupId) -> bool) -> bool {
-        let electing =
-            Vec::from_iter(self.shared.groups().filter(|group| group.expects_successor() && is_wanted(group.id())));
-        for group in &electing {
-            group.wait_for_successor().await;
-        }
-        !electing.is_empty()
-    }
-
     /// Signals that a route may have changed.
     #[must_use]
     pub fn watch_routes(&self) -> watch::Receiver<()> {

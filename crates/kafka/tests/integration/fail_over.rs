@@ -69,3 +69,17 @@ async fn request_just_before_the_suspicion_is_held_too() {
     assert!([0, 2].contains(&successor), "node {successor}");
     server.stop().await;
 }
+
+#[scenario]
+async fn requests_at_any_time_of_the_election_get_the_successor() {
+    let [node, killed, _other] = cluster();
+    let server = TestServer::start(node).await;
+    drop(killed);
+    let request = async |after_ms| {
+        sleep(Duration::from_millis(after_ms)).await;
+        let successor = leader(&mut server.client().await, "hit").await.0;
+        assert!([0, 2].contains(&successor), "node {successor} after {after_ms} ms");
+    };
+    futures_util::future::join_all((170..350).step_by(3).map(request)).await;
+    server.stop().await;
+}

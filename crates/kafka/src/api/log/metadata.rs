@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use duolog_broker::api::{ItemResult, NewTopic, PartitionView, TopicRef, TopicView};
+use duolog_broker::api::{ItemResult, NewTopic, TopicRef, TopicView};
 use duolog_broker::{BrokerError, MutationQuota};
 use duolog_types::{
-    AclOperation, AclResourceType, Action, DEFAULT_LISTENER, HTTP_ADDRESSES_TAG, Protocol, QuotaKind, limits,
+    AclOperation, AclResourceType, Action, DEFAULT_LISTENER, HTTP_ADDRESSES_TAG, NodeId, Protocol, QuotaKind, limits,
 };
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_response::{
@@ -55,7 +55,9 @@ impl Handler for MetadataRequest {
         let with_operations = request.include_topic_authorized_operations;
         let may_create =
             (version < 4 || request.allow_auto_topic_creation) && server.broker.settings().auto_create_topics;
-        let mut topics = match requested(version, request.topics) {
+        let requested = requested(version, request.topics);
+        wait_for_successors(&server, context, requested.as_deref()).await;
+        let topics = match requested {
             None => {
                 let mut all = server.broker.metadata().topics().await;
                 all.retain(|topic| server.is_visible(context, AclResourceType::Topic, &topic.name));
@@ -63,8 +65,7 @@ impl Handler for MetadataRequest {
             }
             Some(requested) => find(&server, context, requested, may_create).await,
         };
-        wait_for_successors(&server, context, &mut topics).await;
-        let nodes = server.cluster(context, |node| partitions(&topics).any(|partition| partition.leader == Some(node)));
+        let nodes = server.cluster(context, |node| leads(node, &topics));
         let topics = topics
             .into_iter()
             .map(|(requested, found)| topic(&server, context, with_operations, requested, found))
@@ -82,20 +83,25 @@ impl Handler for MetadataRequest {
     }
 }
 
-/// Holds the response while a leader is suspected. A client that is sent to the dead leader backs off for longer than the election.
-async fn wait_for_successors(server: &ServerState, context: &RequestContext, topics: &mut [TopicLookup]) {
-    if partitions(topics).any(|partition| partition.leader != Some(server.broker.node_id()))
-        && context.note_metadata_request().is_none_or(|at| at.elapsed() > REPEAT_INTERVAL)
-    {
+/// Waits while a leader of the requested topics is suspected. A client that is sent to a dead leader backs off for longer than the
+/// election takes.
+async fn wait_for_successors(server: &ServerState, context: &RequestContext, requested: Option<&[TopicRef]>) {
+    let cluster = server.broker.replication();
+    if requested.is_some_and(<[_]>::is_empty) || cluster.system().voter_count() == 1 {
+        return;
+    }
+    if context.note_metadata_request().is_none_or(|at| at.elapsed() > REPEAT_INTERVAL) {
         tokio::time::sleep(SUSPICION_LAG).await;
     }
-    let is_wanted = |group| partitions(topics).any(|partition| partition.broker_group == group);
-    if server.broker.replication().wait_for_successors(is_wanted).await {
-        for (requested, found) in topics.iter_mut().filter(|(_, found)| found.is_ok()) {
-            // A topic that was deleted meanwhile is described as before.
-            if let Ok(current) = lookup(server, requested) {
-                *found = Ok(current);
-            }
+    for group in cluster.groups().filter(|group| group.expects_successor()) {
+        let is_affected = |topic: &TopicRef| {
+            server.broker.metadata().topic(topic).is_ok_and(|topic| {
+                topic.partitions.iter().any(|partition| partition.broker_group == group.id())
+                    && server.is_visible(context, AclResourceType::Topic, &topic.name)
+            })
+        };
+        if requested.is_none_or(|topics| topics.iter().any(is_affected)) {
+            group.wait_for_successor().await;
         }
     }
 }
@@ -199,8 +205,9 @@ fn with_defaults(name: String) -> NewTopic {
     NewTopic { name, partitions: None, replication_factor: None, assignments: Vec::new(), configs: Vec::new() }
 }
 
-fn partitions(topics: &[TopicLookup]) -> impl Iterator<Item = &PartitionView> {
-    topics.iter().filter_map(|(_, topic)| topic.as_ref().ok()).flat_map(|topic| &topic.partitions)
+fn leads(node: NodeId, topics: &[TopicLookup]) -> bool {
+    let found = topics.iter().filter_map(|(_, topic)| topic.as_ref().ok());
+    found.flat_map(|topic| &topic.partitions).any(|partition| partition.leader == Some(node))
 }
 
 /// As in Kafka, a partition has no leader for the clients of a listener that its leader lacks.
@@ -264,7 +271,7 @@ fn echoed(version: i16, requested: TopicRef) -> (Option<TopicName>, Uuid) {
     }
 }
 
-fn partition(partition: &PartitionView) -> MetadataResponsePartition {
+fn partition(partition: &duolog_broker::api::PartitionView) -> MetadataResponsePartition {
     MetadataResponsePartition::default()
         .with_error_code(partition_error(partition))
         .with_partition_index(i32::try_from(partition.partition).unwrap_or(i32::MAX))
@@ -278,7 +285,7 @@ fn partition(partition: &PartitionView) -> MetadataResponsePartition {
 #[cfg(test)]
 mod tests {
     use duolog_broker::api::{ClusterView, NodeView};
-    use duolog_types::{Endpoint, NodeId, Protocol};
+    use duolog_types::{Endpoint, Protocol};
 
     use super::*;
 
