@@ -162,8 +162,11 @@ async fn first_election(shared: Arc<Shared>, group: Arc<RaftGroup>, is_preferred
         // Without a founder, a quorum may still exist.
         let _ = timeout(limit, join_all(founders.iter().map(|view| until_open(&shared, group.id(), view)))).await;
         // A late founder must not depose a leader, hence the pre-vote. Another task reports a stopped core.
-        if let Some(_permit) = group.election_permit() {
-            let _ = group.raft.trigger().elect(founders.len() > 1).await;
+        // The election timer of a sole founder stands at once.
+        if founders.len() > 1
+            && let Some(_permit) = group.election_permit()
+        {
+            let _ = group.raft.trigger().elect(true).await;
         }
     } else {
         let mut leadership = group.leadership();

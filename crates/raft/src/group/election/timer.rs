@@ -98,7 +98,8 @@ impl Timer {
             end_suspected_lease(&group, vote).await;
         }
         let is_sole_voter = group.is_voter() && group.voter_count() == 1;
-        let (now, due) = (Instant::now(), if is_sole_voter { self.sole_voter_due() } else { self.due(vote, voted_at) });
+        let (now, due) =
+            (Instant::now(), if is_sole_voter { self.sole_voter_due(voted_at) } else { self.due(vote, voted_at) });
         if now < due {
             return Some(due);
         }
@@ -112,9 +113,10 @@ impl Timer {
         Some(now)
     }
 
-    fn sole_voter_due(&self) -> Instant {
+    /// A sole voter stands at once, unless its election is in progress.
+    fn sole_voter_due(&self, voted_at: Option<Instant>) -> Instant {
         let after_leader = self.had_leader_at.map(|at| at + self.group.times.silence_max());
-        after_leader.max(self.stood_at.map(|at| at + self.timeout)).unwrap_or(self.started_at)
+        after_leader.max(self.stood_at.max(voted_at).map(|at| at + self.timeout)).unwrap_or(self.started_at)
     }
 
     /// When this replica stands next. `voted_at` is when the core last changed or confirmed its vote, if it has since its start.
