@@ -77,7 +77,9 @@ impl Commands {
         for source in sources {
             let next = Self::read(source).with_context(|| format!("--commands {source}"))?;
             all.functions = format!("{}\n{}", all.functions, next.functions);
-            all.check = next.check.or(all.check);
+            // A file must not turn off a preset's comparison of the cluster id.
+            all.check =
+                all.check.into_iter().chain(next.check).reduce(|first, second| format!("(:\n{first}\n)\n{second}"));
             all.variables.extend(next.variables);
             all.faults.extend(next.faults);
         }
@@ -161,6 +163,20 @@ mod tests {
         let node = Node { id: 1, host: "b".to_owned(), port: 9092 };
         let output = commands.shell(&commands.faults["freeze"].inject, &node).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout), "user2@b sudo -n systemctl freeze duolog\n");
+    }
+
+    #[test]
+    fn the_checks_of_all_files_must_succeed() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let node = Node { id: 1, host: "b".to_owned(), port: 9092 };
+        for (ssh, check, expected) in
+            [("SSH=true", "true", true), ("SSH=false", "true", false), ("SSH=true", "false", false)]
+        {
+            std::fs::write(&file, format!("check = '{check}'")).unwrap();
+            let commands = load(&["systemd", file.path().to_str().unwrap()], &[ssh], &[]).unwrap();
+            let status = commands.shell(commands.check.as_deref().unwrap(), &node).status().unwrap();
+            assert_eq!(status.success(), expected, "{ssh}, {check}");
+        }
     }
 
     #[test]
