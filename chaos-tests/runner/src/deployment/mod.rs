@@ -202,13 +202,13 @@ impl Target<'_> {
         let (end, all, stop) =
             (Instant::now() + self.settings.duration, &injector.commands.faults, &injector.interrupt.stop);
         let (mut random, mut deck) = (StdRng::seed_from_u64(self.settings.seed), Vec::new());
-        wait_until(WARM_UP_LIMIT, || stop.is_requested() || self.groups_have_committed());
         let mut baseline = injector.wait_healthy(None, stop)?;
+        wait_until(WARM_UP_LIMIT, || stop.is_requested() || self.groups_have_committed());
         for number in 1.. {
             let [calm, hold] = [CALM_MS, HOLD_MS].map(|range| Duration::from_millis(random.random_range(range)));
             ensure!(!wait_until(calm, || stop.is_requested()), "interrupted");
             if number > all.len() as u32 && Instant::now() >= end {
-                break;
+                return injector.finish(number, &baseline).context("after the last fault");
             }
             let fault = faults::draw(&mut deck, all.keys(), &mut random);
             let id = faults::victim(&self.shared, injector.leaders, &self.candidates(injector.leaders), &mut random);

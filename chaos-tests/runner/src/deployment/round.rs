@@ -68,7 +68,7 @@ impl Injector<'_> {
     pub fn run(&self, round: &Round, previous: &Baseline) -> Result<Baseline> {
         let (fault, id) = (&self.commands.faults[round.fault], round.node.id);
         let before = self.wait_healthy(Some(id), &self.interrupt.stop).context("not started")?;
-        self.reject_others(round, previous, self.restarted(&before.survey, previous))?;
+        self.reject_others(round.number, previous, self.restarted(&before.survey, previous))?;
         let undo = self.start(&format!("{DEFER}\n{}", fault.undo), round)?;
         let (outcome, undone) = self.interrupt.protect(|| {
             let injected = self.inject(round, &before);
@@ -86,10 +86,18 @@ impl Injector<'_> {
             format!("{cause}THE FAULT MAY STILL BE ACTIVE, so check the cluster")
         })?;
         outcome?;
-        self.reject_others(round, &before, self.restarted(&after.survey, &before).filter(|node| *node != id))?;
+        // A node that crashes after a pause or an isolation has failed too.
+        let is_unplanned = |node: &u32| *node != id || !fault.effect.ends_process();
+        self.reject_others(round.number, &before, self.restarted(&after.survey, &before).filter(is_unplanned))?;
         let has_survived = after.survey.has_restarted(id, &before.survey) == Some(false);
         ensure!(!(fault.effect.ends_process() && has_survived), "the command did not end the node's process");
         Ok(after)
+    }
+
+    /// Fails if a node has failed since the last round. `round` is an unused number.
+    pub fn finish(&self, round: u32, previous: &Baseline) -> Result<()> {
+        let last = self.wait_healthy(None, &self.interrupt.stop)?;
+        self.reject_others(round, previous, self.restarted(&last.survey, previous))
     }
 
     /// Waits until all nodes run, the cluster is healthy, and it can do without the node `spare`.
@@ -110,7 +118,7 @@ impl Injector<'_> {
         let (fault, id) = (&self.commands.faults[round.fault], round.node.id);
         let Interrupt { stop, hurry, .. } = self.interrupt;
         ensure!(!stop.is_requested(), "interrupted");
-        self.begin(round, id, fault.effect.fault(), self.recorder.now_ms(), round.fault);
+        self.begin(round.number, id, fault.effect.fault(), self.recorder.now_ms(), round.fault);
         // The first signal lets the command end. Its remote part would continue anyway, and could follow the undo.
         let command = self.start(&fault.inject, round)?;
         command.finish(self.limits.command, || hurry.is_requested()).context("the inject command failed")?;
@@ -126,7 +134,7 @@ impl Injector<'_> {
             ensure!(!hit.is_empty(), "the command has had no effect");
             Ok(hit)
         })?;
-        self.reject_others(round, before, hit.into_iter().filter(|node| *node != id))?;
+        self.reject_others(round.number, before, hit.into_iter().filter(|node| *node != id))?;
         self.recorder.record(Event::FaultObserved { time_ms: self.recorder.now_ms(), node: id });
         wait_until(round.hold, || stop.is_requested());
         Ok(())
@@ -141,7 +149,7 @@ impl Injector<'_> {
     }
 
     /// Fails if there are `others`. They count as killed at an unknown time, so that a loss that their mode allows is no violation.
-    fn reject_others(&self, round: &Round, since: &Baseline, others: impl Iterator<Item = u32>) -> Result<()> {
+    fn reject_others(&self, round: u32, since: &Baseline, others: impl Iterator<Item = u32>) -> Result<()> {
         let mut names = Vec::new();
         for node in others {
             self.begin(round, node, Fault::Kill, since.time_ms, "not planned");
@@ -188,10 +196,10 @@ impl Injector<'_> {
         Process::start(self.commands.shell(script, round.node))
     }
 
-    fn begin(&self, round: &Round, node: u32, fault: Fault, time_ms: u64, detail: &str) {
+    fn begin(&self, round: u32, node: u32, fault: Fault, time_ms: u64, detail: &str) {
         let leads = self.leaders.led_by(node);
         let detail = if detail == fault.as_str() { String::new() } else { detail.to_owned() };
-        self.record(Event::FaultBegan { time_ms, round: round.number, node, fault, leads, detail });
+        self.record(Event::FaultBegan { time_ms, round, node, fault, leads, detail });
     }
 
     fn record(&self, event: Event) {
@@ -208,7 +216,7 @@ mod tests {
     use super::super::commands::FaultCommands;
     use super::*;
 
-    /// The files `down-N`, `restarted-N`, `degraded`, `needed` and `signal` are its state.
+    /// The files `down-N`, `restarted-N`, `degraded`, `needed`, `late-crash` and `signal` are its state.
     struct Files(TempDir, Interrupt);
 
     impl Files {
@@ -259,7 +267,11 @@ mod tests {
         let baseline = injector.wait_healthy(None, &files.1.stop).unwrap();
         std::fs::write(files.0.path().join(state), "").unwrap();
         let result = injector.run(&Round { number: 1, fault: "test", node: &injector.nodes[1], hold: none }, &baseline);
-        let outcome = result.map_or_else(|error| format!("{error:#}"), |_| "ok".to_owned());
+        if files.has("late-crash") {
+            std::fs::write(files.0.path().join("restarted-2"), "").unwrap();
+        }
+        let result = result.and_then(|after| injector.finish(2, &after));
+        let outcome = result.map_or_else(|error| format!("{error:#}"), |()| "ok".to_owned());
         let log = std::fs::read_to_string(files.0.path().join("log")).unwrap_or_default();
         (format!("{outcome};{log}"), injector.recorder.take())
     }
@@ -314,6 +326,18 @@ mod tests {
         ] {
             let (outcome, _) = run("healthy", Effect::Kill, inject, undo);
             assert!(outcome.contains(expected) && outcome.ends_with("; inject undo"), "{inject}: {outcome}");
+        }
+    }
+
+    #[test]
+    fn a_crash_that_a_supervisor_repairs_is_noticed() {
+        for (state, effect, undo, expected) in [
+            ("healthy", Effect::Pause, "mv down-1 restarted-1", "node 1 failed unexpectedly"),
+            ("healthy", Effect::Isolate, "mv down-1 restarted-1", "node 1 failed unexpectedly"),
+            ("late-crash", Effect::Pause, "rm down-1", "node 2 failed unexpectedly"),
+        ] {
+            let (outcome, _) = run(state, effect, "touch down-1", undo);
+            assert!(outcome.contains(expected), "{outcome}");
         }
     }
 
