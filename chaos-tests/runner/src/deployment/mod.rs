@@ -98,11 +98,13 @@ pub fn run(mut settings: Settings, on_fault: &dyn Fn(&Event)) -> Result<Outcome>
         nodes: metadata.nodes()?,
         shared: Arc::new(shared(&settings, &deployment, admin_api.as_ref())?),
     };
-    removal::check_unused(&target.shared)?;
+    removal::check_alone(&target.shared)?;
     if !settings.commands.faults.is_empty() {
         plan::check(&target)?;
         plan::confirm(&target)?;
     }
+    // A run with the same seed may have started during the confirmation.
+    removal::check_unused(&target.shared)?;
     // The timeline omits the wait for the confirmation.
     Arc::get_mut(&mut target.shared).expect("no client has started").recorder = Arc::new(Recorder::start());
 
@@ -140,7 +142,7 @@ fn shared(settings: &Settings, deployment: &Deployment, admin_api: Option<&Admin
         with_bucket: false,
         recorder: Arc::new(Recorder::start()),
     };
-    Ok(shared.with_prefix(&format!("duolog-chaos-{seed}-")))
+    Ok(shared.with_prefix(&removal::prefix(*seed)))
 }
 
 impl Target<'_> {
@@ -150,6 +152,8 @@ impl Target<'_> {
         let (recorder, leaders) = (&*shared.recorder, &Arc::new(Leaders::default()));
         progress(&format!("creating the topics {}… at {}", shared.prefix, shared.bootstrap));
         workloads.create_topics(shared, |group, configs| deployment.alter_group(group, configs))?;
+        // Two runs that start together both pass the first check.
+        removal::check_alone(shared)?;
         let clients = workloads.start(shared, leaders, false, || Messages::start_on_deployment(shared, deployment))?;
 
         progress(&format!("load for {} s; Ctrl-C ends it early", duration.as_secs()));

@@ -21,6 +21,7 @@ use crate::client;
 use crate::client::deployment::{Deployment, block_on};
 use crate::client::wire::Link;
 
+const PREFIX_START: &str = "duolog-chaos-";
 const REQUEST_LIMIT: Duration = Duration::from_secs(15);
 /// Longer than the session of a member that could not leave its group.
 const RETRY_LIMIT: Duration = Duration::from_secs(30);
@@ -61,8 +62,32 @@ fn broadcasting_groups(shared: &Shared) -> impl Iterator<Item = String> {
 pub fn check_unused(shared: &Shared) -> Result<()> {
     let admin: Admin = client::base(&shared.bootstrap).create()?;
     let found = existing_topics(shared, &admin)?;
-    ensure!(found.is_empty(), "these topics exist already; delete them or use another seed: {}", found.join(", "));
+    ensure!(
+        found.is_empty(),
+        "these topics exist already; delete them unless a run still uses them: {}",
+        found.join(", ")
+    );
     Ok(())
+}
+
+/// The start of the names of a run's topics and groups.
+pub fn prefix(seed: u64) -> String {
+    format!("{PREFIX_START}{seed}-")
+}
+
+/// Checks that no other run has topics. Two runs could stop a majority of the nodes.
+pub fn check_alone(shared: &Shared) -> Result<()> {
+    let admin: Admin = client::base(&shared.bootstrap).create()?;
+    let metadata = admin.inner().fetch_metadata(None, REQUEST_LIMIT)?;
+    match metadata.topics().iter().filter_map(|topic| prefix_of(topic.name())).find(|other| *other != shared.prefix) {
+        Some(other) => bail!("another run has the topics {other}…: wait for its end, or delete them if it was killed"),
+        None => Ok(()),
+    }
+}
+
+fn prefix_of(topic: &str) -> Option<String> {
+    let (seed, _) = topic.strip_prefix(PREFIX_START)?.split_once('-')?;
+    seed.parse::<u64>().ok().map(prefix)
 }
 
 /// Deletes the topics, groups and group configs of the run. Its clients must have stopped.

@@ -66,4 +66,8 @@ fn a_run_needs_confirmation_and_cleans_up_after_a_signal() {
         let (_, topics) = dev.run(&format!("topic list -b {servers}"));
         topics.contains("sync-sync") && !topics.contains("chaos")
     }));
+
+    assert_eq!(dev.run(&format!("topic create duolog-chaos-1-other -b {servers}")).0, Some(0));
+    let (code, text) = dev.run(&format!("chaos --target {servers} --seed 2 --duration 1s --no-messages --dir run"));
+    assert!(code == Some(2) && text.contains("another run has the topics duolog-chaos-1-"), "{text}");
 }
