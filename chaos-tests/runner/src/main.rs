@@ -162,13 +162,13 @@ fn run(options: &Options) -> Result<Verdict> {
         None if options.deployment.target.is_some() => run_target(options)?,
         None => run_new(options)?,
     };
-    write_report(options, &history, &findings, &remarks)?;
     let text = match options.json {
         true => report::json(&history, &findings, &remarks),
         false => report::table(&history, &findings, &remarks),
     };
     // The exit code has the verdict even if the terminal is gone.
     let _ = write!(std::io::stdout(), "{text}");
+    write_report(options, &history, &findings, &remarks)?;
     Ok(findings.verdict())
 }
 
