@@ -84,9 +84,6 @@ pub fn run(mut settings: Settings, on_fault: &dyn Fn(&Event)) -> Result<Outcome>
     deployment.name_server = settings.name_server.clone();
     let is_plain = settings.workloads.config_names == ConfigNames::PlainKafka;
     ensure!(is_plain || deployment.has_admin_api(), "found no admin API: give an HTTP address, or use --plain-kafka");
-    if settings.workloads.with_messages {
-        deployment.check_rocketmq().context("the RocketMQ clients cannot run, and --no-messages omits them")?;
-    }
     let metadata = KafkaMetadata::connect(&deployment.bootstrap)?;
     let admin_api = (!is_plain).then(|| AdminApi::new(&deployment));
     settings.commands.environment.push(("CLUSTER_ID", metadata.cluster_id()?));
@@ -99,8 +96,14 @@ pub fn run(mut settings: Settings, on_fault: &dyn Fn(&Event)) -> Result<Outcome>
         shared: Arc::new(shared(&settings, &deployment, admin_api.as_ref())?),
     };
     removal::check_alone(&target.shared)?;
-    if !settings.commands.faults.is_empty() {
+    let has_faults = !settings.commands.faults.is_empty();
+    if has_faults {
         plan::check(&target)?;
+    }
+    if settings.workloads.with_messages {
+        deployment.check_rocketmq().context("the RocketMQ clients cannot run, and --no-messages omits them")?;
+    }
+    if has_faults {
         plan::confirm(&target)?;
     }
     // A run with the same seed may have started during the confirmation.

@@ -18,6 +18,8 @@ impl KafkaMetadata {
     }
 
     pub fn cluster_id(&self) -> Result<String> {
+        // Only this call says why the cluster is unreachable.
+        self.fetch()?;
         let id = self.0.client().fetch_cluster_id(QUERY_LIMIT);
         id.filter(|id| !id.is_empty()).context("the cluster reports no id")
     }
