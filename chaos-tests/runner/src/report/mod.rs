@@ -156,6 +156,9 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
             writeln!(text, "restored {backup}, taken {when}: {records} records; its cut required {required} writes");
     }
     let _ = writeln!(text, "\nlongest time without an acknowledgement: {} ms", longest_no_ack_ms(findings));
+    let of_messages = findings.messages.iter().map(|counts| counts.longest_wait_ms);
+    let waits = findings.topics.iter().map(|counts| counts.longest_wait_ms).chain(of_messages);
+    let _ = writeln!(text, "longest wait of a producer: {} ms", waits.max().unwrap_or(0));
     for note in &remarks.notes {
         let _ = writeln!(text, "note: {note}");
     }
