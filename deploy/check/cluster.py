@@ -125,9 +125,9 @@ class Cluster:
         with self.dead_node():
             classic.await_sends(self, brokers)
 
-    def run_chaos(self, preset, *options):
+    def run_chaos(self, preset, *options, **variables):
         """Runs `duolog chaos --target` with a saved profile. It must inject every fault, pass, and remove its topics."""
-        environment = self.engine.environment | {"XDG_CONFIG_HOME": str(self.directory / "config")}
+        environment = self.engine.environment | variables | {"XDG_CONFIG_HOME": str(self.directory / "config")}
         host, port = self.addresses("http")[0]
         login = [f"--tls-ca={self.ca}", "--username=admin", f"--password={self.password}"]
         run(self.binary, "profile", "create", "check", "-b", f"{host}:{port}", *login, env=environment)

@@ -45,7 +45,8 @@ class ControlPlane:
         }
         lists = {f"{kind}s": [{"name": "check", kind: entry}] for kind, entry in entries.items()}
         config.write_text(json.dumps({"apiVersion": "v1", "kind": "Config", "current-context": "check"} | lists))
-        os.environ.update(KUBECONFIG=str(config), KUBECACHEDIR=str(self.directory / "cache"))
+        self.variables = {"KUBECONFIG": str(config), "KUBECACHEDIR": str(self.directory / "cache")}
+        os.environ.update(self.variables)
 
         def serve(*command):
             stack.enter_context(serving(self.directory, *command))

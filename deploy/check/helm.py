@@ -224,4 +224,4 @@ class NodePorts(Secured):
         kubectl("delete", "pod", RELEASE, timeout=600)
 
     def chaos(self):
-        self.run_chaos("kubernetes", f"--set=KUBECTL={SUBSTITUTES}/kubectl.sh")
+        self.run_chaos("kubernetes", f"--set=KUBECTL={SUBSTITUTES}/kubectl.sh", **self.plane.variables)
