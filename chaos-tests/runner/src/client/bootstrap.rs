@@ -13,7 +13,9 @@ pub struct Bootstrap {
     pub(super) servers: String,
     pub(super) security: Security,
     pub(super) tls_files: Option<ClientFiles>,
-    pub(super) needs_ipv6: bool,
+    /// A name has addresses of both families, as `localhost` often does, and the node may listen only on IPv4.
+    /// The restriction is not the default, because it fails on a machine whose only IPv4 address is 127.0.0.1.
+    pub(super) prefers_ipv4: bool,
     /// librdkafka needs a group even for a reader that never joins it.
     pub(crate) unused_group: String,
 }
@@ -22,7 +24,7 @@ pub struct Bootstrap {
 impl From<String> for Bootstrap {
     fn from(servers: String) -> Self {
         let unused_group = "chaos-unused".to_owned();
-        Self { servers, security: Security::default(), tls_files: None, needs_ipv6: false, unused_group }
+        Self { servers, security: Security::default(), tls_files: None, prefers_ipv4: false, unused_group }
     }
 }
 
@@ -38,8 +40,8 @@ impl Bootstrap {
     }
 
     pub(super) fn configure(&self, config: &mut ClientConfig) {
-        if self.needs_ipv6 {
-            config.set("broker.address.family", "any");
+        if self.prefers_ipv4 {
+            config.set("broker.address.family", "v4");
         }
         let protocol = match (&self.security.login, &self.tls_files) {
             (None, None) => return,

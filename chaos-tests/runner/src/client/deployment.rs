@@ -29,11 +29,15 @@ impl Deployment {
     pub fn connect(address: Option<&str>, profile: Option<&str>) -> Result<Self> {
         let remote = block_on(Remote::discover(address, profile))?;
         let servers: Vec<String> = remote.kafka.iter().map(ToString::to_string).collect();
-        let lacks_ipv4 = |server: &String| server.to_socket_addrs().is_ok_and(|mut all| all.all(|one| one.is_ipv6()));
+        let has_both_families = |server: &String| {
+            server
+                .to_socket_addrs()
+                .is_ok_and(|mut all| all.clone().any(|one| one.is_ipv4()) && all.any(|one| one.is_ipv6()))
+        };
         let mut bootstrap = Bootstrap {
             security: remote.security.clone(),
             tls_files: remote.tls_files.clone(),
-            needs_ipv6: servers.iter().any(lacks_ipv4),
+            prefers_ipv4: servers.iter().all(has_both_families),
             ..Bootstrap::from(servers.join(","))
         };
         // librdkafka fails if it has a login for a listener without SASL.

@@ -18,7 +18,6 @@ pub fn base(bootstrap: &Bootstrap) -> ClientConfig {
     let mut config = ClientConfig::new();
     config
         .set("bootstrap.servers", bootstrap.to_string())
-        .set("broker.address.family", "v4")
         // Nodes restart within two seconds. The default of 10 s would hide that from the client.
         .set("reconnect.backoff.ms", "50")
         .set("reconnect.backoff.max.ms", "500")
