@@ -305,3 +305,18 @@ fn distant_followers_do_not_split_the_vote() {
     nodes.kill(1);
     assert_eq!(nodes.term(nodes.leader()), term + 1);
 }
+
+/// openraft starts such a transfer when the leader is no longer a member.
+#[scenario]
+fn transfer_by_the_raft_core_ends_the_lease() {
+    let nodes = start(Load::Busy);
+    // Node 1 does not learn of its successor.
+    (2..=3).for_each(|id| nodes.links.0.hold(id, 1));
+    let (group, successor) = (nodes.group(1).clone(), nodes.group(2).replica_id().0);
+    {
+        let _node = nodes.process(1).enter();
+        tokio::spawn(async move { group.raft.trigger().transfer_leader(successor).await });
+    }
+    pass(Duration::from_millis(50));
+    assert!(!has_lease(&nodes));
+}

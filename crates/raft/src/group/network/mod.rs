@@ -364,6 +364,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         req: TransferLeaderRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        // openraft also starts a transfer by itself, when the leader is no longer a member.
+        self.shared.lease.begin_transfer(req.from_leader().leader_id.term);
         let request = self.timed(codec::transfer_to_wire(self.shared.group, self.target, &req), CONTROL_TIMEOUT);
         let reply = self.election_client().transfer_leader(request).await.map_err(|status| rpc_error(&status))?;
         match reply.into_inner().rejection {
