@@ -234,6 +234,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.shared.renewals.unsettle(self.target);
+        // A new lane would be rejected, but the shard's lane may be older than the fence.
+        if self.shared.identity.is_fenced(&self.member.incarnation) {
+            return Err(unreachable(format!("node {} was declared lost", self.node())));
+        }
         if self.take_local_response() {
             return Ok(AppendEntriesResponse::Success);
         }
