@@ -20,6 +20,7 @@ mod hash;
 mod ids;
 mod latency;
 pub mod limits;
+pub mod link;
 mod list;
 mod machine_rooms;
 mod nearest;

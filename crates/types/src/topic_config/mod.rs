@@ -6,6 +6,7 @@
 mod broker_names;
 mod check_back;
 mod keys;
+mod mirror;
 mod queues;
 mod tiering;
 
@@ -101,7 +102,7 @@ impl TopicConfig {
     }
 
     /// This config with some keys set (`Some`) or reset to their default (`None`), as in IncrementalAlterConfigs. The
-    /// result inherits nothing.
+    /// result inherits nothing, and is no mirror's.
     ///
     /// # Errors
     /// As [`TopicConfig::new`]; a key to delete must be known too.
@@ -109,7 +110,7 @@ impl TopicConfig {
     where
         I: IntoIterator<Item = (&'a str, Option<&'a str>)>,
     {
-        Self::new(KEYS.alter(self.explicit.clone(), changes)?)
+        Self::new(KEYS.alter(self.clone().with_mirror(None).explicit, changes)?)
     }
 
     /// The same explicit configs, with the explicit configs of `defaults` as the cluster defaults.
@@ -141,7 +142,7 @@ impl TopicConfig {
 
     /// The configs that were set on the topic.
     pub fn explicit(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.explicit.iter().map(|(k, v)| (k.as_str(), v.as_str()))
+        self.explicit.iter().map(|(k, v)| (k.as_str(), v.as_str())).filter(|(key, _)| *key != Self::MIRROR)
     }
 
     /// Every config with its effective value.

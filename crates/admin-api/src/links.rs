@@ -1,0 +1,249 @@
+//! Cluster links. No response contains a password or a private key.
+
+use duolog_types::Password;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A new link.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateLink {
+    /// 1 to 64 ASCII letters, digits, `.`, `_` and `-`.
+    pub name: String,
+    /// `source` is required.
+    pub settings: AlterLink,
+    /// Whether the source is only assessed.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The settings of a link to change. A pattern is a regular expression that must match a whole name. An empty one matches no name.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AlterLink {
+    /// It is replaced as a whole, so a stored password is never sent to a new address.
+    pub source: Option<LinkSource>,
+    /// The pattern of the topics that get a mirror. Default: `.*`. Existing mirrors stay.
+    pub topics: Option<String>,
+    pub exclude_topics: Option<String>,
+    /// The pattern of the consumer groups whose offsets are copied. Default: `.*`.
+    pub groups: Option<String>,
+    pub exclude_groups: Option<String>,
+    /// The pattern of the topics that continue after the source has deleted records which were not copied. Default: `.*-repartition`.
+    pub skip_deleted: Option<String>,
+    /// Whether ACLs are copied. Default: false.
+    pub acls: Option<bool>,
+    /// What each node fetches at most. Default: 0, no limit.
+    pub throttle_bytes_per_second: Option<u64>,
+    /// The interval at which topics, configs, offsets and ACLs are copied. Default: 10000.
+    pub sync_interval_ms: Option<u64>,
+    pub paused: Option<bool>,
+}
+
+/// How the nodes connect to the source.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LinkSource {
+    /// Kafka addresses as `HOST:PORT`.
+    pub bootstrap: Vec<String>,
+    /// Absent for plaintext.
+    pub tls: Option<LinkSourceTls>,
+    pub login: Option<LinkSourceLogin>,
+}
+
+/// The TLS settings of a source, in PEM.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LinkSourceTls {
+    /// Default: the CAs of each node's operating system.
+    pub ca: Option<String>,
+    pub certificate: Option<String>,
+    #[schema(value_type = Option<String>)]
+    pub private_key: Option<PrivateKey>,
+}
+
+/// A private key in PEM. `Debug` does not show it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct PrivateKey(pub String);
+
+impl std::fmt::Debug for PrivateKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("PrivateKey(…)")
+    }
+}
+
+/// The SASL login at a source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LinkSourceLogin {
+    /// `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`.
+    pub mechanism: String,
+    pub username: String,
+    #[schema(value_type = String)]
+    pub password: Password,
+    /// Whether PLAIN may be used without TLS.
+    #[serde(default)]
+    pub allow_cleartext: bool,
+}
+
+/// The settings of a link. See [`AlterLink`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LinkView {
+    pub name: String,
+    pub bootstrap: Vec<String>,
+    pub source_cluster_id: String,
+    pub tls: bool,
+    pub username: Option<String>,
+    pub topics: String,
+    pub exclude_topics: String,
+    pub groups: String,
+    pub exclude_groups: String,
+    pub skip_deleted: String,
+    pub acls: bool,
+    pub throttle_bytes_per_second: u64,
+    pub sync_interval_ms: u64,
+    pub paused: bool,
+}
+
+/// What a link would copy, and what to expect.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Assessment {
+    pub source_cluster_id: String,
+    pub source_nodes: usize,
+    /// The selected topics, by name.
+    pub topics: Vec<AssessedTopic>,
+    /// The selected consumer groups, by name.
+    pub groups: Vec<String>,
+    /// The most severe first.
+    pub findings: Vec<AssessmentFinding>,
+}
+
+/// A topic of the source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AssessedTopic {
+    pub name: String,
+    pub partitions: usize,
+    /// From the log starts to the ends; null if unknown.
+    pub offsets: Option<i64>,
+    /// Of one replica; null if unknown.
+    pub bytes: Option<u64>,
+    pub compacted: bool,
+}
+
+/// A missing permission, a conflict, or something that Duolog treats differently.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AssessmentFinding {
+    pub severity: AssessmentSeverity,
+    /// The fact and the remedy.
+    pub message: String,
+    /// The names of the topics or groups that it concerns; empty for the cluster.
+    pub resources: Vec<String>,
+}
+
+/// The weight of a finding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum AssessmentSeverity {
+    /// It prevents the creation of the link.
+    Error,
+    /// Something is not copied, or clients will notice it.
+    Warning,
+    Note,
+}
+
+/// The progress of a link.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LinkStatus {
+    pub link: LinkView,
+    /// The worst state of its topics. `failing` also while the source cannot be listed.
+    pub state: MirrorState,
+    pub mirror_topics: usize,
+    pub promoted_topics: usize,
+    /// The offsets that are not copied yet; null if a partition's are unknown.
+    pub lag: Option<i64>,
+    /// The consumer groups whose offsets the last pass copied.
+    pub groups: usize,
+    /// The age of the last complete pass over topics, configs and offsets; null if the catalog's leader has made none.
+    pub sync_age_ms: Option<u64>,
+    /// What that pass could not do, with the remedies.
+    pub problems: Vec<String>,
+    /// By name. Empty in a listing.
+    pub topics: Vec<MirrorTopicStatus>,
+}
+
+/// The state of a mirror, from the best to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum MirrorState {
+    /// It is an ordinary topic now.
+    Promoted,
+    Copying,
+    /// Its leader has had no response from the source yet.
+    Starting,
+    /// Nothing is copied, and producers are not admitted yet.
+    Promoting,
+    Paused,
+    /// The last attempt failed. The link retries.
+    Failing,
+    /// The source no longer continues the mirror. An operator must decide.
+    Stopped,
+}
+
+/// The progress of a topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MirrorTopicStatus {
+    pub name: String,
+    /// The worst state of its partitions.
+    pub state: MirrorState,
+    /// The sum of its partitions; null if one is unknown.
+    pub lag: Option<i64>,
+    /// For a promoted topic, the offsets that only the source has. Otherwise 0.
+    pub late_offsets: i64,
+    /// By number.
+    pub partitions: Vec<MirrorPartitionStatus>,
+}
+
+/// The progress of a partition. An unknown value is null.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MirrorPartitionStatus {
+    pub partition: u32,
+    pub state: MirrorState,
+    /// The first offset that is not copied.
+    pub end: Option<i64>,
+    /// The source's high watermark at the last contact.
+    pub source_end: Option<i64>,
+    /// The offsets that are not copied yet, with those from the source's first open transaction on.
+    pub lag: Option<i64>,
+    /// The time since it had all committed records, or since its leader began to copy.
+    pub lag_ms: Option<u64>,
+    /// The offsets that the source deleted before they were copied.
+    pub skipped: i64,
+    /// Why it fails or has stopped, with the remedy.
+    pub problem: Option<String>,
+}
+
+/// Topics to promote.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PromoteTopics {
+    /// At least one.
+    pub topics: Vec<String>,
+    /// Whether to fail over at once, without contact to the source.
+    #[serde(default)]
+    pub accept_loss: bool,
+}
+
+/// The outcome of one topic's promotion.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PromotionResult {
+    pub topic: String,
+    /// Why it is not promoted, with the remedy; null if it is.
+    pub error: Option<String>,
+    /// Whether the error is only that the link has not reached the source's end yet. Repeat the request then.
+    pub catching_up: bool,
+    /// The offsets that are not copied, as of the last contact; null if unknown.
+    pub lag: Option<i64>,
+    /// What the operator should know, such as groups that still have members at the source.
+    pub notes: Vec<String>,
+}

@@ -1,0 +1,85 @@
+//! Cluster links, which copy the topics of another cluster with their offsets (ADR 0087). The catalog stores these types.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{EncryptedSecret, Offset, TimestampMs, TopicId};
+
+/// Maximum links of a cluster.
+pub const LINKS_MAX: usize = 32;
+
+/// A link. Its patterns are regular expressions in RE2's syntax that must match a whole name. An empty one matches no name.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Link {
+    /// Its name.
+    pub name: String,
+    /// The source's bootstrap addresses, as `HOST:PORT`; at least one.
+    pub bootstrap: Vec<String>,
+    /// The source's cluster id at the creation. The link reads from no other cluster.
+    pub source_cluster_id: String,
+    /// `None` for plaintext.
+    pub tls: Option<LinkTls>,
+    /// `None` without SASL.
+    pub login: Option<LinkLogin>,
+    /// The pattern of the topics that get a mirror.
+    pub topics: String,
+    /// The pattern of the exceptions from `topics`.
+    pub exclude_topics: String,
+    /// The pattern of the consumer groups whose offsets are copied.
+    pub groups: String,
+    /// The pattern of the exceptions from `groups`.
+    pub exclude_groups: String,
+    /// The pattern of the topics that continue after the source has deleted records which were not copied.
+    pub skip_deleted: String,
+    /// Whether ACLs are copied.
+    pub copies_acls: bool,
+    /// What each node fetches at most; 0 for no limit.
+    pub throttle_bytes_per_second: u64,
+    /// The interval at which topics, configs, offsets and ACLs are copied.
+    pub sync_interval_ms: u64,
+    /// Whether the link leaves the source alone.
+    pub is_paused: bool,
+    /// The catalog version of its last change; 0 before it is stored.
+    pub version: u64,
+}
+
+/// The TLS settings of a link.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LinkTls {
+    /// The trusted CAs in PEM; `None` for those of the operating system.
+    pub ca: Option<String>,
+    /// The client's certificate chain and its private key, in PEM.
+    pub certificate: Option<(String, EncryptedSecret)>,
+}
+
+/// The SASL login of a link.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkLogin {
+    /// The SASL name of the mechanism.
+    pub mechanism: String,
+    /// The user at the source.
+    pub user: String,
+    /// Its password.
+    pub password: EncryptedSecret,
+}
+
+/// What makes a topic a mirror: only its link appends to it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mirror {
+    /// The name of the link.
+    pub link: String,
+    /// The topic's id at the source; `None` if the source has no topic ids.
+    pub source_id: Option<TopicId>,
+    /// Whether its promotion has begun. Nothing is appended then.
+    pub is_fenced: bool,
+}
+
+/// A topic that a link no longer copies. It outlives the topic, so that the link does not create another mirror.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Promotion {
+    /// See [`Mirror::source_id`].
+    pub source_id: Option<TopicId>,
+    /// By partition, the first offset that was not copied.
+    pub ends: Vec<Offset>,
+    /// The proposer's clock.
+    pub at: TimestampMs,
+}
