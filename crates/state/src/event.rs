@@ -14,7 +14,7 @@ pub enum CatalogChange {
     Topic(TopicId),
     /// The configs of a consumer group.
     GroupConfigs,
-    /// Users, ACLs or quotas.
+    /// Users, ACLs, quotas or links.
     Access,
     /// The cluster or its topic defaults. Any topic may have changed with them.
     Cluster,

@@ -19,8 +19,11 @@
 //!                 'a' lengths, ACL          ACL; see `access.rs`
 //!                 'x'                       topology
 //!                 'b'                       bucket epoch and backups
+//!                 'l' name                  link
+//!                 'o' link, 0, topic name   promotion
 //! topics          't' topic id[16]          hosted topic
 //!                 'p' tp[20]                hosted partition
+//!                 'm' tp[20]                origin of a mirror partition
 //! consume_queue   tp[20] base offset u64    batch
 //! time_index      tp[20] timestamp u64*     first batch with that running maximum
 //! leader_epochs   tp[20] term u64           first offset
@@ -64,6 +67,7 @@ mod access;
 pub mod check_back;
 mod deferred;
 pub mod light;
+pub mod links;
 pub mod transactions;
 
 pub use access::{acl, user, user_acls};

@@ -21,6 +21,7 @@ mod check_back;
 mod compaction;
 mod deferred;
 mod light;
+mod links;
 mod tiering;
 mod transactions;
 
@@ -29,6 +30,7 @@ pub use check_back::{CheckBackCounts, ExpiringIdRow, PreparedIdRow};
 pub use compaction::{CompactionRow, Horizon, RewrittenRow};
 pub use deferred::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
 pub use light::{DeferredQueuesRow, LightCommit, LightCommitsRow, LightMessageRow, LightQueueRow, LiteCursorRow};
+pub use links::MirrorRow;
 pub use tiering::TieredRunRow;
 pub use transactions::{
     AbortedTransaction, LastMarker, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, Participant, Participants,

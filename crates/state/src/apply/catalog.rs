@@ -6,7 +6,7 @@ use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, GroupConfig, ProducerId, TimestampMs, TopicConfig, TopicId, limits};
 
 use super::context::Context;
-use super::{access, partition_numbers};
+use super::{access, links, partition_numbers};
 use crate::command::{CatalogCommand, Response};
 use crate::event::{CatalogChange, StateEvent};
 use crate::rows::{
@@ -47,6 +47,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
         CatalogCommand::DeleteUser { name } => access::delete_user(context, &name),
         CatalogCommand::AddAcls(acls) => access::add_acls(context, acls),
         CatalogCommand::DeleteAcls(acls) => access::delete_acls(context, &acls),
+        CatalogCommand::Link(command) => links::apply(context, command),
         CatalogCommand::PutTopology(topology) => put_topology(context, &topology),
         CatalogCommand::PutBucketStateV1(state) => put_bucket_state(context, &(*state).into()),
         CatalogCommand::PutBucketState(state) => put_bucket_state(context, &state),
@@ -156,6 +157,11 @@ fn create_topic(
     }
     if reader::topic_by_id(&context.tables, id)?.is_some() || reader::deleted_topic(&context.tables, id)?.is_some() {
         return Ok(Response::TopicIdUsed);
+    }
+    if let Some(mirror) = config.mirror()
+        && !links::may_create(&context.tables, &mirror.link, &name)?
+    {
+        return Ok(Response::Invalid(format!("link {} no longer copies topic {name}", mirror.link)));
     }
     let config = match config.inheriting(&reader::topic_defaults(&context.tables)?.config) {
         Ok(config) => config,

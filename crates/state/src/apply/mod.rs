@@ -17,6 +17,7 @@ mod context;
 mod deferred;
 mod groups;
 mod light;
+mod links;
 mod locks;
 mod partition_numbers;
 mod partitions;

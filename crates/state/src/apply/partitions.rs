@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use duolog_types::{LogIndex, Offset, ProducerId, Term, TopicConfig, TopicId, TopicPartition};
 
 use super::context::Context;
-use super::{compaction, deferred, light};
+use super::{compaction, deferred, light, links};
 use crate::command::{PartitionCommand, Response};
 use crate::event::StateEvent;
 use crate::rows::{EpochRow, PartitionRow, TimeRow, TopicRow};
@@ -28,6 +28,7 @@ pub(super) fn apply(
         PartitionCommand::AdvanceLogStart { partition, offset } => advance_log_start(context, partition, offset),
         PartitionCommand::ExpireProducers { partition, seen } => expire_producers(context, partition, &seen),
         PartitionCommand::LightQueues(changes) => light::apply(context, changes),
+        PartitionCommand::PutMirrorRow { partition, row } => links::put_row(context, partition, &row),
     }
 }
 
@@ -47,6 +48,9 @@ fn upsert_topic(
         Some(TopicRow::Live { partitions, config: before, .. }) => {
             if before.is_tiered() && !config.is_tiered() {
                 disable_tiering(context, topic_id, &partitions)?;
+            }
+            if before.mirror().is_some() && config.mirror().is_none() {
+                links::delete_rows(context, topic_id)?;
             }
             partitions.into_iter().collect::<BTreeSet<_>>()
         }
@@ -104,6 +108,7 @@ fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64)
         context.delete_rows(TableId::LightQueues, keys.start, keys.end)?;
     }
     deferred::delete_topic(context, topic)?;
+    links::delete_rows(context, topic)?;
     for partition in partitions {
         let partition = TopicPartition { topic, partition };
         context.tables.delete(TableId::Topics, keys::topic_partition(partition));

@@ -9,6 +9,7 @@ use duolog_types::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::LinkCommand;
 use crate::rows::BucketStateV1;
 
 /// A catalog change. Each successful one increments the catalog version, except those for producer ids, which no node
@@ -139,6 +140,8 @@ pub enum CatalogCommand {
     },
     /// [`Self::PutBucketState`] with [`BucketState::draft`]. It needs feature level 2.
     PutBucketStateWithDraft(Box<(BucketState, DraftRef)>),
+    /// Changes a cluster link.
+    Link(LinkCommand),
 }
 
 impl CatalogCommand {

@@ -5,7 +5,7 @@ use duolog_record::light::LightQueue;
 use duolog_types::{Offset, ProducerId, TimestampMs, TopicConfig, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
-use crate::rows::{LightCommit, LightQueueRow};
+use crate::rows::{LightCommit, LightQueueRow, MirrorRow};
 
 /// A change to a data group's partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +44,13 @@ pub enum PartitionCommand {
     },
     /// Changes light queues, in order.
     LightQueues(Vec<LightChange>),
+    /// Stores the origin of a mirror partition. It needs feature level 2.
+    PutMirrorRow {
+        /// The partition.
+        partition: TopicPartition,
+        /// Its new row.
+        row: MirrorRow,
+    },
 }
 
 /// A change to a light queue. It is skipped if the queue was deleted since the proposer read it.

@@ -10,6 +10,7 @@ mod deferred;
 mod epochs;
 mod groups;
 mod light;
+mod links;
 mod live;
 mod locks;
 mod partitions;
@@ -36,6 +37,7 @@ pub use light::{
     light_commits, light_message, light_messages, light_queue, light_queues, light_queues_of_group, lite_cursor,
     lite_messages, lite_offset,
 };
+pub use links::{hosted_mirror, links, mirror_row, promotions};
 pub use live::{
     Cursors, DeletionVersion, Deletions, LiveBatch, LiveQuery, StoredBatch, deletions, live_batches, search_live,
 };

@@ -102,7 +102,7 @@ impl TopicConfig {
     }
 
     /// This config with some keys set (`Some`) or reset to their default (`None`), as in IncrementalAlterConfigs. The
-    /// result inherits nothing, and is no mirror's.
+    /// result inherits nothing. A mirror keeps its mark.
     ///
     /// # Errors
     /// As [`TopicConfig::new`]; a key to delete must be known too.
@@ -110,7 +110,7 @@ impl TopicConfig {
     where
         I: IntoIterator<Item = (&'a str, Option<&'a str>)>,
     {
-        Self::new(KEYS.alter(self.clone().with_mirror(None).explicit, changes)?)
+        Ok(Self::new(KEYS.alter(self.clone().with_mirror(None).explicit, changes)?)?.with_mirror(self.mirror()))
     }
 
     /// The same explicit configs, with the explicit configs of `defaults` as the cluster defaults.

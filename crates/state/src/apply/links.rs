@@ -1,0 +1,99 @@
+//! Applies the commands of cluster links.
+//!
+//! Invariants: the link of every mirror exists. A mirror is fenced before it is promoted, and never goes back.
+
+use duolog_types::link::{LINKS_MAX, Link, Mirror, Promotion};
+use duolog_types::{TopicId, TopicPartition};
+
+use super::catalog::bump_version;
+use super::context::Context;
+use crate::command::{LinkCommand, Response};
+use crate::event::CatalogChange;
+use crate::rows::{CatalogTopic, MirrorRow};
+use crate::tables::{TableId, TableReader};
+use crate::{StateError, keys, reader};
+
+pub(super) fn apply(context: &mut Context<'_>, command: LinkCommand) -> Result<Response, StateError> {
+    match command {
+        LinkCommand::Put(link) => put(context, *link),
+        LinkCommand::Delete(name) => delete(context, &name),
+        LinkCommand::Fence(id) => advance_promotion(context, id, None),
+        LinkCommand::Promote(id, promotion) => advance_promotion(context, id, Some(promotion)),
+    }
+}
+
+fn put(context: &mut Context<'_>, link: Link) -> Result<Response, StateError> {
+    let links = reader::links(&context.tables)?;
+    let stored = links.iter().find(|stored| stored.name == link.name);
+    let found = stored.map_or(0, |stored| stored.version);
+    if stored == Some(&Link { version: found, ..link.clone() }) {
+        return Ok(Response::TopicChanged { version: found });
+    }
+    if found != link.version {
+        return Ok(Response::VersionConflict { found, expected: link.version });
+    }
+    if stored.is_none() && links.len() >= LINKS_MAX {
+        return Ok(Response::Invalid(format!("a cluster has at most {LINKS_MAX} links: delete one")));
+    }
+    let version = bump_version(context, CatalogChange::Access)?;
+    context.put(TableId::Catalog, keys::links::link(&link.name), &Link { version, ..link });
+    Ok(Response::TopicChanged { version })
+}
+
+fn delete(context: &mut Context<'_>, name: &str) -> Result<Response, StateError> {
+    let mut topics = reader::topics(&context.tables)?.into_iter().map(|(_, topic)| topic);
+    if let Some(topic) = topics.find(|topic| topic.config.mirror().is_some_and(|mirror| mirror.link == name)) {
+        return Ok(Response::Invalid(format!(
+            "link {name} still has mirror topics, such as {}: promote them, or delete them with --delete-topics",
+            topic.name
+        )));
+    }
+    let promotions = keys::links::promotions(name);
+    context.delete_rows(TableId::Catalog, promotions.start, promotions.end)?;
+    context.tables.delete(TableId::Catalog, keys::links::link(name));
+    Ok(Response::TopicChanged { version: bump_version(context, CatalogChange::Access)? })
+}
+
+/// Fences a mirror, or with a promotion removes its mark.
+fn advance_promotion(
+    context: &mut Context<'_>,
+    id: TopicId,
+    promotion: Option<Promotion>,
+) -> Result<Response, StateError> {
+    let Some(topic) = reader::topic_by_id(&context.tables, id)? else { return Ok(Response::NoSuchTopic) };
+    let mirror = match (topic.config.mirror(), promotion) {
+        (Some(mirror), None) if !mirror.is_fenced => Some(Mirror { is_fenced: true, ..mirror }),
+        (Some(mirror), Some(promotion)) if mirror.is_fenced => {
+            context.put(TableId::Catalog, keys::links::promotion(&mirror.link, &topic.name), &promotion);
+            None
+        }
+        (Some(_), Some(_)) => return Ok(Response::Invalid(format!("mirror topic {} is not fenced", topic.name))),
+        (Some(_), None) | (None, _) => return Ok(Response::TopicChanged { version: topic.version }),
+    };
+    let version = bump_version(context, CatalogChange::Topic(id))?;
+    let topic = CatalogTopic { config: topic.config.with_mirror(mirror), version, ..topic };
+    context.put(TableId::Catalog, keys::catalog_topic(id), &topic);
+    Ok(Response::TopicChanged { version })
+}
+
+/// Whether a link may create a mirror. Its proposer may have missed a pause, a deletion or a promotion.
+pub(super) fn may_create(tables: &dyn TableReader, link: &str, topic: &str) -> Result<bool, StateError> {
+    let stored: Option<Link> = reader::get(tables, TableId::Catalog, &keys::links::link(link))?;
+    let is_promoted = tables.get(TableId::Catalog, &keys::links::promotion(link, topic))?.is_some();
+    Ok(stored.is_some_and(|link| !link.is_paused) && !is_promoted)
+}
+
+pub(super) fn put_row(context: &mut Context<'_>, tp: TopicPartition, row: &MirrorRow) -> Result<Response, StateError> {
+    let tables = &context.tables;
+    if reader::hosted_mirror(tables, tp.topic)?.is_none() || reader::partition_row(tables, tp)?.is_none() {
+        return Ok(Response::NoSuchTopic);
+    }
+    context.put(TableId::Topics, keys::links::mirror(tp), row);
+    Ok(Response::Ok)
+}
+
+/// Deletes the rows of a mirror that is promoted or deleted.
+pub(super) fn delete_rows(context: &mut Context<'_>, topic: TopicId) -> Result<(), StateError> {
+    let [from, end] = [0, u32::MAX].map(|partition| keys::links::mirror(TopicPartition { topic, partition }));
+    context.delete_rows(TableId::Topics, from, end)
+}

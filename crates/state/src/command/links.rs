@@ -1,0 +1,18 @@
+//! Catalog commands for cluster links (ADR 0087). They need feature level 2.
+
+use duolog_types::TopicId;
+use duolog_types::link::{Link, Promotion};
+use serde::{Deserialize, Serialize};
+
+/// A change of a link or of one of its mirrors. The response to a successful one is `TopicChanged`, also if it is repeated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LinkCommand {
+    /// Creates or replaces a link, if the stored one has the same [`Link::version`].
+    Put(Box<Link>),
+    /// Deletes the link with this name and its promotions, unless it has a mirror.
+    Delete(String),
+    /// Begins the promotion of a mirror.
+    Fence(TopicId),
+    /// Makes a fenced mirror an ordinary topic.
+    Promote(TopicId, Promotion),
+}

@@ -1,0 +1,28 @@
+//! The rows of cluster links (ADR 0087).
+
+use duolog_types::link::{Link, Promotion};
+use duolog_types::{LeaderEpoch, Offset};
+use serde::{Deserialize, Serialize};
+
+use crate::codec::versioned;
+
+/// The origin of a mirror partition's batches. It is committed before the batches that it describes.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct MirrorRow {
+    /// The source's log start when the copy began, or when it last skipped deleted records.
+    pub start: Offset,
+    /// The source's latest leader epochs, ascending, each after its first offset. Those from the log end on have no batch yet.
+    pub epochs: Vec<(Offset, LeaderEpoch)>,
+    /// The offsets that the source deleted before they were copied.
+    pub skipped: i64,
+}
+
+impl MirrorRow {
+    /// The source's leader epoch of the offset before `end`, after the first offset of that epoch.
+    #[must_use]
+    pub fn last_epoch(&self, end: Offset) -> Option<(Offset, LeaderEpoch)> {
+        self.epochs.iter().rfind(|(first, _)| *first < end).copied()
+    }
+}
+
+versioned!(Link, Promotion, MirrorRow);
