@@ -22,7 +22,7 @@ pub(crate) struct CatalogDelta {
     /// The topics that were created, changed or deleted.
     pub(crate) topics: BTreeSet<TopicId>,
     pub(crate) has_group_configs: bool,
-    /// Users, ACLs or quotas.
+    /// Users, ACLs, quotas or links.
     pub(crate) has_access: bool,
 }
 

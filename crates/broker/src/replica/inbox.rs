@@ -110,7 +110,7 @@ impl Inbox {
         let ack_point = match &item {
             Item::Produce(item) => item.durability.ack_point(),
             Item::End(item) => item.durability.ack_point(),
-            Item::Marker(_) => AckPoint::Committed,
+            Item::Marker(_) | Item::Mirror(_) => AckPoint::Committed,
         };
         let bytes = size_bytes.clamp(ITEM_BYTES_MIN, QUEUED_BYTES_MAX);
         let (reply, response) = oneshot::channel();

@@ -472,6 +472,9 @@ fn rejection_error(replica: &Replica, rejection: ProduceError) -> BrokerError {
             tracing::info!(broker_group = %replica.id(), found, last, "a producer's batch is out of order");
             BrokerError::OutOfOrderSequence { found, last }
         }
+        ProduceError::NotCopying | ProduceError::WrongOffset { .. } => {
+            BrokerError::InvalidRequest(rejection.to_string())
+        }
         ProduceError::TransactionEnded => TransactionError::Concurrent.into(),
         ProduceError::TransactionOpen => TransactionError::InvalidState.into(),
         ProduceError::StaleEpoch { found, current } => {
@@ -485,6 +488,8 @@ fn rejection_error_without_lease(replica: &Replica, rejection: ProduceError) -> 
         ProduceError::Unknown => outcome_unknown(),
         ProduceError::NotLeading
         | ProduceError::UnknownPartition
+        | ProduceError::NotCopying
+        | ProduceError::WrongOffset { .. }
         | ProduceError::NoSuchDeferred
         | ProduceError::ConflictingEnd
         | ProduceError::IdDecided { .. }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use duolog_record::RecordBatch;
-use duolog_record::entry::{Address, CLOSE_BYTES, Deferred, MARKER_BATCH_BYTES, MARKER_HEAD_BYTES, PAYLOAD_BYTES};
+use duolog_record::entry::{
+    Address, CLOSE_BYTES, Deferred, MARKER_BATCH_BYTES, MARKER_HEAD_BYTES, PAYLOAD_BYTES, SLOT_BYTES,
+};
 use duolog_types::{
     Durability, FlushPolicy, LeaderEpoch, Term, TimestampMs, TopicPartition, TransactionMarker, TransactionNumber,
     TransactionVersion,
@@ -24,6 +26,8 @@ pub enum Item {
     End(EndItem),
     /// The end of a Kafka transaction.
     Marker(MarkerItem),
+    /// Batches that a cluster link has copied.
+    Mirror(MirrorItem),
 }
 
 /// A record batch to be sequenced. It has passed `validate_produced`.
@@ -85,6 +89,21 @@ pub struct MarkerItem {
     pub now: TimestampMs,
 }
 
+/// Batches of a mirror, to be sequenced at their own offsets, all or none. They are always `sync/sync`.
+#[derive(Debug, Clone)]
+pub struct MirrorItem {
+    /// The recipient of the reply.
+    pub waiter: WaiterId,
+    /// The target partition.
+    pub partition: TopicPartition,
+    /// At least one batch. They have no producer, and span every offset from the log end on.
+    pub batches: Vec<RecordBatch>,
+    /// See [`ProduceItem::light_flags`].
+    pub light_flags: u8,
+    /// The leader's clock.
+    pub arrival: TimestampMs,
+}
+
 /// The end of a deferred message, to be sequenced. The entry that carries the message is applied.
 #[derive(Debug, Clone, Copy)]
 pub struct EndItem {
@@ -138,6 +157,7 @@ impl Item {
             Self::Produce(item) => item.waiter,
             Self::End(item) => item.waiter,
             Self::Marker(item) => item.waiter,
+            Self::Mirror(item) => item.waiter,
         }
     }
 
@@ -146,10 +166,11 @@ impl Item {
             Self::Produce(item) => item.partition,
             Self::End(item) => item.partition,
             Self::Marker(item) => item.partition,
+            Self::Mirror(item) => item.partition,
         }
     }
 
-    /// Its size in an entry, excluding its slot.
+    /// Its size in an entry, excluding its first slot.
     pub(super) fn size_bytes(&self) -> usize {
         match self {
             Self::Produce(ProduceItem { deferred: Some(deferred), batch, .. }) => {
@@ -158,6 +179,12 @@ impl Item {
             Self::Produce(item) => item.batch.size_bytes(),
             Self::End(_) => PAYLOAD_BYTES.max(CLOSE_BYTES),
             Self::Marker(_) => MARKER_HEAD_BYTES + MARKER_BATCH_BYTES,
+            Self::Mirror(item) => item
+                .batches
+                .iter()
+                .map(|batch| SLOT_BYTES + batch.size_bytes())
+                .sum::<usize>()
+                .saturating_sub(SLOT_BYTES),
         }
     }
 }

@@ -22,7 +22,7 @@ use super::prepared_ids::PreparedIds;
 use super::producer::{self, Claim, Origin, ProducerWindow, Verdict};
 use super::rejected_sequences::RejectedSequences;
 use super::state::SequencerState;
-use super::{DeferredEnd, EndItem, Item, MarkerItem, ProduceItem, WaiterId};
+use super::{DeferredEnd, EndItem, Item, MarkerItem, MirrorItem, ProduceItem, WaiterId};
 
 /// Maximum queued bytes: two entries, so that the next one can always be filled.
 const QUEUE_BYTES_MAX: usize = 2 * limits::ENTRY_BYTES_TARGET;
@@ -354,6 +354,7 @@ impl Sequencer {
             Item::Produce(item) if item.batch_steps.is_some() => self.sequence_step(item, state, open_entry, output),
             Item::Produce(item) => self.sequence_batch(item, state, open_entry, output),
             Item::End(item) => self.sequence_end(item, state, open_entry, output),
+            Item::Mirror(item) => self.sequence_mirror(item, state, open_entry, output),
             Item::Marker(item) => self.sequence_marker(item, state, open_entry, output),
         }
     }
@@ -443,6 +444,33 @@ impl Sequencer {
         Ok(())
     }
 
+    /// Appends copied batches, if they continue the log of a mirror. So a repeated item is harmless.
+    fn sequence_mirror(
+        &mut self,
+        item: &MirrorItem,
+        state: &dyn SequencerState,
+        open_entry: &mut OpenEntry,
+        output: &mut Output,
+    ) -> Result<(), StateError> {
+        let &MirrorItem { waiter, partition, ref batches, light_flags: flags, arrival } = item;
+        let taken = match state.is_copying(partition.topic)? {
+            true => self.partitions.get_mut(&partition).expect("loaded before validation").take_offsets_of(batches),
+            false => Err(ProduceError::NotCopying),
+        };
+        let Ok(base_offset) = taken.inspect_err(|error| output.reject(waiter, *error)) else { return Ok(()) };
+        let durability = Durability::SYNC_SYNC;
+        open_entry.request_flush(FlushPolicy::Now);
+        open_entry.builder.note_arrival(arrival);
+        for batch in batches {
+            let base_offset = batch.view().base_offset();
+            open_entry
+                .push_unmerged(BatchMeta { partition, base_offset, durability, flags, log_append_time: None }, batch);
+        }
+        let produced = Acknowledgement { base_offset, max_timestamp: arrival, deferred_slot: None };
+        open_entry.entry.push_waiting(Waiting { waiter, ack_point: durability.ack_point(), produced });
+        Ok(())
+    }
+
     /// Ends a Kafka transaction in a partition, unless it has already ended there.
     fn sequence_marker(
         &mut self,
@@ -456,6 +484,12 @@ impl Sequencer {
         self.load_window(key, state)?;
         if let Some(last) = self.windows.get(&key).and_then(|window| window.ended(number)) {
             self.join(item.waiter, last.produced, last.origin, open_entry, output);
+            return Ok(());
+        }
+        // A producer can add a mirror to its transaction, but cannot write to it. Its offsets belong to the source.
+        if !self.windows.contains_key(&key) && state.is_copying(item.partition.topic)? {
+            let produced = Acknowledgement { base_offset: NO_OFFSET, max_timestamp: item.now, deferred_slot: None };
+            self.join(item.waiter, produced, None, open_entry, output);
             return Ok(());
         }
         let partition = self.partitions.get_mut(&item.partition).expect("loaded before validation");

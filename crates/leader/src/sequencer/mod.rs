@@ -35,7 +35,7 @@ mod producer;
 mod rejected_sequences;
 mod state;
 
-pub use item::{DeferredEnd, EndItem, Item, MarkerItem, ProduceItem, TransactionalWrite, WaiterId};
+pub use item::{DeferredEnd, EndItem, Item, MarkerItem, MirrorItem, ProduceItem, TransactionalWrite, WaiterId};
 pub use machine::Sequencer;
 pub use output::{
     Acknowledgement, ItemOutcome, Output, ProduceError, ProposedEntry, Reply, SequenceGap, SequencerProposal,

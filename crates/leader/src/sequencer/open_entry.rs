@@ -6,6 +6,7 @@ use duolog_record::RecordBatch;
 use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader, Marker, Payload};
 use duolog_types::{FlushPolicy, Offset, ProducerId, ProducerIdentity, TimestampMs, TopicPartition};
 
+use super::ProduceError;
 use super::in_flight::InFlightEntry;
 
 /// Maximum items for which an entry reserves memory, because the queue may hold more than fits into one entry.
@@ -32,6 +33,15 @@ pub(super) struct OpenEntry {
 impl Partition {
     pub(super) fn new(next_offset: Offset) -> Self {
         Self { next_offset, unflushed_records: 0 }
+    }
+
+    /// Allocates the offsets of copied batches, and returns the first.
+    pub(super) fn take_offsets_of(&mut self, batches: &[RecordBatch]) -> Result<Offset, ProduceError> {
+        let expected = self.next_offset;
+        let follow = |end, batch: &RecordBatch| (batch.view().base_offset() == end).then(|| batch.end_offset());
+        let end = batches.iter().try_fold(expected, follow).filter(|end| *end > expected);
+        self.next_offset = end.ok_or(ProduceError::WrongOffset { expected })?;
+        Ok(expected)
     }
 
     /// Allocates the next offsets and returns the first.
@@ -63,9 +73,7 @@ impl OpenEntry {
     /// Adds a batch, in its own slot or merged into the partition's previous slot. Returns the slot's metadata.
     pub(super) fn push(&mut self, meta: BatchMeta, batch: &RecordBatch) -> BatchMeta {
         if batch.view().producer_id() != ProducerId::NONE {
-            // An idempotent batch is never merged, and no later record may be merged into a slot before it.
-            self.last_slots.remove(&meta.partition);
-            self.builder.push(meta, batch);
+            self.push_unmerged(meta, batch);
             return meta;
         }
         let neighbour = self.last_slots.get(&meta.partition);
@@ -75,6 +83,12 @@ impl OpenEntry {
         self.last_slots.insert(meta.partition, self.builder.len());
         self.builder.push(meta, batch);
         meta
+    }
+
+    /// Adds an idempotent or copied batch. No later record may be merged into it, or into a slot before it.
+    pub(super) fn push_unmerged(&mut self, meta: BatchMeta, batch: &RecordBatch) {
+        self.last_slots.remove(&meta.partition);
+        self.builder.push(meta, batch);
     }
 
     pub(super) fn push_reference(&mut self, meta: BatchMeta, payload: Payload, visible_at: TimestampMs) {

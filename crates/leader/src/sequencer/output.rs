@@ -96,6 +96,15 @@ pub enum ProduceError {
     /// The partition is not, or no longer, hosted here.
     #[error("the partition is not hosted here")]
     UnknownPartition,
+    /// The topic is no mirror, or it is fenced.
+    #[error("the topic accepts no batches from a link")]
+    NotCopying,
+    /// The batches of a mirror do not continue its log.
+    #[error("the copied batches do not continue the log at offset {expected}")]
+    WrongOffset {
+        /// The log end offset, with the entries in flight.
+        expected: Offset,
+    },
     /// The deferred message does not exist.
     #[error("there is no such half or delayed message")]
     NoSuchDeferred,

@@ -4,7 +4,7 @@ use duolog_record::check_back::IdHash;
 use duolog_record::entry::Address;
 use duolog_state::rows::{DeferredRow, PreparedIdRow, ProducerRow};
 use duolog_state::{StateError, TableReader, reader};
-use duolog_types::{Offset, ProducerId, TopicPartition};
+use duolog_types::{Offset, ProducerId, TopicId, TopicPartition};
 
 /// The applied state. Every entry reported as applied MUST be visible in it.
 pub trait SequencerState {
@@ -13,6 +13,12 @@ pub trait SequencerState {
     /// # Errors
     /// When the tables fail: the replica stops.
     fn log_end(&self, partition: TopicPartition) -> Result<Option<Offset>, StateError>;
+
+    /// Whether a topic is a mirror that is not fenced.
+    ///
+    /// # Errors
+    /// When the tables fail: the replica stops.
+    fn is_copying(&self, topic: TopicId) -> Result<bool, StateError>;
 
     /// An idempotent producer in a partition.
     ///
@@ -39,6 +45,10 @@ pub struct TableState<'a>(pub &'a dyn TableReader);
 impl SequencerState for TableState<'_> {
     fn log_end(&self, partition: TopicPartition) -> Result<Option<Offset>, StateError> {
         reader::log_end(self.0, partition)
+    }
+
+    fn is_copying(&self, topic: TopicId) -> Result<bool, StateError> {
+        Ok(reader::hosted_mirror(self.0, topic)?.is_some_and(|mirror| !mirror.is_fenced))
     }
 
     fn producer(&self, partition: TopicPartition, id: ProducerId) -> Result<Option<ProducerRow>, StateError> {
