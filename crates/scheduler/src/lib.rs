@@ -13,7 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::rate_limiter::RateLimiter;
+pub use crate::rate_limiter::RateLimiter;
 use crate::slots::Slots;
 
 /// A kind of background work.

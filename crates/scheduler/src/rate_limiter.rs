@@ -13,13 +13,13 @@ const BURST: Duration = Duration::from_millis(20);
 
 /// Limits the bytes per second of all its callers together. They are served in the order of their charges.
 #[derive(Debug, Default)]
-pub(crate) struct RateLimiter(Mutex<Bucket>);
+pub struct RateLimiter(Mutex<Bucket>);
 
 impl RateLimiter {
     /// Waits until the rate has paid for `bytes`. The rate may change meanwhile, and 0 is unlimited.
     ///
     /// With a limit it always yields, so that a slow loop does not block its thread.
-    pub(crate) async fn wait(&self, bytes: u64, bytes_per_second: impl Fn() -> u64) {
+    pub async fn wait(&self, bytes: u64, bytes_per_second: impl Fn() -> u64) {
         let (mut unpaid_bytes, mut needed_bytes) = (bytes, 0.0);
         while let rate @ 1.. = bytes_per_second() {
             let rate = rate as f64;

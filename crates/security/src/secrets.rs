@@ -1,7 +1,8 @@
 //! Encryption of RocketMQ's signing secrets. A signature is an HMAC, so the server needs the secret itself.
+//! The credentials of cluster links are encrypted in the same way.
 //!
 //! ```text
-//! nonce (12 bytes, random) │ AES-256-GCM ciphertext │ tag (16 bytes)        associated data: the user name
+//! nonce (12 bytes, random) │ AES-256-GCM ciphertext │ tag (16 bytes)        associated data: the owner
 //! ```
 
 use std::fmt;
@@ -42,8 +43,15 @@ impl SecretsKey {
     /// Encrypts the secret of a user.
     #[must_use]
     pub fn encrypt(&self, user: &str, secret: &Secret) -> EncryptedSecret {
-        let (nonce, mut text) = (random::<NONCE_LEN>(), secret.reveal().as_bytes().to_vec());
-        let sealed = self.0.0.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(user), &mut text);
+        self.encrypt_text(user, secret.reveal())
+    }
+
+    /// Encrypts any text. An owner that is no user has a control character, which no user name has.
+    #[must_use]
+    pub fn encrypt_text(&self, owner: &str, text: &str) -> EncryptedSecret {
+        let (nonce, mut text) = (random::<NONCE_LEN>(), text.as_bytes().to_vec());
+        let sealed =
+            self.0.0.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(owner), &mut text);
         sealed.expect("a secret is shorter than the limit of AES-GCM");
         EncryptedSecret([&nonce[..], &text].concat())
     }
@@ -53,10 +61,16 @@ impl SecretsKey {
     /// # Errors
     /// See [`WrongKey`].
     pub fn decrypt(&self, user: &str, secret: &EncryptedSecret) -> Result<Secret, WrongKey> {
-        let (nonce, text) = secret.0.split_first_chunk().ok_or(WrongKey)?;
+        Secret::new(self.decrypt_text(user, secret).ok_or(WrongKey)?).map_err(|_| WrongKey)
+    }
+
+    /// The inverse of [`Self::encrypt_text`]; `None` for another key or owner.
+    #[must_use]
+    pub fn decrypt_text(&self, owner: &str, secret: &EncryptedSecret) -> Option<String> {
+        let (nonce, text) = secret.0.split_first_chunk()?;
         let (nonce, mut text) = (Nonce::assume_unique_for_key(*nonce), text.to_vec());
-        let plain = self.0.0.open_in_place(nonce, Aad::from(user), &mut text).map_err(|_| WrongKey)?;
-        Secret::new(String::from_utf8_lossy(plain)).map_err(|_| WrongKey)
+        let plain = self.0.0.open_in_place(nonce, Aad::from(owner), &mut text).ok()?;
+        String::from_utf8(plain.to_vec()).ok()
     }
 
     /// The key of the salts that unknown users are shown.
