@@ -228,6 +228,7 @@ impl BatchBuilder {
             producer_id: self.producer_id,
             producer_epoch: self.producer_epoch,
             base_sequence: self.base_sequence,
+            last_offset_delta: self.record_count - 1,
             record_count: self.record_count,
         };
         let (header, records) = bytes.split_at_mut(BATCH_HEADER_BYTES);

@@ -27,12 +27,12 @@ struct Single {
 }
 
 impl Single {
-    /// `None` if the batch has several records, or is compressed, idempotent or transactional.
+    /// `None` if the batch has several offsets, or is compressed, idempotent or transactional.
     fn of(batch: &RecordBatch) -> Option<Self> {
         let view = batch.view();
         // No attribute bits: uncompressed, with CreateTime.
         let is_plain = view.record_count() == 1 && view.attributes() == 0 && view.producer_id() == ProducerId::NONE;
-        if !is_plain {
+        if !is_plain || view.last_offset_delta() != 0 {
             return None;
         }
         let record = batch.record_bytes();
@@ -147,6 +147,7 @@ impl MergedBatch {
             producer_id: ProducerId::NONE,
             producer_epoch: ProducerEpoch(-1),
             base_sequence: -1,
+            last_offset_delta: self.pieces.len() as i32 - 1,
             record_count: self.pieces.len() as i32,
         };
         let length = (self.size_bytes - LENGTH_OVERHEAD_BYTES) as i32;

@@ -191,6 +191,12 @@ impl<'a> BatchView<'a> {
     pub fn record_count(&self) -> i32 {
         i32::from_be_bytes(self.field(RECORD_COUNT_AT))
     }
+
+    /// Number of offsets that it spans; `None` if it has none, or if its records do not fit into them.
+    pub(crate) fn offset_count(self) -> Option<u32> {
+        let offsets = u32::try_from(self.last_offset_delta()).ok()? + 1;
+        (u32::try_from(self.record_count()).ok()? <= offsets).then_some(offsets)
+    }
 }
 
 impl std::fmt::Debug for BatchView<'_> {
@@ -212,6 +218,7 @@ pub(crate) struct HeaderFields {
     pub base_offset: Offset,
     pub leader_epoch: LeaderEpoch,
     pub attributes: i16,
+    pub last_offset_delta: i32,
     pub base_timestamp: TimestampMs,
     pub max_timestamp: TimestampMs,
     pub producer_id: ProducerId,
@@ -230,7 +237,7 @@ impl HeaderFields {
         put(LEADER_EPOCH_AT, &self.leader_epoch.0.to_be_bytes());
         put(MAGIC_AT, &MAGIC.to_be_bytes());
         put(ATTRIBUTES_AT, &self.attributes.to_be_bytes());
-        put(LAST_OFFSET_DELTA_AT, &(self.record_count - 1).to_be_bytes());
+        put(LAST_OFFSET_DELTA_AT, &self.last_offset_delta.to_be_bytes());
         put(BASE_TIMESTAMP_AT, &self.base_timestamp.0.to_be_bytes());
         put(MAX_TIMESTAMP_AT, &self.max_timestamp.0.to_be_bytes());
         put(PRODUCER_ID_AT, &self.producer_id.0.to_be_bytes());

@@ -76,12 +76,12 @@ impl EntryBuilder {
         self.arrival = self.arrival.max(time);
     }
 
-    /// Adds a batch that passed [`crate::validate_produced`]; its bytes are shared, not copied.
+    /// Adds a batch that passed [`crate::validate_produced`], or a batch of a mirror. Its bytes are shared, not copied.
     ///
     /// # Panics
-    /// If the entry exceeds 4 GiB or the batch has no records. The sequencer's limits are far lower.
+    /// If the entry exceeds 4 GiB or the batch has no offsets. The sequencer's limits are far lower.
     pub fn push(&mut self, meta: BatchMeta, batch: &RecordBatch) {
-        assert!(batch.view().record_count() >= 1, "a sequenced batch has records: {batch:?}");
+        assert!(batch.view().offset_count().is_some(), "a sequenced batch has offsets for its records: {batch:?}");
         self.add(meta, Part::Batch(batch.clone()));
     }
 
@@ -278,7 +278,7 @@ fn slot_of(meta: &BatchMeta, part: &Part, start: u32, end: u32) -> Slot {
 fn of_batch(slot: Slot, meta: &BatchMeta, batch: &RecordBatch) -> Slot {
     let view = batch.view();
     Slot {
-        record_count: u32::try_from(view.record_count()).expect("checked when pushed"),
+        record_count: view.offset_count().expect("checked when pushed"),
         max_timestamp: meta.log_append_time.unwrap_or(view.max_timestamp()),
         producer_id: view.producer_id(),
         producer_epoch: view.producer_epoch(),

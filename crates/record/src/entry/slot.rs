@@ -55,7 +55,8 @@ pub struct Slot {
     pub partition: TopicPartition,
     /// Offset of its first record; [`NO_OFFSET`] for a deferred message or a close.
     pub base_offset: Offset,
-    /// Record count: at least 1 for a batch, 1 for a deferred message or a reference, 0 for a close.
+    /// The offsets of a batch, at least 1. A batch of a mirror may have fewer records, or none. The count is 1 for a
+    /// deferred message or a reference, and 0 for a close.
     pub record_count: u32,
     /// First byte of its batch (or other content) within the body.
     pub start: u32,

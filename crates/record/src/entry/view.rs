@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use duolog_types::{Durability, Term, TimestampMs};
 
-use super::slot::Slot;
+use super::slot::{Slot, SlotKind};
 use super::{ENTRY_HEADER_BYTES, EntryError, EntryHeader, SLOT_BYTES, VERSION, field};
 use crate::{BATCH_HEADER_BYTES, RecordBatch};
 
@@ -86,7 +86,8 @@ impl EntryView {
         }
         let bytes = &self.body[slot.start as usize..slot.end as usize];
         let batch = RecordBatch::parse_in_place(bytes).map_err(|source| EntryError::Batch { slot: number, source })?;
-        if batch.base_offset() != slot.base_offset || u32::try_from(batch.record_count()) != Ok(slot.record_count) {
+        let lacks_record = !matches!(slot.kind, SlotKind::Batch) && batch.record_count() != 1;
+        if batch.base_offset() != slot.base_offset || batch.offset_count() != Some(slot.record_count) || lacks_record {
             return Err(invalid("base offset or record count differs from the batch"));
         }
         Ok(())

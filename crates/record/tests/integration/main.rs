@@ -10,4 +10,5 @@ mod deferred_entries;
 mod entries;
 mod group_records;
 mod kafka_protocol;
+mod mirror;
 mod validation;

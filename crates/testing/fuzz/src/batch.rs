@@ -72,6 +72,7 @@ fn fix_crc(mut bytes: &mut [u8]) {
 fn produced(bytes: Bytes) {
     if let Ok(batch) = RecordBatch::parse(bytes.clone()) {
         check_readers_agree(&batch);
+        mirrored(&batch);
     }
     // The input's length selects the topic's compression.
     let compression = Compression::from_id((bytes.len() % 8) as u8);
@@ -86,6 +87,19 @@ fn produced(bytes: Bytes) {
     assert_eq!(validate_produced(batch.bytes().clone(), &rules).as_ref(), Ok(&batch));
     assert!(compression.is_some() || batch.record_bytes() == bytes[BATCH_HEADER_BYTES..]);
     check_readers_agree(&batch);
+    store(&batch);
+}
+
+/// Checks that the copy of a source's batch has its offsets and records, and round-trips through a log entry.
+fn mirrored(source: &RecordBatch) {
+    let Ok(copy) = source.check_crc().and_then(|()| source.clone().mirrored()) else { return };
+    assert_eq!((copy.view().base_offset(), copy.end_offset()), (source.view().base_offset(), source.end_offset()));
+    assert!(copy.view().producer_id().0 == -1 && !copy.view().is_transactional());
+    assert!(source.view().record_count() == 0 || copy.record_bytes() == source.record_bytes());
+    store(&copy);
+}
+
+fn store(batch: &RecordBatch) {
     let header = EntryHeader { run_term: Term(3), run: 1, number: 2 };
     let mut builder = EntryBuilder::new(header);
     for base in [5, 6] {
@@ -96,7 +110,7 @@ fn produced(bytes: Bytes) {
             flags: 0,
             log_append_time: (base % 2 == 0).then_some(TimestampMs(base)),
         };
-        builder.push(meta, &batch);
+        builder.push(meta, batch);
     }
     let size_bytes = builder.size_bytes();
     let view = EntryView::parse(builder.finish()).expect("what was built can be read");
@@ -124,6 +138,7 @@ fn entry(bytes: Bytes) {
                 (slot.size_bytes() as usize, slot.base_offset),
                 (batch.size_bytes(), batch.view().base_offset())
             );
+            assert_eq!(slot.end_offset(), batch.end_offset());
             check_readers_agree(&batch);
         }
         start = slot.end;
