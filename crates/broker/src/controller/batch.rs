@@ -16,33 +16,33 @@ use crate::error::ItemResult;
 const BATCH_BYTES_TARGET: usize = 16 << 10;
 
 /// The commands of one log entry.
-pub(super) struct CommandBatch<C> {
+pub(crate) struct CommandBatch<C> {
     commands: Vec<C>,
     size_bytes: usize,
     variant: fn(Vec<C>) -> Command,
 }
 
 impl<C: Clone> CommandBatch<C> {
-    pub(super) fn new(variant: fn(Vec<C>) -> Command) -> Self {
+    pub(crate) fn new(variant: fn(Vec<C>) -> Command) -> Self {
         Self { commands: Vec::new(), size_bytes: 0, variant }
     }
 
-    pub(super) fn push(&mut self, command: C) {
+    pub(crate) fn push(&mut self, command: C) {
         self.size_bytes += (self.variant)(vec![command.clone()]).encode(FeatureLevel::highest()).len();
         self.commands.push(command);
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.size_bytes >= BATCH_BYTES_TARGET
     }
 
-    pub(super) fn finish(self) -> Command {
+    pub(crate) fn finish(self) -> Command {
         (self.variant)(self.commands)
     }
 }
 
 /// The change of one topic in a request.
-pub(super) trait TopicChange: Send + Sync + Sized {
+pub(crate) trait TopicChange: Send + Sync + Sized {
     type Output: Send;
     /// What `finish` needs to know about the command.
     type Proposed: Send;
@@ -60,21 +60,21 @@ pub(super) trait TopicChange: Send + Sync + Sized {
 }
 
 /// The next step of a valid change.
-pub(super) enum Plan<T: TopicChange> {
+pub(crate) enum Plan<T: TopicChange> {
     Propose(Box<CatalogCommand>, T::Proposed),
     Done(T::Output),
 }
 
 /// What the changes of a request share.
 #[derive(Clone, Copy)]
-pub(super) struct Scope<'a> {
-    pub(super) controller: &'a Controller,
-    pub(super) deadline: Instant,
-    pub(super) validate_only: bool,
+pub(crate) struct Scope<'a> {
+    pub(crate) controller: &'a Controller,
+    pub(crate) deadline: Instant,
+    pub(crate) validate_only: bool,
 }
 
 /// Makes the changes, a batch at a time. Results in order.
-pub(super) async fn run<T: TopicChange>(scope: Scope<'_>, changes: Vec<T>) -> Vec<ItemResult<T::Output>> {
+pub(crate) async fn run<T: TopicChange>(scope: Scope<'_>, changes: Vec<T>) -> Vec<ItemResult<T::Output>> {
     if changes.is_empty() {
         return Vec::new();
     }

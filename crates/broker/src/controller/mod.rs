@@ -1,7 +1,7 @@
 //! The controller: every operation that writes the catalog, and the reconciliation of broker groups with it.
 
 pub(crate) mod access;
-mod batch;
+pub(crate) mod batch;
 pub(crate) mod configs;
 pub(crate) mod elections;
 pub(crate) mod group_configs;
@@ -28,6 +28,7 @@ use tokio::time::Instant;
 
 use crate::error::{BrokerError, ItemResult};
 use crate::metadata::cache::MetadataCache;
+use crate::metadata::image::Topic;
 use crate::replica::manager::ReplicaManager;
 
 /// The service that changes the catalog.
@@ -38,6 +39,8 @@ pub struct Controller {
     /// Partitions of a topic that is created without a count.
     pub(crate) default_partitions: u32,
     pub(crate) is_deletion_enabled: bool,
+    /// Whether this copy serves cluster links.
+    pub(crate) serves_links: bool,
     /// The quota of the client that this copy serves.
     pub(crate) quota: Option<quotas::MutationQuota>,
     pub(crate) producer_ids: Arc<producer_ids::ProducerIds>,
@@ -45,12 +48,20 @@ pub struct Controller {
 }
 
 impl Controller {
+    /// Checks that a link does not change a topic whose promotion has begun.
+    fn check_link_access(&self, topic: &Topic) -> ItemResult<()> {
+        if self.serves_links && topic.mirror.as_ref().is_none_or(|mirror| mirror.is_fenced) {
+            return Err(BrokerError::PolicyViolation(format!("topic {} is no longer copied", topic.row.name)));
+        }
+        Ok(())
+    }
+
     /// Proposes a change to the catalog's leader. This node may apply it later.
-    async fn propose(&self, command: CatalogCommand, deadline: Instant) -> ItemResult<Response> {
+    pub(crate) async fn propose(&self, command: CatalogCommand, deadline: Instant) -> ItemResult<Response> {
         self.replicas.propose(BrokerGroupId::SYSTEM, &Command::Catalog(command), FlushPolicy::Now, deadline).await
     }
 }
 
-fn unexpected(response: &Response) -> BrokerError {
+pub(crate) fn unexpected(response: &Response) -> BrokerError {
     BrokerError::storage_failed(format!("unexpected response from the catalog: {response}"))
 }

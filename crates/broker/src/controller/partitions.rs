@@ -66,6 +66,7 @@ impl TopicChange for Growth {
                 wait_hosted(controller, topic.id, topic.row.version, deadline).await?;
             }
             let mut partitions = assigned(topic, request, &placement::voters(controller))?;
+            if controller.serves_links { controller.check_link_access(topic) } else { topic.check_no_mirror() }?;
             let former = former_groups(controller, &request.topic)?;
             spread.extend(&controller.metadata, &request.topic, &mut partitions, request.count as usize, &former);
             if validate_only {

@@ -125,6 +125,9 @@ fn next_to_set(topic: &Topic, group: BrokerGroupId, settings: QueueSettings) -> 
     let old = hosts.get(&group).copied().unwrap_or(0);
     let new = settings.open_count().max(old).max(1);
     let (missing, max) = ((new - old) as usize, limits::PARTITIONS_PER_TOPIC_MAX);
+    if missing > 0 {
+        topic.check_no_mirror()?;
+    }
     if topic.row.partitions.len() + missing > max as usize {
         return Err(BrokerError::InvalidPartitions(format!(
             "topic {} cannot have {missing} more queues: a topic has at most {max} on all brokers together",

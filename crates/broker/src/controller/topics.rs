@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use duolog_state::command::CatalogCommand;
 use duolog_state::{Response, reader};
+use duolog_types::link::Mirror;
 use duolog_types::{BrokerGroupId, ConfigValue, FeatureLevel, GroupHash, TopicConfig, TopicId, limits};
 use futures_util::future::BoxFuture;
 
@@ -199,11 +200,25 @@ impl Controller {
         validate_only: bool,
     ) -> BoxFuture<'_, Vec<ItemResult<CreatedTopic>>> {
         let spread = Arc::new(Spread::default());
-        let topics: Vec<Creation> =
-            topics.into_iter().map(|topic| Creation { topic, hosts: Hosts::Any(spread.clone()) }).collect();
+        let topics: Vec<Creation> = topics
+            .into_iter()
+            .map(|topic| Creation { topic, hosts: Hosts::Any(spread.clone()), mirror: None })
+            .collect();
         Box::pin(async move {
             batch::run(Scope { controller: self, deadline: deadline(timeout), validate_only }, topics).await
         })
+    }
+
+    /// As [`Self::create_topics`], for the mirrors of a link that is not paused.
+    pub fn create_mirrors(
+        &self,
+        topics: Vec<(NewTopic, Mirror)>,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Vec<ItemResult<CreatedTopic>>> {
+        let spread = Arc::new(Spread::default());
+        let creation = |(topic, mirror)| Creation { topic, hosts: Hosts::Any(spread.clone()), mirror: Some(mirror) };
+        let scope = Scope { controller: self, deadline: deadline(timeout), validate_only: false };
+        Box::pin(batch::run(scope, topics.into_iter().map(creation).collect()))
     }
 
     /// As [`Self::create_topics`], for one topic with all partitions in one data group.
@@ -213,12 +228,12 @@ impl Controller {
         topic: NewTopic,
         timeout: Duration,
     ) -> BoxFuture<'_, ItemResult<CreatedTopic>> {
-        self.create_one(Creation { topic, hosts: Hosts::Only(group) }, timeout)
+        self.create_one(Creation { topic, hosts: Hosts::Only(group), mirror: None }, timeout)
     }
 
     /// As [`Self::create_topics`], for one topic that needs an equal share of its partitions in every data group.
     pub fn create_topic_in_all(&self, topic: NewTopic, timeout: Duration) -> BoxFuture<'_, ItemResult<CreatedTopic>> {
-        self.create_one(Creation { topic, hosts: Hosts::All }, timeout)
+        self.create_one(Creation { topic, hosts: Hosts::All, mirror: None }, timeout)
     }
 
     fn create_one(&self, creation: Creation, timeout: Duration) -> BoxFuture<'_, ItemResult<CreatedTopic>> {
@@ -265,6 +280,7 @@ impl Controller {
 struct Creation {
     topic: NewTopic,
     hosts: Hosts,
+    mirror: Option<Mirror>,
 }
 
 /// The data groups that get the partitions of a new topic.
@@ -320,7 +336,7 @@ impl TopicChange for Creation {
                 name: topic.name.clone(),
                 id,
                 partitions,
-                config: topic.config.clone(),
+                config: topic.config.clone().with_mirror(self.mirror.clone()),
                 timestamp: controller.replicas.clock().now(),
             };
             Ok(Plan::Propose(Box::new(command), created))
@@ -381,7 +397,8 @@ impl TopicChange for Alteration {
             }
             let catalog = controller.metadata.catalog();
             let topic = controller.metadata.retriable_if_loading(&catalog, catalog.by_name(&self.name))?;
-            let config = configs::apply(&self.edit, &topic.row.config)?;
+            controller.check_link_access(topic)?;
+            let config = configs::apply(&self.edit, &topic.row.config)?.with_mirror(topic.mirror.clone());
             let config = config.inheriting(&catalog.topic_defaults.config).map_err(configs::invalid)?;
             require_other_check_topic(&self.name, &config)?;
             require_level(controller, &config)?;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use duolog_record::group::GroupId;
 use duolog_state::rows::{CatalogGroup, CatalogTopic, CatalogUser, TopicDefaultsRow, TopicRow};
 use duolog_state::{StateError, TableReader, reader};
+use duolog_types::link::{Link, Mirror};
 use duolog_types::{
     Acl, BrokerGroupId, ClientQuotas, Durability, FlushPolicy, GroupHash, MessageType, PartitionAccess, QueueSettings,
     TimestampType, TopicId, TopicPartition,
@@ -52,6 +53,8 @@ pub(crate) struct Topic {
     pub(crate) row: CatalogTopic,
     /// Derived from the row.
     pub(crate) produce_config: ProduceConfig,
+    /// Derived from the row.
+    pub(crate) mirror: Option<Mirror>,
     /// Shared by all images that have the topic.
     pub(crate) counters: Arc<TopicCounters>,
     /// The row's name, which a [`Queue`] shares.
@@ -73,8 +76,18 @@ impl Topic {
         let access = restrictions(&row, &queues);
         let written = access.iter().zip(0_u32..).filter(|(access, _)| access.rocketmq.may_write);
         let write_partitions = (!access.is_empty()).then(|| written.map(|(_, partition)| partition).collect());
-        let produce_config = ProduceConfig::new(&row.config);
-        Self { id, name: row.name.as_str().into(), row, produce_config, counters, queues, access, write_partitions }
+        let (produce_config, mirror) = (ProduceConfig::new(&row.config), row.config.mirror());
+        Self {
+            id,
+            name: row.name.as_str().into(),
+            row,
+            produce_config,
+            mirror,
+            counters,
+            queues,
+            access,
+            write_partitions,
+        }
     }
 
     pub(crate) fn access(&self, partition: u32) -> PartitionAccess {
@@ -90,6 +103,14 @@ impl Topic {
             }
             Some(_) | None => Ok(()),
         }
+    }
+
+    /// Rejects what only the link may do to a mirror. Routes still offer its queues, so that producers get this error.
+    pub(crate) fn check_no_mirror(&self) -> Result<(), BrokerError> {
+        let (Some(Mirror { link, .. }), name) = (&self.mirror, &self.name) else { return Ok(()) };
+        Err(BrokerError::PolicyViolation(format!(
+            "topic {name} is a read-only mirror of link {link}: use the source cluster, or run `duolog link promote {link} {name}`"
+        )))
     }
 
     /// Checks that RocketMQ consumers may read a partition.
@@ -190,6 +211,8 @@ pub(crate) struct MetadataImage {
     pub(crate) initialized: bool,
     pub(crate) topic_defaults: TopicDefaultsRow,
     pub(crate) quotas: Arc<ClientQuotas>,
+    /// By name.
+    pub(crate) links: Vec<Arc<Link>>,
     /// Counts the reads of the whole catalog. Images with the same count differ only by the changes of their versions.
     pub(super) full_reads: u64,
     by_id: RedBlackTreeMapSync<TopicId, Arc<Topic>>,
@@ -239,6 +262,7 @@ impl MetadataImage {
         }
         if delta.has_access {
             catalog.quotas = Arc::new(reader::client_quotas(tables)?);
+            catalog.links = reader::links(tables)?.into_iter().map(Arc::new).collect();
             catalog.users = Arc::new(reader::users(tables)?.into_iter().collect());
             catalog = catalog.with_acls(reader::acls(tables)?);
         }

@@ -28,6 +28,7 @@ use crate::error::BrokerError;
 use crate::group::GroupCoordinator;
 use crate::metadata::authorizer::Authorizer;
 use crate::metadata::cache::MetadataCache;
+use crate::mirror::MirrorService;
 use crate::node::reports::sampler::History;
 use crate::partition::PartitionService;
 use crate::replica::manager::ReplicaManager;
@@ -56,6 +57,7 @@ struct Services {
     pop: PopService,
     locks: LockService,
     bucket: BucketService,
+    mirrors: MirrorService,
     remote_offsets: Mutex<Arc<crate::node::reports::lag::RemoteOffsets>>,
     history: Arc<Mutex<History>>,
     started_at: tokio::time::Instant,
@@ -178,6 +180,12 @@ impl Broker {
     #[must_use]
     pub fn bucket(&self) -> &BucketService {
         &self.0.bucket
+    }
+
+    /// Cluster links and their mirror topics.
+    #[must_use]
+    pub fn mirrors(&self) -> &MirrorService {
+        &self.0.mirrors
     }
 
     /// The cluster clock.

@@ -23,6 +23,7 @@ use crate::metadata::authorizer::Authorizer;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::route_refresh::GetRouteAges;
 use crate::metadata::{liveness, loader};
+use crate::mirror::{FindFencedEnds, MirrorService};
 use crate::node::replicas::{OpenReplica, prepare};
 use crate::node::reports::group_overview::{DescribeGroup, ListGroups};
 use crate::node::reports::ranges::ListRanges;
@@ -116,6 +117,7 @@ impl Broker {
             replicas: replicas.clone(),
             metadata: metadata.clone(),
             default_partitions: settings.num_partitions,
+            serves_links: false,
             quota: None,
             is_deletion_enabled: settings.delete_topics,
             producer_ids: Arc::default(),
@@ -160,6 +162,7 @@ impl Broker {
             local: Arc::default(),
         };
         let services = Services {
+            mirrors: MirrorService::new(&controller, &partitions),
             authorizer: Authorizer { settings: settings.clone(), metadata: metadata.clone() },
             settings,
             resources,
@@ -214,6 +217,7 @@ impl Broker {
         let partitions = Arc::new(self.partitions().clone());
         calls.register::<AppendBatch>(&partitions);
         calls.register::<FindBoundary>(&partitions);
+        leader_query::register::<FindFencedEnds>(&partitions);
         leader_query::register::<FindStarts>(&partitions);
         leader_query::register::<DescribeShares>(&partitions);
         leader_query::register::<ResetShares>(&partitions);

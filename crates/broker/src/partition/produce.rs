@@ -171,6 +171,7 @@ pub(crate) struct ValidBatch {
 impl ValidBatch {
     pub(crate) fn new(service: &PartitionService, request: ProducePartition) -> ItemResult<Self> {
         let location = service.metadata.locate(&request.topic, request.partition)?;
+        location.topic.check_no_mirror()?;
         if !location.topic.access(location.partition.partition).kafka.may_write {
             return Err(location.topic.forbids("writing", location.partition.partition));
         }
@@ -325,6 +326,12 @@ pub(crate) fn validate_batch(
     records: Bytes,
     rules: &ValidationRules,
 ) -> ItemResult<RecordBatch> {
+    check_writable(service, replica)?;
+    validate_produced(records, rules).map_err(batch_error)
+}
+
+/// Checks that this node leads the broker group, and that the disks have room.
+pub(crate) fn check_writable(service: &PartitionService, replica: &Replica) -> ItemResult<()> {
     if !replica.leadership().is_self {
         return Err(service.replicas.not_leader(replica.id()));
     }
@@ -342,7 +349,7 @@ pub(crate) fn validate_batch(
             replica.id()
         )).into());
     }
-    validate_produced(records, rules).map_err(batch_error)
+    Ok(())
 }
 
 /// Submits a validated batch to the sequencer.
@@ -353,6 +360,8 @@ pub(crate) fn submit_batch(
     acks: Acks,
     transaction: Option<TransactionalWrite>,
 ) -> ItemResult<PendingResponse> {
+    // This also covers the broker's own writes, which ignore a topic's permission.
+    location.topic.check_no_mirror()?;
     let (Part { batch, deferred, split_position, batch_steps, light_flags }, config, arrival) =
         (part, &location.topic.produce_config, replica.clock().now());
     let (durability, flush) = effective_durability(location, acks, transaction.is_some() || batch_steps.is_some());

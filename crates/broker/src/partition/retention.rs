@@ -40,8 +40,9 @@ async fn check(replicas: &ReplicaManager, term: &LeaderTerm) -> Result<(), State
     Ok(())
 }
 
+/// A mirror follows the log start of its source instead.
 fn has_retention(config: &TopicConfig) -> bool {
-    config.retention_ms().is_some() || config.retention_bytes().is_some()
+    (config.retention_ms().is_some() || config.retention_bytes().is_some()) && config.mirror().is_none()
 }
 
 /// The number of offsets that retention would delete from each partition at `now`.

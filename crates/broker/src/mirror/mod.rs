@@ -1,0 +1,151 @@
+//! The broker's part of cluster links: the catalog's links, appends at given offsets, and promotions (ADR 0087).
+//!
+//! The crate `link` talks to the sources.
+
+mod promotion;
+mod term;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_state::command::{CatalogCommand, LinkCommand};
+use duolog_state::{Response, reader};
+use duolog_types::link::{Link, Mirror, Promotion};
+use duolog_types::{BrokerGroupId, FeatureLevel, TopicConfig, TopicId, TopicPartition};
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+
+pub(crate) use self::promotion::FindFencedEnds;
+pub use self::term::{MirrorAppend, MirrorPosition, MirrorTerm};
+use crate::clock::deadline;
+use crate::controller::{Controller, unexpected};
+use crate::error::{BrokerError, ItemResult};
+use crate::partition::PartitionService;
+
+/// The timeout of a change of the catalog.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The service of cluster links.
+#[derive(Clone)]
+pub struct MirrorService {
+    controller: Controller,
+    partitions: PartitionService,
+}
+
+/// A mirror topic in the catalog.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MirrorTopic {
+    /// Its id in this cluster.
+    pub id: TopicId,
+    /// Its name in both clusters.
+    pub name: String,
+    /// The data group of each partition.
+    pub partitions: Vec<BrokerGroupId>,
+    /// Its configs.
+    pub config: TopicConfig,
+    /// Its link and its source.
+    pub mirror: Mirror,
+}
+
+impl MirrorTopic {
+    /// Its partitions in a data group, ascending.
+    pub fn partitions_in(&self, group: BrokerGroupId) -> impl Iterator<Item = TopicPartition> {
+        let hosted = self.partitions.iter().zip(0_u32..).filter(move |(host, _)| **host == group);
+        hosted.map(|(_, partition)| TopicPartition { topic: self.id, partition })
+    }
+}
+
+impl MirrorService {
+    pub(crate) fn new(controller: &Controller, partitions: &PartitionService) -> Self {
+        Self { controller: Controller { serves_links: true, ..controller.clone() }, partitions: partitions.clone() }
+    }
+
+    /// The controller for a link. It changes the configs and partitions only of mirrors that are not fenced.
+    #[must_use]
+    pub fn controller(&self) -> &Controller {
+        &self.controller
+    }
+
+    /// Watches the version of this node's catalog.
+    #[must_use]
+    pub fn watch_catalog(&self) -> watch::Receiver<u64> {
+        self.controller.metadata.subscribe_catalog()
+    }
+
+    /// Waits until this node's catalog has every acknowledged change.
+    ///
+    /// # Errors
+    /// `RequestTimedOut`.
+    pub fn catch_up(&self, timeout: Duration) -> BoxFuture<'_, ItemResult<()>> {
+        Box::pin(self.controller.metadata.catch_up_catalog(deadline(timeout)))
+    }
+
+    /// All links, by name.
+    #[must_use]
+    pub fn links(&self) -> Vec<Arc<Link>> {
+        self.controller.metadata.catalog().links.clone()
+    }
+
+    /// A link by name.
+    #[must_use]
+    pub fn link(&self, name: &str) -> Option<Arc<Link>> {
+        self.controller.metadata.catalog().links.iter().find(|link| link.name == name).cloned()
+    }
+
+    /// The mirrors of a link, by name. It visits all topics.
+    #[must_use]
+    pub fn topics(&self, link: &str) -> Vec<MirrorTopic> {
+        let catalog = self.controller.metadata.catalog();
+        let topics = catalog.topics().filter_map(|topic| {
+            let mirror = topic.mirror.as_ref().filter(|mirror| mirror.link == link)?.clone();
+            let (id, row) = (topic.id, topic.row.clone());
+            Some(MirrorTopic { id, name: row.name, partitions: row.partitions, config: row.config, mirror })
+        });
+        topics.collect()
+    }
+
+    /// The promotions of a link, by the name of the topic. They are at least as new as an earlier [`Self::topics`].
+    ///
+    /// # Errors
+    /// The catalog cannot be read.
+    pub fn promotions(&self, link: &str) -> ItemResult<BTreeMap<String, Promotion>> {
+        Ok(reader::promotions(&*self.controller.replicas.system().tables(), link)?)
+    }
+
+    /// The terms that this node serves now, that of the system group included.
+    #[must_use]
+    pub fn terms(&self) -> Vec<MirrorTerm> {
+        self.controller.replicas.terms().map(|term| MirrorTerm { partitions: self.partitions.clone(), term }).collect()
+    }
+
+    /// Creates a link, or replaces the one with its [`Link::version`].
+    ///
+    /// # Errors
+    /// `InvalidRequest` below feature level 2, at the limit of links, or if the link has changed; `RequestTimedOut`.
+    pub fn put_link(&self, link: Link) -> BoxFuture<'_, ItemResult<()>> {
+        Box::pin(self.change_link(LinkCommand::Put(Box::new(link))))
+    }
+
+    /// Deletes a link and forgets its promotions.
+    ///
+    /// # Errors
+    /// `InvalidRequest` if it has a mirror; `RequestTimedOut`.
+    pub fn delete_link(&self, name: String) -> BoxFuture<'_, ItemResult<()>> {
+        Box::pin(self.change_link(LinkCommand::Delete(name)))
+    }
+
+    async fn change_link(&self, command: LinkCommand) -> ItemResult<()> {
+        let invalid = |reason: &str| Err(BrokerError::InvalidRequest(reason.to_owned()));
+        if self.controller.replicas.cluster.feature_level(BrokerGroupId::SYSTEM) < FeatureLevel::SECOND {
+            return invalid("a link needs feature level 2: run `duolog cluster upgrade`");
+        }
+        let deadline = deadline(TIMEOUT);
+        match self.controller.propose(CatalogCommand::Link(command), deadline).await? {
+            Response::TopicChanged { version } => self.controller.metadata.wait_catalog(version, deadline).await,
+            Response::VersionConflict { .. } => invalid("another request has just changed the link: try again"),
+            Response::Invalid(reason) => invalid(&reason),
+            other => Err(unexpected(&other)),
+        }
+    }
+}

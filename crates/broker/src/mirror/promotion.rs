@@ -1,0 +1,120 @@
+//! The promotion of mirrors. Each step can be repeated, by any node.
+//!
+//! ```text
+//!  catalog:      Fence ─────────────────────────────────────────▶ Promote(ends) ──────────────▶
+//!  data group:      └─▶ UpsertTopic: the sequencer ─▶ final ends ─┘    └─▶ UpsertTopic: producers are admitted
+//!                       rejects the link's batches
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use duolog_state::command::{CatalogCommand, LinkCommand};
+use duolog_state::{Response, reader};
+use duolog_types::link::Promotion;
+use duolog_types::{BrokerGroupId, Offset, TopicId, TopicPartition};
+use futures_util::future::{BoxFuture, join_all};
+use serde::{Deserialize, Serialize};
+
+use super::{MirrorService, MirrorTerm, MirrorTopic, TIMEOUT};
+use crate::clock::deadline;
+use crate::controller::batch::{self, Plan, Scope, TopicChange};
+use crate::controller::hosting::wait_hosted;
+use crate::controller::unexpected;
+use crate::error::{BrokerError, ItemResult};
+use crate::partition::leader_query::{self, Leader, LeaderQuery};
+
+type Ends = BTreeMap<TopicPartition, Offset>;
+
+impl MirrorService {
+    /// Stops the copying of mirrors for ever, and waits until their broker groups know that. Results in order.
+    pub fn fence(&self, topics: Vec<TopicId>) -> BoxFuture<'_, Vec<ItemResult<()>>> {
+        Box::pin(self.run(topics.into_iter().map(|id| Step { id, command: Ok(LinkCommand::Fence(id)) }).collect()))
+    }
+
+    /// Makes the fenced mirrors of a link ordinary topics. Returns the error of each that may still reject producers, by name.
+    pub fn promote_fenced<'a>(&'a self, link: &'a str) -> BoxFuture<'a, BTreeMap<String, BrokerError>> {
+        Box::pin(async move {
+            let mut topics = self.topics(link);
+            topics.retain(|topic| topic.mirror.is_fenced);
+            let groups: BTreeSet<BrokerGroupId> = topics.iter().flat_map(|topic| &topic.partitions).copied().collect();
+            let mut queries = Vec::new();
+            for &group in &groups {
+                let query = FindFencedEnds(topics.iter().flat_map(|topic| topic.partitions_in(group)).collect());
+                queries.push(leader_query::ask(&self.controller.replicas, group, query, deadline(TIMEOUT)));
+            }
+            let responses = join_all(queries).await;
+            let ends: Ends = responses.into_iter().flatten().flatten().collect();
+            let steps =
+                topics.iter().map(|topic| Step { id: topic.id, command: self.promotion(topic, &ends) }).collect();
+            let results = self.run(steps).await;
+            topics.into_iter().zip(results).filter_map(|(topic, result)| Some((topic.name, result.err()?))).collect()
+        })
+    }
+
+    fn promotion(&self, topic: &MirrorTopic, ends: &Ends) -> ItemResult<LinkCommand> {
+        let end = |(group, partition): (&BrokerGroupId, u32)| {
+            let end = ends.get(&TopicPartition { topic: topic.id, partition }).copied();
+            end.ok_or_else(|| {
+                BrokerError::RequestTimedOut(format!("broker group {group} has not confirmed the fence yet"))
+            })
+        };
+        let ends = topic.partitions.iter().zip(0_u32..).map(end).collect::<ItemResult<_>>()?;
+        let at = self.controller.replicas.clock().now();
+        Ok(LinkCommand::Promote(topic.id, Promotion { source_id: topic.mirror.source_id, ends, at }))
+    }
+
+    async fn run(&self, steps: Vec<Step>) -> Vec<ItemResult<()>> {
+        batch::run(Scope { controller: &self.controller, deadline: deadline(TIMEOUT), validate_only: false }, steps)
+            .await
+    }
+}
+
+struct Step {
+    id: TopicId,
+    command: ItemResult<LinkCommand>,
+}
+
+impl TopicChange for Step {
+    type Output = ();
+    type Proposed = ();
+
+    fn plan<'a>(&'a self, _: Scope<'a>) -> BoxFuture<'a, ItemResult<Plan<Self>>> {
+        Box::pin(async move { Ok(Plan::Propose(Box::new(CatalogCommand::Link(self.command.clone()?)), ())) })
+    }
+
+    fn finish<'a>(&'a self, scope: Scope<'a>, (): (), response: Response) -> BoxFuture<'a, ItemResult<Option<()>>> {
+        Box::pin(async move {
+            match response {
+                Response::TopicChanged { version } => {
+                    wait_hosted(scope.controller, self.id, version, scope.deadline).await.map(Some)
+                }
+                Response::NoSuchTopic => Err(BrokerError::UnknownTopicId(self.id)),
+                other => Err(unexpected(&other)),
+            }
+        })
+    }
+}
+
+/// Returns the log ends of partitions to which the link can no longer append. It omits deleted ones.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct FindFencedEnds(Vec<TopicPartition>);
+
+impl LeaderQuery for FindFencedEnds {
+    const NAME: &'static str = "mirrors.find_fenced_ends";
+    type Response = Ends;
+
+    async fn read(self, leader: &Leader<'_>) -> ItemResult<Ends> {
+        let topics: BTreeSet<TopicId> = self.0.iter().map(|partition| partition.topic).collect();
+        for topic in topics {
+            let tables = leader.replica.tables();
+            let is_behind = reader::hosted_topic(&*tables, topic)?.is_none()
+                || reader::hosted_mirror(&*tables, topic)?.is_some_and(|mirror| !mirror.is_fenced);
+            if is_behind {
+                return Err(BrokerError::LeaderNotAvailable);
+            }
+        }
+        let term = MirrorTerm { partitions: leader.partitions.clone(), term: leader.term.clone() };
+        let positions = term.positions(self.0.clone()).await?;
+        Ok(self.0.into_iter().zip(positions).filter_map(|(partition, found)| Some((partition, found?.end))).collect())
+    }
+}
