@@ -35,13 +35,14 @@ const BELOW: &[(&str, &[&str])] = &[
     ("local-cluster", &["http-client"]),
     ("kafka-client", &["record", "security"]),
     ("cli", &["kafka-client", "admin-api", "local-cluster"]),
+    ("link", &["broker", "kafka-client", "admin-api"]),
     ("console", &[]),
-    ("http", &["broker", "frontend", "admin-api", "console"]),
+    ("http", &["link", "frontend", "console"]),
     ("server", &["kafka", "rocketmq", "http", "cli"]),
     ("checker", &["types"]),
     ("scenario-macro", &[]),
     ("simulator", &["net", "bucket", "commit-log", "scenario-macro"]),
-    ("sim", &["kafka", "simulator", "workloads"]),
+    ("sim", &["kafka", "link", "simulator", "workloads"]),
     ("workloads", &["rocketmq", "checker"]),
     ("chaos", &["workloads", "cli"]),
     ("bench", &["local-cluster"]),
@@ -86,6 +87,8 @@ fn check_crate(package: &Package) -> Vec<String> {
             && match short(dependency_name) {
                 "local-cluster" | "simulator" => true,
                 "test-broker" => name == "broker" || allowed.contains("broker"),
+                // The source of a link.
+                "kafka" | "frontend" => name == "link",
                 _ => false,
             };
         // A crate depends on itself to enable `test-util` for its own tests.

@@ -1,0 +1,86 @@
+//! The handle that the tasks and the operations of a node's links share.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_broker::{Broker, BrokerError, CallOptions, CallService, MirrorTerm};
+use duolog_net::Network;
+use duolog_scheduler::RateLimiter;
+use duolog_types::BrokerGroupId;
+use duolog_types::link::Link;
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+
+use crate::error::LinkError;
+use crate::progress::{GroupProgress, SyncReport};
+use crate::source::Source;
+
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The links of a node; a clone is a handle. Its operations work on any node.
+#[derive(Clone)]
+pub struct Links {
+    pub(crate) broker: Broker,
+    pub(crate) network: Network,
+    /// By the name of the link.
+    pub(crate) locals: Arc<Mutex<BTreeMap<String, Arc<Local>>>>,
+}
+
+/// What this node holds for a link. It outlives changes of the link's settings.
+#[derive(Default)]
+pub(crate) struct Local {
+    limiter: RateLimiter,
+    pub(crate) copied_bytes: Counter,
+    pub(crate) copied_records: Counter,
+    /// The partitions of the data groups that this node leads.
+    pub(crate) progress: Mutex<BTreeMap<BrokerGroupId, GroupProgress>>,
+    /// Set while this node leads the system group.
+    pub(crate) report: Mutex<Option<SyncReport>>,
+    /// Held while group offsets are copied, so that an older copy cannot replace that of a promotion.
+    pub(crate) offsets_turn: tokio::sync::Mutex<()>,
+}
+
+impl Links {
+    /// A link in this node's catalog.
+    pub(crate) fn find(&self, name: &str) -> Result<Arc<Link>, LinkError> {
+        let unknown = || LinkError::NotFound(format!("link {name:?} does not exist: `duolog link list` shows all links"));
+        self.broker.mirrors().link(name).ok_or_else(unknown)
+    }
+
+    /// Waits until this node's catalog has every acknowledged change.
+    pub(crate) async fn catch_up(&self) -> Result<(), LinkError> {
+        Ok(self.broker.mirrors().catch_up(CATCH_UP_TIMEOUT).await?)
+    }
+
+    /// A client of a link's source, which connects on first use.
+    pub(crate) fn connect(&self, link: Arc<Link>) -> Result<Source, LinkError> {
+        Source::new(link, self.broker.settings().secrets_key.as_ref(), self.network.clone())
+    }
+
+    pub(crate) fn local(&self, link: &str) -> Arc<Local> {
+        self.locals.lock().entry(link.to_owned()).or_default().clone()
+    }
+
+    /// Waits until the link's throttle on this node has paid for bytes that were fetched.
+    pub(crate) async fn throttle(&self, link: &Link, bytes: u64) {
+        if bytes > 0 {
+            self.local(&link.name).limiter.wait(bytes, || link.throttle_bytes_per_second).await;
+        }
+    }
+
+    /// The term in which this node leads a broker group. It must not be kept.
+    pub(crate) fn term(&self, group: BrokerGroupId) -> Result<MirrorTerm, LinkError> {
+        let term = self.broker.mirrors().terms().into_iter().find(|term| term.group() == group);
+        Ok(term.ok_or(BrokerError::LeaderNotAvailable)?)
+    }
+}
+
+impl CallService for Links {
+    const OPTIONS: CallOptions = CallOptions::idempotent(Duration::from_secs(3));
+    type Error = LinkError;
+
+    fn is_transient(error: &LinkError) -> bool {
+        matches!(error, LinkError::Broker(error) if Broker::is_transient(error))
+    }
+}
