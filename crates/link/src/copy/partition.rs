@@ -1,0 +1,195 @@
+//! One mirror partition, and the checks that the source still continues it.
+//!
+//! A fetch names the source's leader epoch, so it fails after every election there. The new leader is then asked where the epoch
+//! of the last copied batch ends (KIP-320). That finds a truncation even if the source has grown again.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_broker::{MirrorPosition, MirrorTopic};
+use duolog_kafka_client::{ClientError, ClusterInfo, EpochEnd, Position};
+use duolog_state::rows::MirrorRow;
+use duolog_types::{LeaderEpoch, Offset, TopicPartition};
+use kafka_protocol::ResponseError;
+use tokio::time::Instant;
+
+use crate::error::LinkError;
+use crate::progress::{Problem, Progress};
+
+/// The pause after a first failure. It doubles up to the maximum.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(2);
+
+/// What a partition needs next. A round takes it through the steps in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Step {
+    /// Reading its own position.
+    Load,
+    /// Checking the source for a truncation.
+    CheckEpoch,
+    /// Comparing its position with the source's log start.
+    CheckStart,
+    Fetch,
+}
+
+pub(super) struct Partition {
+    pub(super) id: TopicPartition,
+    pub(super) topic: Arc<MirrorTopic>,
+    name: Arc<str>,
+    pub(super) step: Step,
+    /// Its log end and its committed row, after [`Step::Load`].
+    pub(super) stored: MirrorPosition,
+    /// The source's log start at the last [`Step::CheckStart`].
+    source_start: Offset,
+    leader_epoch: i32,
+    /// Its next round needs metadata from this time or later.
+    pub(super) retry_at: Instant,
+    backoff: Duration,
+    /// Whether its current or last round has failed.
+    pub(super) has_failed: bool,
+    /// When it last got a batch. A fetch lists the longest waiting first, because the response may have no room for all.
+    pub(super) served_at: Instant,
+    pub(super) progress: Progress,
+}
+
+impl Partition {
+    pub(super) fn new(id: TopicPartition, topic: Arc<MirrorTopic>, progress: Progress) -> Self {
+        let now = Instant::now();
+        Self {
+            id,
+            name: topic.name.as_str().into(),
+            topic,
+            step: Step::Load,
+            stored: MirrorPosition { end: Offset(0), row: None },
+            source_start: Offset(0),
+            leader_epoch: -1,
+            retry_at: now,
+            backoff: RETRY_INTERVAL,
+            has_failed: false,
+            served_at: now,
+            progress,
+        }
+    }
+
+    /// The first offset that is neither copied nor skipped for good.
+    fn needed(&self) -> Offset {
+        self.stored.row.as_ref().map_or(self.stored.end, |row| row.start.max(self.stored.end))
+    }
+
+    /// Where its next fetch begins.
+    pub(super) fn position(&self) -> Position {
+        Position {
+            topic: self.name.clone(),
+            topic_id: self.topic.mirror.source_id,
+            partition: self.id.partition.cast_signed(),
+            leader_epoch: self.leader_epoch,
+            offset: self.needed().max(self.source_start).0,
+        }
+    }
+
+    /// Its row for a fetch from [`Self::position`].
+    pub(super) fn next_row(&self) -> MirrorRow {
+        let start = self.source_start;
+        match &self.stored.row {
+            None => MirrorRow { start, ..MirrorRow::default() },
+            Some(row) if start > self.needed() => {
+                MirrorRow { start, epochs: Vec::new(), skipped: row.skipped + (start.0 - self.needed().0) }
+            }
+            Some(row) => MirrorRow { epochs: Vec::from_iter(row.last_epoch(self.stored.end)), ..*row },
+        }
+    }
+
+    /// The source's leader epoch of the last copied batch.
+    pub(super) fn last_epoch(&self) -> Option<LeaderEpoch> {
+        Some(self.stored.row.as_ref()?.last_epoch(self.stored.end)?.1)
+    }
+
+    /// Returns the node that leads it at the source.
+    pub(super) fn locate(&mut self, cluster: &Result<ClusterInfo, LinkError>) -> Result<i32, Problem> {
+        let topic = match cluster.as_ref().map(|cluster| cluster.topics.get(&self.topic.name)) {
+            Err(LinkError::Conflict(reason)) => return Err(Problem::Stopped(reason.clone())),
+            Err(error) => return Err(Problem::Failing(error.to_string())),
+            Ok(None) => return Err(Problem::Failing("the source has not described the topic".to_owned())),
+            Ok(Some(Err(error))) if error.code() == Some(ResponseError::UnknownTopicOrPartition) => {
+                return Err(self.diverged("the topic was deleted at the source"));
+            }
+            Ok(Some(Err(error))) => return Err(failing(error)),
+            Ok(Some(Ok(topic))) => topic,
+        };
+        if self.topic.mirror.source_id.is_some_and(|id| topic.id != Some(id)) {
+            return Err(self.diverged("the topic was deleted and recreated at the source"));
+        }
+        let found = topic.partitions.get(self.id.partition as usize).and_then(|found| Some((found.leader?, found.leader_epoch)));
+        let (node, epoch) = found.ok_or_else(|| Problem::Failing("the partition has no leader at the source".to_owned()))?;
+        if std::mem::replace(&mut self.leader_epoch, epoch) != epoch {
+            self.step = self.step.min(Step::CheckEpoch);
+        }
+        self.has_failed = false;
+        Ok(node)
+    }
+
+    /// Checks where the source ends the epoch of [`Self::last_epoch`].
+    pub(super) fn check_epoch(&self, requested: i32, found: EpochEnd) -> Result<(), Problem> {
+        let end = self.stored.end;
+        if found.end_offset < 0 {
+            return Err(Problem::Failing(format!(
+                "the source's leader does not know leader epoch {requested}: it is stale, or the topic was recreated"
+            )));
+        }
+        if found.end_offset < end.0 {
+            let lost = found.end_offset;
+            return Err(self.diverged(format!("the source was truncated to offset {lost}, and the mirror ends at {end}")));
+        }
+        // A replica that was filled from a compacted log lacks the epochs whose batches are gone.
+        if found.epoch < requested && !self.topic.config.compacts() {
+            return Err(self.diverged(format!("the source was truncated: it has lost the records of leader epoch {requested}")));
+        }
+        Ok(())
+    }
+
+    /// Checks that the source still has the next record, unless none was copied yet or deleted ones may be skipped.
+    pub(super) fn check_start(&mut self, start: Offset, skips_deleted: bool) -> Result<(), Problem> {
+        if start > self.needed() && self.stored.row.is_some() && !skips_deleted {
+            return Err(Problem::Stopped(format!(
+                "the link was overtaken: the source deleted offsets {} to {} before they were copied. To continue without them, \
+                 add the topic to `duolog link alter {} --skip-deleted`",
+                self.needed(),
+                start.0 - 1,
+                self.topic.mirror.link
+            )));
+        }
+        self.source_start = start;
+        Ok(())
+    }
+
+    /// The stop of a mirror that is no prefix of its source.
+    pub(super) fn diverged(&self, cause: impl Display) -> Problem {
+        let (link, topic) = (&self.topic.mirror.link, &self.name);
+        Problem::Stopped(format!(
+            "{cause}. To follow the source, delete the mirror with `duolog topic delete {topic}`. To keep the mirror, run \
+             `duolog link promote {link} {topic} --accept-loss`"
+        ))
+    }
+
+    /// Ends its part in a round. The next one repeats the checks.
+    pub(super) fn fail(&mut self, problem: Problem) {
+        self.step = self.step.min(Step::CheckEpoch);
+        self.has_failed = true;
+        self.retry_at = Instant::now() + self.backoff;
+        self.backoff = RETRY_INTERVAL_MAX.min(2 * self.backoff);
+        // An outage does not end a stop.
+        if !matches!((&self.progress.problem, &problem), (Some(Problem::Stopped(_)), Problem::Failing(_))) {
+            self.progress.problem = Some(problem);
+        }
+    }
+
+    pub(super) fn succeed(&mut self) {
+        self.backoff = RETRY_INTERVAL;
+        self.progress.problem = None;
+    }
+}
+
+pub(super) fn failing(error: &ClientError) -> Problem {
+    Problem::Failing(format!("source: {error}"))
+}
