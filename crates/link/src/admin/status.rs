@@ -1,0 +1,147 @@
+//! The status of links.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use duolog_admin_api::{LinkStatus, LinkView, MirrorPartitionStatus, MirrorState, MirrorTopicStatus};
+use duolog_broker::{Call, CallResult, MirrorTopic};
+use duolog_types::link::{Link, Promotion};
+use duolog_types::{BrokerGroupId, millis};
+use futures_util::future::{BoxFuture, try_join_all};
+use serde::{Deserialize, Serialize};
+
+use crate::copy::status::{collect, total_lag, without_progress};
+use crate::error::LinkError;
+use crate::links::Links;
+
+impl Links {
+    /// The status of all links, by name and without their topics.
+    ///
+    /// # Errors
+    /// The catalog cannot be read.
+    pub fn list(&self) -> BoxFuture<'_, Result<Vec<LinkStatus>, LinkError>> {
+        Box::pin(async move {
+            let all = try_join_all(self.broker.mirrors().links().into_iter().map(|link| self.status_of(link))).await?;
+            Ok(all.into_iter().map(|status| LinkStatus { topics: Vec::new(), ..status }).collect())
+        })
+    }
+
+    /// The status of a link, as its leaders last saw the source.
+    ///
+    /// # Errors
+    /// `NotFound`.
+    pub fn status(&self, name: String) -> BoxFuture<'_, Result<LinkStatus, LinkError>> {
+        Box::pin(async move {
+            if self.find(&name).is_err() {
+                self.catch_up().await?;
+            }
+            self.status_of(self.find(&name)?).await
+        })
+    }
+
+    async fn status_of(&self, link: Arc<Link>) -> Result<LinkStatus, LinkError> {
+        let report = self.broker.calls().call_leader(BrokerGroupId::SYSTEM, GetReport(link.name.clone())).await;
+        let report = report.unwrap_or_else(|error| {
+            let problems = vec![format!("the leader of the catalog is unavailable: {error}")];
+            Report { is_failing: true, problems, ..Report::default() }
+        });
+        let mut mirrors = self.broker.mirrors().topics(&link.name);
+        let promotions = self.broker.mirrors().promotions(&link.name)?;
+        mirrors.retain(|topic| !promotions.contains_key(&topic.name));
+        let (mirror_topics, promoted_topics) = (mirrors.len(), promotions.len());
+        let statuses = collect(self, &link.name, &mirrors).await;
+        let mut topics: Vec<_> = mirrors.into_iter().zip(statuses).map(|(topic, all)| of_mirror(&link, topic, all)).collect();
+        topics.extend(promotions.into_iter().map(|(name, promotion)| of_promoted(name, &promotion, &report)));
+        topics.sort_by(|a, b| a.name.cmp(&b.name));
+        let own_state = match report {
+            _ if link.is_paused => MirrorState::Paused,
+            Report { is_failing: true, .. } => MirrorState::Failing,
+            Report { age_ms: None, .. } if report.problems.is_empty() => MirrorState::Starting,
+            _ if topics.is_empty() => MirrorState::Copying,
+            _ => MirrorState::Promoted,
+        };
+        Ok(LinkStatus {
+            link: view(&link),
+            state: topics.iter().map(|topic| topic.state).fold(own_state, MirrorState::max),
+            mirror_topics,
+            promoted_topics,
+            lag: topics.iter().try_fold(0_i64, |total, topic| Some(total.saturating_add(topic.lag?))),
+            groups: report.groups,
+            sync_age_ms: report.age_ms,
+            problems: report.problems,
+            topics,
+        })
+    }
+}
+
+fn of_mirror(link: &Link, topic: MirrorTopic, mut partitions: Vec<MirrorPartitionStatus>) -> MirrorTopicStatus {
+    for partition in &mut partitions {
+        if topic.mirror.is_fenced {
+            (partition.state, partition.problem) = (MirrorState::Promoting, None);
+        } else if link.is_paused && partition.state != MirrorState::Stopped {
+            (partition.state, partition.problem) = (MirrorState::Paused, None);
+        }
+    }
+    let state = partitions.iter().map(|partition| partition.state).max().expect("a topic has a partition");
+    MirrorTopicStatus { name: topic.name, state, lag: total_lag(&partitions), late_offsets: 0, partitions }
+}
+
+fn of_promoted(name: String, promotion: &Promotion, report: &Report) -> MirrorTopicStatus {
+    let (state, lag) = (MirrorState::Promoted, Some(0));
+    let ends = promotion.ends.iter().zip(0_u32..);
+    let partitions = ends.map(|(end, number)| MirrorPartitionStatus { end: Some(end.0), lag, ..without_progress(number, state) });
+    let late_offsets = report.late_offsets.get(&name).copied().unwrap_or(0);
+    MirrorTopicStatus { name, state, lag, late_offsets, partitions: partitions.collect() }
+}
+
+pub(super) fn view(link: &Link) -> LinkView {
+    let link = link.clone();
+    LinkView {
+        name: link.name,
+        bootstrap: link.bootstrap,
+        source_cluster_id: link.source_cluster_id,
+        tls: link.tls.is_some(),
+        username: link.login.map(|login| login.user),
+        topics: link.topics,
+        exclude_topics: link.exclude_topics,
+        groups: link.groups,
+        exclude_groups: link.exclude_groups,
+        skip_deleted: link.skip_deleted,
+        acls: link.copies_acls,
+        throttle_bytes_per_second: link.throttle_bytes_per_second,
+        sync_interval_ms: link.sync_interval_ms,
+        paused: link.is_paused,
+    }
+}
+
+/// Returns the report of the link with this name, from the leader of the system group.
+#[derive(Serialize, Deserialize)]
+pub(super) struct GetReport(String);
+
+/// A [`crate::progress::SyncReport`] with its age.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Report {
+    age_ms: Option<u64>,
+    is_failing: bool,
+    groups: usize,
+    problems: Vec<String>,
+    late_offsets: BTreeMap<String, i64>,
+}
+
+impl Call for GetReport {
+    const NAME: &'static str = "links.get_report";
+    type Service = Links;
+    type Response = Report;
+
+    async fn serve(self, links: &Links) -> CallResult<Self> {
+        links.term(BrokerGroupId::SYSTEM)?;
+        let report = links.local(&self.0).report.lock().clone().unwrap_or_default();
+        Ok(Report {
+            age_ms: report.synced_at.map(|at| millis(at.elapsed())),
+            is_failing: report.is_failing,
+            groups: report.groups,
+            problems: report.problems,
+            late_offsets: report.late_offsets,
+        })
+    }
+}
