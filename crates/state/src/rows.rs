@@ -306,7 +306,7 @@ pub struct BatchRow {
     pub start: u32,
     /// Its term: the leader epoch.
     pub term: Term,
-    /// The offsets that it spans, at least 1. Compaction may have removed their records.
+    /// The offsets that it spans, at least 1. After compaction or in a mirror, it may have fewer records, or none.
     pub record_count: u32,
     /// Its size in bytes.
     pub size_bytes: u32,

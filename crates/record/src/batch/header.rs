@@ -168,6 +168,12 @@ impl<'a> BatchView<'a> {
         TimestampMs(i64::from_be_bytes(self.field(MAX_TIMESTAMP_AT)))
     }
 
+    /// As [`Self::max_timestamp`], but −1 for an empty batch, whose header may have the timestamp of a removed record.
+    #[must_use]
+    pub fn max_record_timestamp(&self) -> TimestampMs {
+        if self.record_count() > 0 { self.max_timestamp() } else { TimestampMs(-1) }
+    }
+
     /// The idempotent producer; −1 without idempotence.
     #[must_use]
     pub fn producer_id(&self) -> ProducerId {

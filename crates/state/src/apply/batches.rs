@@ -82,7 +82,7 @@ fn apply_slot(
             let flags = slot.flags & !BatchRow::REFERENCE;
             let batch = view.batch(slot);
             let (filter, has_timestamp) =
-                (BatchFilter::of_batch(&batch), batch.view().max_timestamp() >= TimestampMs(0));
+                (BatchFilter::of_batch(&batch), batch.view().max_record_timestamp() >= TimestampMs(0));
             let location = Location {
                 address: own,
                 start: slot.start,

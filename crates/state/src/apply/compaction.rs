@@ -5,7 +5,7 @@
 
 use duolog_record::RecordBatch;
 use duolog_record::entry::Address;
-use duolog_types::{BatchLocation, Offset, TimestampMs, TopicPartition};
+use duolog_types::{BatchLocation, Offset, TopicPartition};
 
 use super::context::Context;
 use super::deferred;
@@ -105,15 +105,13 @@ fn check(
 }
 
 fn rewritten(old: &BatchRow, new: &RecordBatch, address: Address, start: u32) -> BatchRow {
-    // A lookup by time must not stop at an empty batch.
-    let max_timestamp = if new.view().record_count() > 0 { new.view().max_timestamp() } else { TimestampMs(-1) };
     BatchRow {
         index: address.index,
         origin: Some(old.sequenced_at()),
         slot: address.slot,
         start,
         size_bytes: new.size_bytes() as u32,
-        max_timestamp,
+        max_timestamp: new.view().max_record_timestamp(),
         flags: old.flags & !BatchRow::REFERENCE,
         ..*old
     }
