@@ -68,7 +68,7 @@ impl PartitionReader {
                     transaction.producer_id == view.producer_id()
                         && (transaction.first_offset..transaction.marker_offset).contains(&offsets.start)
                 };
-                if aborted.iter().any(has_batch) {
+                if view.record_count() == 0 || aborted.iter().any(has_batch) {
                     acquisition.skip_to(offsets.end);
                 } else if acquisition.offer(offsets) {
                     read.bytes_left = read.bytes_left.saturating_sub(batch.len());

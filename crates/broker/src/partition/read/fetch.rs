@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_record::BatchView;
+use duolog_record::{BATCH_HEADER_BYTES, BatchView};
 use duolog_resources::Client;
 use duolog_state::rows::AbortedTransaction;
 use duolog_types::{IsolationLevel, LeaderEpoch, NodeId, Offset};
@@ -322,7 +322,7 @@ fn read_partition(
     if !read.as_ref().is_ok_and(|read| read.records.len() <= FIRST_ROWS && is_complete(offset, &read.records)) {
         fetched.log_start_offset = check_range()?;
     }
-    let Batches { records, volume, is_truncated } = match read {
+    let Batches { mut records, volume, is_truncated } = match read {
         Ok(batches) => batches,
         Err(ReadError::Failed(error)) => return Err(error),
         // The response is full, so it has nothing to wait for.
@@ -335,9 +335,18 @@ fn read_partition(
             });
         }
     };
+    omit_empty_batches(&mut records);
     let size_bytes = volume.bytes as usize;
     let ready_bytes = if is_truncated { size_bytes.max(limits.bytes_max) } else { size_bytes };
     Ok(PartitionRead { response: Ok(Fetched { records, ..fetched }), volume, ready_bytes, is_final: false, miss: None })
+}
+
+/// Removes the empty batches that another batch follows, so that a mirror reads like a compacted topic. The last batch
+/// stays, because it moves the consumer past its offsets.
+fn omit_empty_batches(batches: &mut Vec<Bytes>) {
+    let last = batches.pop();
+    batches.retain(|batch| batch.len() > BATCH_HEADER_BYTES);
+    batches.extend(last);
 }
 
 /// A follower in the consumer's rack that would serve the request. Partitions are spread over several.

@@ -439,9 +439,7 @@ impl PartitionReader {
         } else {
             RangeEnd::Other
         };
-        // Compaction has not changed a range, so each offset has a record.
-        let records = end.0.abs_diff(first.base_offset.0);
-        let volume = Volume { records, bytes: batches.iter().map(|batch| batch.len() as u64).sum() };
+        let volume = batches.iter().fold(Volume::default(), |sum, batch| sum.plus(Volume::of_batch(batch)));
         Ok(Some((Page::Packed { batches, volume, ended_by }, end)))
     }
 

@@ -8,6 +8,7 @@ use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, NameFilter, NameSearch, Record};
+use duolog_state::reader::find_batch;
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 use memchr::memmem;
 use serde::{Deserialize, Serialize};
@@ -107,7 +108,7 @@ impl PartitionService {
         reader.load_record(offset, stable_end).await
     }
 
-    /// When the message at an offset arrived; `None` if there is none. Reports of lag must work without the bucket. If that is
+    /// When the batch at an offset arrived; `None` if there is none. Reports of lag must work without the bucket. If that is
     /// slow or fails, the result is the time at which the message's run begins.
     ///
     /// # Errors
@@ -115,7 +116,12 @@ impl PartitionService {
     pub async fn arrival_at(&self, partition: TopicPartition, offset: Offset) -> ItemResult<Option<TimestampMs>> {
         let reader = self.reader_by_id(partition)?;
         let Some(tiered) = reader.tiered_from(offset)?.filter(|tiered| tiered.start == offset) else {
-            return Ok(self.message_at(partition, offset).await?.map(|record| record.arrival));
+            if let Some(record) = self.message_at(partition, offset).await? {
+                return Ok(Some(record.arrival));
+            }
+            let (tables, log_start) = (reader.replica.tables(), reader.log_start()?);
+            let batch = find_batch(&*tables, partition, offset)?.filter(|_| offset >= log_start);
+            return Ok(batch.map(|batch| batch.row.arrival));
         };
         let Some(run) = reader.runs_in(tiered, 1)?.pop() else { return Ok(None) };
         if offset.plus(1) == run.end_offset {
