@@ -1,7 +1,7 @@
 //! The leader's side of reads and searches. It fetches like a Kafka consumer and decodes one record at a time, so memory does
 //! not depend on how well a batch is compressed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -189,7 +189,7 @@ impl Scanned {
     }
 
     fn warn(&mut self, warning: String) {
-        if self.warnings.len() < WARNINGS_MAX {
+        if self.warnings.len() < WARNINGS_MAX && !self.warnings.contains(&warning) {
             self.warnings.push(warning);
         }
     }
@@ -328,25 +328,53 @@ impl Scan<'_> {
         self.active.retain(|partition| self.ends[partition] > 0);
         let share = NEWEST_CANDIDATES / i64::try_from(self.active.len().max(1)).unwrap_or(i64::MAX);
         let back = i64::try_from(count).unwrap_or(i64::MAX).min(share.max(1));
-        for next in self.result.next.values_mut() {
-            *next = (*next - back).max(0);
+        let (mut window, wanted) = (back, back as usize);
+        let mut by_partition = BTreeMap::new();
+        while !self.active.is_empty() {
+            let found = self.last_stamps(window, wanted).await;
+            if self.is_late && !by_partition.is_empty() {
+                break;
+            }
+            for (partition, stamps) in found {
+                // Offsets may have no record, so a window with too few records is doubled.
+                let may_widen = stamps.len() < wanted && !self.is_late && !self.result.has_failed;
+                let start = self.ends[&partition] - window;
+                if may_widen && self.offset(partition, OffsetQuery::Earliest).await.is_ok_and(|first| first < start) {
+                    self.active.insert(partition);
+                }
+                by_partition.insert(partition, stamps);
+            }
+            window = window.saturating_mul(2);
         }
-        let mut newest = BTreeSet::new();
+        if self.is_late {
+            self.result.warn("the time ran out before the newest records were found: select one partition".to_owned());
+        }
+        let mut newest: Vec<Stamp> = by_partition.into_values().flatten().collect();
+        newest.sort_unstable();
+        self.result.newest = newest.split_off(newest.len().saturating_sub(count));
+        self.result.next = std::mem::take(&mut self.ends);
+    }
+
+    /// The last `count` stamps among the last `window` offsets of each active partition.
+    async fn last_stamps(&mut self, window: i64, count: usize) -> BTreeMap<u32, VecDeque<Stamp>> {
+        let mut found = BTreeMap::<u32, VecDeque<Stamp>>::new();
+        self.times.clear();
+        for &partition in &self.active {
+            self.result.next.insert(partition, (self.ends[&partition] - window).max(0));
+            found.insert(partition, VecDeque::new());
+        }
         while !self.active.is_empty() {
             let visit = |stamp: Stamp, _: &Record| {
-                newest.insert(stamp);
-                if newest.len() > count {
-                    newest.pop_first();
+                let stamps = found.entry(stamp.1).or_default();
+                stamps.push_back(stamp);
+                if stamps.len() > count {
+                    stamps.pop_front();
                 }
                 Step::Next
             };
             self.step(0, BYTES_MAX, visit).await;
         }
-        if self.is_late {
-            self.result.warn("the time ran out before the newest records were found: select one partition".to_owned());
-        }
-        self.result.newest = newest.into_iter().collect();
-        self.result.next = std::mem::take(&mut self.ends);
+        found
     }
 
     async fn search(&mut self, criterion: &Criterion, until_ms: Option<i64>, limit: usize) {
