@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use duolog_types::{BrokerGroupId, TopicId, TopicPartition, fnv1a};
+use duolog_types::{BrokerGroupId, Offset, TopicId, TopicPartition, fnv1a};
 use serde::{Deserialize, Serialize};
 
 use crate::entry::Slot;
@@ -78,7 +78,7 @@ pub fn invalid_lite_topic(name: &str) -> String {
     format!("invalid lite topic {:?}: use 1 to {LITE_TOPIC_BYTES_MAX} letters, digits, - and _", excerpt(name))
 }
 
-/// The light queues of each record of a batch. `flags` are those of its [`Slot`], and select the headers.
+/// The offset and the light queues of each record of a batch. `flags` are those of its [`Slot`], and select the headers.
 ///
 /// # Errors
 /// A message for the producer, if a name is invalid or the batch exceeds a limit.
@@ -86,17 +86,18 @@ pub fn queues_of_batch(
     batch: &RecordBatch,
     partition: TopicPartition,
     flags: u8,
-) -> Result<Vec<BTreeSet<LightQueue>>, String> {
+) -> Result<Vec<(Offset, BTreeSet<LightQueue>)>, String> {
     let (mut all, mut rows) = (Vec::new(), 0);
     for record in batch.records(BATCH_BYTES_MAX).map_err(|error| error.to_string())? {
-        let queues = queues_of_record(&record.map_err(|error| error.to_string())?, partition, flags)?;
+        let record = record.map_err(|error| error.to_string())?;
+        let queues = queues_of_record(&record, partition, flags)?;
         rows += queues.len().max(1);
         if rows > ROWS_MAX {
             return Err(format!(
                 "a batch adds at most {ROWS_MAX} messages to lite topics and light message queues: send smaller batches"
             ));
         }
-        all.push(queues);
+        all.push((record.offset, queues));
     }
     Ok(all)
 }
@@ -144,7 +145,7 @@ mod tests {
         builder.push_with_headers(TimestampMs(1), None, None, &headers).unwrap();
         let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
         let queues = queues_of_batch(&builder.build().unwrap(), partition, flags)?;
-        Ok(queues.into_iter().flatten().map(|queue| queue.name).collect())
+        Ok(queues.into_iter().flat_map(|(_, queues)| queues).map(|queue| queue.name).collect())
     }
 
     #[test]

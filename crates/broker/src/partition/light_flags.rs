@@ -15,7 +15,7 @@ pub(super) fn of_kafka_batch(location: &PartitionLocation, batch: &RecordBatch) 
         return Ok(0);
     }
     let queues = queues_of_batch(batch, location.partition, flags).map_err(BrokerError::InvalidRecord)?;
-    match queues.iter().position(|of_record| of_record.is_empty()) {
+    match queues.iter().position(|(_, of_record)| of_record.is_empty()) {
         None => Ok(flags),
         Some(position) => Err(BrokerError::InvalidRecord(format!(
             "record {position} names no lite topic, and topic {} has message.type=LITE: set the header {LITE_TOPIC_HEADER}",

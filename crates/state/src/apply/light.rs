@@ -28,8 +28,8 @@ pub(super) fn add_batch(
     slot: &Slot,
     batch: &RecordBatch,
 ) -> Result<(), StateError> {
-    for (queues, delta) in queues_of(slot, batch).into_iter().zip(0..) {
-        let message = LightMessageRow { partition: slot.partition, offset: slot.base_offset.plus(delta) };
+    for (offset, queues) in queues_of(slot, batch) {
+        let message = LightMessageRow { partition: slot.partition, offset };
         add(context, index, arrival, queues, message)?;
     }
     Ok(())
@@ -37,7 +37,7 @@ pub(super) fn add_batch(
 
 /// Stores the queues of a deferred message, because its reference does not carry the record.
 pub(super) fn defer(context: &mut Context<'_>, address: Address, slot: &Slot, batch: &RecordBatch) {
-    let row = DeferredQueuesRow(queues_of(slot, batch).pop().unwrap_or_default());
+    let row = DeferredQueuesRow(queues_of(slot, batch).pop().map(|(_, queues)| queues).unwrap_or_default());
     context.put(TableId::LightQueues, keys::light::deferred(slot.partition, address), &row);
 }
 
@@ -56,7 +56,7 @@ pub(super) fn add_deferred(
 }
 
 /// The leader rejects a batch for which this fails. The limits exceed what a merged batch can hold.
-fn queues_of(slot: &Slot, batch: &RecordBatch) -> Vec<BTreeSet<LightQueue>> {
+fn queues_of(slot: &Slot, batch: &RecordBatch) -> Vec<(Offset, BTreeSet<LightQueue>)> {
     queues_of_batch(batch, slot.partition, slot.flags).unwrap_or_default()
 }
 
