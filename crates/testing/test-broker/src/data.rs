@@ -128,7 +128,7 @@ impl TestNode {
     }
 }
 
-fn new_topic(name: &str, configs: &[(&str, &str)]) -> NewTopic {
+pub(crate) fn new_topic(name: &str, configs: &[(&str, &str)]) -> NewTopic {
     let configs = configs.iter().map(|(key, value)| ((*key).to_owned(), Some((*value).to_owned()))).collect();
     NewTopic { name: name.to_owned(), configs, ..NewTopic::default() }
 }

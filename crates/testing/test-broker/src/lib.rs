@@ -8,6 +8,7 @@
 mod config;
 mod data;
 mod disk;
+mod mirror;
 mod node;
 mod tiering;
 mod topology;
@@ -21,6 +22,7 @@ pub use config::{cluster_options, settings};
 pub use data::{batch, batch_at, topic_ref};
 pub use disk::TestDisk;
 pub use duolog_cluster::admin;
+pub use mirror::{LINK, append_to_mirror, create_mirror, mirror_term};
 pub use node::{TestNode, start_broker};
 pub use tiering::tier;
 pub use topology::{move_group, wait_for_rest};
