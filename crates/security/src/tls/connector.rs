@@ -59,6 +59,18 @@ impl Connector {
         Ok(Self { config: Reloading::new(Vec::new(), move || Ok(config.clone()))?, node_name })
     }
 
+    /// Creates a client's connector from PEM text: the trusted CAs, and a certificate chain with its private key. Without CAs, those
+    /// of the operating system are trusted. It verifies host names.
+    ///
+    /// # Errors
+    /// A text is unusable. The error does not quote it.
+    pub fn from_pem(ca: Option<&str>, certificate: Option<(&str, &str)>) -> Result<Self, TlsError> {
+        let roots = ca.map_or_else(|| Ok(system_roots()), pem::parse_roots)?;
+        let key = certificate.map(|(chain, key)| pem::parse_certified_key(chain, key)).transpose()?;
+        let config = config(roots, key, false)?;
+        Ok(Self { config: Reloading::new(Vec::new(), move || Ok(config.clone()))?, node_name: None })
+    }
+
     /// Performs the handshake with `host`, without a timeout. With TLS 1.3, a rejected certificate fails the first read.
     ///
     /// # Errors

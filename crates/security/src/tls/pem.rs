@@ -1,4 +1,4 @@
-//! Reads certificates and keys from PEM files.
+//! Reads certificates and keys from PEM files and texts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
 
 use super::reason::Reason;
-use super::{CertificateFiles, Expiry, TlsError, provider};
+use super::{CertificateFiles, Expiry, TlsError, provider, setup};
 
 pub(super) const CHAIN: &str = "certificate";
 const KEY: &str = "private key";
@@ -55,6 +55,31 @@ fn certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'s
         return Err(reject("contains no CERTIFICATE".to_owned()));
     }
     Ok(chain)
+}
+
+/// As [`certified_key`], from texts.
+pub(super) fn parse_certified_key(chain: &str, key: &str) -> Result<CertifiedKey, TlsError> {
+    let chain = parse_certificates(CHAIN, chain)?;
+    let key =
+        PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| setup(format!("{KEY}: {}", reason(&error))))?;
+    CertifiedKey::from_der(chain, key, &provider())
+        .map_err(|why| setup(format!("{KEY}: does not match the certificate: {}", Reason(why))))
+}
+
+/// As [`roots`], from a text.
+pub(super) fn parse_roots(text: &str) -> Result<Arc<RootCertStore>, TlsError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in parse_certificates(CA, text)? {
+        roots.add(certificate).map_err(|why| setup(format!("{CA}: {}", Reason(why))))?;
+    }
+    Ok(Arc::new(roots))
+}
+
+fn parse_certificates(what: &str, text: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    match CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>() {
+        Ok(chain) if chain.is_empty() => Err(setup(format!("{what}: contains no CERTIFICATE"))),
+        result => result.map_err(|error| setup(format!("{what}: {}", reason(&error)))),
+    }
 }
 
 fn reason(error: &pem::Error) -> String {
