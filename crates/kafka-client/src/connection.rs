@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use duolog_security::sasl::ClientExchange;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
@@ -11,25 +11,37 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::Instant;
 
-use super::{Address, Api, ClientError, text};
-use crate::security::{Login, Security, Stream};
+use super::{Address, Api, ClientError, lengths, text};
+use crate::security::{Dialer, Login, Security, Stream};
 
 /// A response that declares a larger size is invalid.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 const API_VERSIONS_VERSION: i16 = 0;
 const SASL_VERSION: i16 = 1;
-const CLIENT_ID: &str = "duolog-cli";
+/// Brokers and NAT gateways drop connections that are idle for some minutes.
+const IDLE_MAX: Duration = Duration::from_secs(180);
 
 /// A connection to one node.
-#[derive(Debug)]
 pub struct Connection {
     address: Address,
     stream: Stream,
     next_correlation_id: i32,
+    client_id: &'static str,
     is_logged_in: bool,
+    opened_at: Instant,
+    used_at: Instant,
+    /// The node closes the connection at the first request after this time (KIP-368).
+    session_lifetime: Option<Duration>,
     /// Lowest and highest version that the node supports, by API key.
     offered: BTreeMap<i16, (i16, i16)>,
+}
+
+impl std::fmt::Debug for Connection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Connection({})", self.address)
+    }
 }
 
 /// Tells a Kafka port from an HTTP port, without sending credentials. An HTTP port responds to a Kafka request with an
@@ -38,7 +50,7 @@ pub struct Connection {
 /// # Errors
 /// The port is unreachable, or speaks neither protocol.
 pub async fn is_kafka_port(address: &Address, security: &Security, limit: Duration) -> Result<bool, ClientError> {
-    match Connection::connect(address, security, limit).await {
+    match Connection::connect(address, &Dialer::new(security.clone()), limit).await {
         Ok(_) => Ok(true),
         Err(ClientError::HttpPort { .. }) => Ok(false),
         Err(error) => Err(error),
@@ -49,14 +61,14 @@ pub async fn is_kafka_port(address: &Address, security: &Security, limit: Durati
 /// such a listener accepts a SASL handshake or lists mechanisms.
 pub(super) async fn check_no_login_is_required(
     address: &Address,
-    security: &Security,
+    dialer: &Dialer,
     limit: Duration,
 ) -> Result<(), ClientError> {
-    let Ok(mut connection) = Connection::connect(address, security, limit).await else { return Ok(()) };
+    let Ok(mut connection) = Connection::connect(address, dialer, limit).await else { return Ok(()) };
     let request = SaslHandshakeRequest::default().with_mechanism(text("SCRAM-SHA-256"));
     match connection.exchange("SaslHandshake", SASL_VERSION, &request, limit).await {
         Ok(response) if response.error_code != ResponseError::IllegalSaslState.code() => {
-            let reason = "the node requires a login; set --username and --password".to_owned();
+            let reason = format!("the node requires a login; set {}username and the password", dialer.option_prefix);
             Err(ClientError::Login { address: address.clone(), reason })
         }
         _ => Ok(()),
@@ -66,17 +78,22 @@ pub(super) async fn check_no_login_is_required(
 impl Connection {
     /// Connects, and logs in if the listener has SASL. `limit` applies to each step.
     pub async fn open(address: &Address, security: &Security, limit: Duration) -> Result<Self, ClientError> {
-        let mut connection = Self::connect(address, security, limit).await?;
-        if let Some(login) = &security.login {
-            connection.log_in(login, limit).await?;
+        Self::dial(address, &Dialer::new(security.clone()), limit).await
+    }
+
+    pub(super) async fn dial(address: &Address, dialer: &Dialer, limit: Duration) -> Result<Self, ClientError> {
+        let mut connection = Self::connect(address, dialer, limit).await?;
+        if let Some(login) = &dialer.security.login {
+            connection.log_in(login, dialer.option_prefix, limit).await?;
         }
         Ok(connection)
     }
 
     /// Connects and exchanges ApiVersions.
-    async fn connect(address: &Address, security: &Security, limit: Duration) -> Result<Self, ClientError> {
+    async fn connect(address: &Address, dialer: &Dialer, limit: Duration) -> Result<Self, ClientError> {
         let failed = |reason: String| ClientError::Connect { address: address.clone(), reason };
-        let connecting = tokio::time::timeout(limit, security.connect(address));
+        // A silent IP address leaves time for the next one of the host.
+        let connecting = tokio::time::timeout(limit, dialer.connect(address, limit / 3));
         let stream = match connecting.await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
@@ -89,7 +106,11 @@ impl Connection {
             address: address.clone(),
             stream,
             next_correlation_id: 0,
+            client_id: dialer.client_id,
             is_logged_in: false,
+            opened_at: Instant::now(),
+            used_at: Instant::now(),
+            session_lifetime: None,
             offered: BTreeMap::new(),
         };
         let request = ApiVersionsRequest::default();
@@ -98,7 +119,7 @@ impl Connection {
             // With TLS 1.3, a node rejects a client's certificate after the handshake.
             ClientError::Disconnected { reason, .. } if reason.contains("fatal alert") => ClientError::Login {
                 address: address.clone(),
-                reason: format!("{reason}; check --tls-cert and --tls-key"),
+                reason: format!("{reason}; check {0}tls-cert and {0}tls-key", dialer.option_prefix),
             },
             ClientError::Disconnected { reason, .. } => failed(format!("{reason}; is this an HTTP or a Kafka port?")),
             other => other,
@@ -111,6 +132,7 @@ impl Connection {
     async fn log_in(
         &mut self,
         Login { user, password, mechanism }: &Login,
+        option_prefix: &str,
         limit: Duration,
     ) -> Result<(), ClientError> {
         let address = self.address.clone();
@@ -124,7 +146,7 @@ impl Connection {
             Some(code) => {
                 let offered: Vec<&str> = response.mechanisms.iter().map(StrBytes::as_str).collect();
                 return Err(failed(format!(
-                    "--sasl-mechanism {mechanism}: expected one of {} ({code})",
+                    "{option_prefix}sasl-mechanism {mechanism}: expected one of {} ({code})",
                     offered.join(", ")
                 )));
             }
@@ -139,6 +161,8 @@ impl Connection {
                 let message = response.error_message.map_or_else(|| code.to_string(), |message| message.to_string());
                 return Err(failed(format!("user {user:?}: {message}")));
             }
+            let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
+            self.session_lifetime = lifetime_ms.map(Duration::from_millis);
             challenge = Some(response.auth_bytes);
         }
         self.is_logged_in = true;
@@ -149,6 +173,12 @@ impl Connection {
     #[must_use]
     pub fn is_logged_in(&self) -> bool {
         self.is_logged_in
+    }
+
+    /// Whether the connection has neither been idle for long, nor is near the end of its SASL session.
+    pub(super) fn is_reusable(&self) -> bool {
+        self.used_at.elapsed() < IDLE_MAX
+            && self.session_lifetime.is_none_or(|lifetime| self.opened_at.elapsed() < lifetime / 4 * 3)
     }
 
     /// The highest version that both sides support.
@@ -179,6 +209,7 @@ impl Connection {
         let id = self.next_correlation_id;
         self.next_correlation_id = id.wrapping_add(1);
         let result = tokio::time::timeout(limit, self.round_trip::<R>(id, version, &frame)).await;
+        self.used_at = Instant::now();
         let address = || self.address.clone();
         match result {
             Ok(Ok(response)) => Ok(response),
@@ -193,7 +224,7 @@ impl Connection {
             .with_request_api_key(R::KEY)
             .with_request_api_version(version)
             .with_correlation_id(self.next_correlation_id)
-            .with_client_id(Some(StrBytes::from_static_str(CLIENT_ID)));
+            .with_client_id(Some(StrBytes::from_static_str(self.client_id)));
         let mut frame = BytesMut::new();
         frame.put_u32(0);
         header.encode(&mut frame, R::header_version(version)).map_err(|error| error.to_string())?;
@@ -216,11 +247,14 @@ impl Connection {
             let reason = format!("response size of {length} bytes exceeds the limit of {RESPONSE_BYTES_MAX}");
             return Err(Failure::Other(reason));
         }
-        // Allocate as bytes arrive, not from the declared length.
-        let mut response = Vec::new();
-        let read = (&mut self.stream).take(length as u64).read_to_end(&mut response).await.map_err(io)?;
-        if read < length {
-            return Err(Failure::Other(format!("connection closed after {read} of {length} bytes")));
+        // The pages of a large buffer take memory only as bytes arrive.
+        let mut response = Vec::<u8>::new();
+        response.try_reserve_exact(length).map_err(|error| Failure::Other(error.to_string()))?;
+        let mut body = (&mut self.stream).take(length as u64);
+        while response.len() < length {
+            if body.read_buf(&mut response).await.map_err(io)? == 0 {
+                return Err(Failure::Other(format!("connection closed after {} of {length} bytes", response.len())));
+            }
         }
         decode::<R>(id, version, response.into()).map_err(Failure::Other)
     }
@@ -239,9 +273,5 @@ fn decode<R: Request>(id: i32, version: i16, mut reply: Bytes) -> Result<R::Resp
     if header.correlation_id != id {
         return Err(format!("expected correlation id {id}, found {}", header.correlation_id));
     }
-    let response = R::Response::decode(&mut reply, version).map_err(|error| wrong(&error))?;
-    if reply.has_remaining() {
-        return Err(wrong(&format!("{} trailing bytes", reply.remaining())));
-    }
-    Ok(response)
+    lengths::decode(reply, version).map_err(|error| wrong(&error))
 }

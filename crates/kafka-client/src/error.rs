@@ -5,7 +5,7 @@ use kafka_protocol::ResponseError;
 use super::Address;
 
 /// A failed request. Kafka error codes have their own variant, because some are retriable.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub enum ClientError {
     /// The connection attempt failed.
     #[error("cannot connect to {address}: {reason}")]
@@ -50,9 +50,7 @@ pub enum ClientError {
         limit_ms: u128,
     },
     /// The node does not support the API in any version that this client implements.
-    #[error(
-        "the node at {address} does not support {api}{found}: its Duolog version differs from this command's; upgrade the node, or use its `duolog` binary"
-    )]
+    #[error("the node at {address} does not support {api}{found}: upgrade it; the oldest supported Kafka is 2.4")]
     NotOffered {
         /// The node.
         address: Address,
@@ -144,8 +142,13 @@ fn meaning(code: ResponseError) -> &'static str {
         | ResponseError::GroupAuthorizationFailed
         | ResponseError::ClusterAuthorizationFailed
         | ResponseError::TransactionalIdAuthorizationFailed => {
-            "the user lacks a permission; the audit log names it, and `duolog acl create` grants it"
+            "the user lacks a permission; on Duolog, the audit log names it, and `duolog acl create` grants it"
         }
+        ResponseError::UnknownTopicId | ResponseError::InconsistentTopicId => "the node has no topic with this id",
+        ResponseError::FencedLeaderEpoch | ResponseError::UnknownLeaderEpoch | ResponseError::OffsetNotAvailable => {
+            "the partition's leader is changing"
+        }
+        ResponseError::ThrottlingQuotaExceeded => "the client has exceeded its quota",
         _ => "the node rejected the request",
     }
 }

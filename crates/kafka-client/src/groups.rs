@@ -71,7 +71,7 @@ impl Client {
     pub async fn committed(&self, group: &str) -> Result<BTreeMap<(String, i32), i64>, ClientError> {
         let request =
             |_version: i16| OffsetFetchRequest::default().with_group_id(GroupId(text(group))).with_topics(None);
-        self.with_retries(async || {
+        self.with_retries(|| async {
             let response = self.at_coordinator(group, OFFSET_FETCH, self.attempt(), request).await?;
             self.check_coordinator_error(group, response.error_code)?;
             let mut committed = BTreeMap::new();
@@ -113,7 +113,7 @@ impl Client {
                 .with_group_instance_id(None)
                 .with_topics(topics.collect())
         };
-        self.with_retries(async || {
+        self.with_retries(|| async {
             let response = self.at_coordinator(group, OFFSET_COMMIT, self.attempt(), request).await?;
             let codes = response.topics.iter().flat_map(|topic| topic.partitions.iter().map(|p| p.error_code));
             codes.into_iter().try_for_each(|code| self.check_coordinator_error(group, code))
@@ -229,7 +229,7 @@ impl Client {
     }
 
     async fn find_coordinator(&self, group: &str) -> Result<i32, ClientError> {
-        self.with_retries(async || {
+        self.with_retries(|| async {
             let request =
                 |_version| FindCoordinatorRequest::default().with_key(text(group)).with_key_type(KEY_TYPE_GROUP);
             let response = self.call_any(FIND_COORDINATOR, self.attempt(), request).await?;

@@ -1,8 +1,9 @@
-//! A minimal asynchronous Kafka client for the commands that produce and consume.
+//! A minimal asynchronous Kafka client for the commands that produce and consume, and for links.
 //!
 //! - `connection.rs`: one connection, correlation, versions;
+//! - `lengths.rs`: the limit on what a response may allocate;
 //! - this file: nodes, routing, retries;
-//! - `metadata.rs`, `configs.rs`, `offsets.rs`, `records.rs`, `groups.rs`: the requests, by resource.
+//! - `metadata.rs`, `configs.rs`, `offsets.rs`, `produce.rs`, `fetch.rs`, `groups.rs`: the requests, by resource.
 //!
 //! A [`Client`] starts from a bootstrap list and discovers the other nodes through Metadata. Partition requests go to
 //! the leader, and consumer group requests to the coordinator. If that node has lost the role or is unreachable, the
@@ -14,28 +15,34 @@ mod address;
 mod configs;
 mod connection;
 mod error;
+mod fetch;
 mod groups;
+mod lengths;
 mod metadata;
 mod offsets;
-mod records;
+mod produce;
 mod security;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use duolog_net::Network;
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::protocol::{Request, StrBytes};
 use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use security::Dialer;
 
 pub use address::Address;
 pub use connection::{Connection, is_kafka_port};
 pub use error::ClientError;
+pub use fetch::{FetchLimits, Fetched, FetchedBatch, complete_batches};
 pub use groups::{Joined, MemberState, OffsetToCommit};
-pub use metadata::TopicInfo;
-pub use offsets::OffsetSpec;
-pub use records::FETCH_PARTITION_BYTES_MAX;
-pub use records::{FetchFrom, FetchedBatch, FetchedPartition};
+pub use metadata::{ClusterInfo, PartitionInfo, Position, TopicInfo};
+pub use offsets::{Bounds, EpochEnd, OffsetSpec, TopicBounds};
 pub use security::{CleartextError, Login, Security, Stream};
 
 const BACKOFF: Duration = Duration::from_millis(100);
@@ -70,12 +77,17 @@ const fn api(name: &'static str, version_min: i16, version_max_inclusive: i16) -
 #[derive(Debug)]
 pub struct Client {
     bootstrap: Vec<Address>,
-    security: Security,
+    dialer: Dialer,
     /// Timeout of one operation, including retries.
     timeout: Duration,
     isolation_level: IsolationLevel,
     nodes: Mutex<BTreeMap<i32, Address>>,
-    connections: Mutex<BTreeMap<Address, Arc<Link>>>,
+    /// Where a request that any node serves is sent first.
+    preferred: Mutex<Option<Address>>,
+    /// By address, and by whether it carries fetches. No other request waits behind a long poll.
+    connections: Mutex<BTreeMap<(Address, bool), Arc<Slot>>>,
+    /// The earliest time of the next fetch, by node id.
+    throttles: Mutex<BTreeMap<i32, Instant>>,
     /// Node ids of the leaders of partitions that were produced to, by topic and partition.
     leaders: Mutex<BTreeMap<(String, i32), i32>>,
     /// Node ids of the coordinators of consumer groups, by group.
@@ -83,7 +95,7 @@ pub struct Client {
 }
 
 /// Holds at most one connection. It is taken out while in use, so that a cancelled request closes it.
-type Link = tokio::sync::Mutex<Option<Connection>>;
+type Slot = tokio::sync::Mutex<Option<Connection>>;
 
 impl Client {
     /// Creates a client, which connects on first use.
@@ -91,11 +103,13 @@ impl Client {
     pub fn new(bootstrap: Vec<Address>, security: Security, timeout: Duration) -> Self {
         Self {
             bootstrap,
-            security,
+            dialer: Dialer::new(security),
             timeout,
             isolation_level: IsolationLevel::default(),
             nodes: Mutex::default(),
+            preferred: Mutex::default(),
             connections: Mutex::default(),
+            throttles: Mutex::default(),
             leaders: Mutex::default(),
             coordinators: Mutex::default(),
         }
@@ -105,6 +119,35 @@ impl Client {
     #[must_use]
     pub fn with_isolation_level(self, isolation_level: IsolationLevel) -> Self {
         Self { isolation_level, ..self }
+    }
+
+    /// Replaces TCP.
+    #[must_use]
+    pub fn with_network(mut self, network: Network) -> Self {
+        self.dialer.network = network;
+        self
+    }
+
+    /// Sets Kafka's `client.id`.
+    #[must_use]
+    pub fn with_client_id(mut self, client_id: &'static str) -> Self {
+        self.dialer.client_id = client_id;
+        self
+    }
+
+    /// Replaces the `--` of the command-line options that errors name as remedies.
+    #[must_use]
+    pub fn with_option_prefix(mut self, prefix: &'static str) -> Self {
+        self.dialer.option_prefix = prefix;
+        self
+    }
+
+    /// Makes the next node serve the metadata. A node that is cut off from its cluster keeps reporting former leaders.
+    pub fn switch_node(&self) {
+        let nodes: Vec<Address> = self.nodes.lock().values().cloned().collect();
+        let mut preferred = self.preferred.lock();
+        let next = nodes.iter().skip_while(|address| Some(*address) != preferred.as_ref()).nth(1);
+        *preferred = next.or(nodes.first()).cloned();
     }
 
     /// The timeout of an operation.
@@ -126,26 +169,27 @@ impl Client {
         limit: Duration,
         request: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
-        let link = self.connections.lock().entry(address.clone()).or_default().clone();
-        let mut link = link.lock().await;
-        let is_new = link.is_none();
-        let mut connection = match link.take() {
+        let slot = self.connections.lock().entry((address.clone(), R::KEY == FetchRequest::KEY)).or_default().clone();
+        let mut slot = slot.lock().await;
+        let reusable = slot.take().filter(Connection::is_reusable);
+        let is_new = reusable.is_none();
+        let mut connection = match reusable {
             Some(connection) => connection,
-            None => Connection::open(address, &self.security, limit.min(CONNECT_LIMIT)).await?,
+            None => Connection::dial(address, &self.dialer, limit.min(CONNECT_LIMIT)).await?,
         };
         let version = match connection.version::<R>(api) {
             Ok(version) => version,
             Err(error) => {
-                *link = Some(connection);
+                *slot = Some(connection);
                 return Err(error);
             }
         };
         let response = connection.exchange(api.name, version, &request(version), limit).await;
-        if is_new && self.security.login.is_none() && matches!(response, Err(ClientError::Disconnected { .. })) {
-            connection::check_no_login_is_required(address, &self.security, limit.min(CONNECT_LIMIT)).await?;
+        if is_new && self.dialer.security.login.is_none() && matches!(response, Err(ClientError::Disconnected { .. })) {
+            connection::check_no_login_is_required(address, &self.dialer, limit.min(CONNECT_LIMIT)).await?;
         }
         let response = response?;
-        *link = Some(connection);
+        *slot = Some(connection);
         Ok(response)
     }
 
@@ -164,7 +208,7 @@ impl Client {
         self.call_at(&address, api, limit, request).await
     }
 
-    /// Sends a request to the first reachable node, starting with the bootstrap list in order.
+    /// Sends a request to the first reachable node: the one that responded last, the bootstrap list in order, then the others.
     async fn call_any<R: Request>(
         &self,
         api: Api,
@@ -173,31 +217,42 @@ impl Client {
     ) -> Result<R::Response, ClientError> {
         let mut candidates = self.bootstrap.clone();
         candidates.extend(self.nodes.lock().values().filter(|address| !self.bootstrap.contains(address)).cloned());
+        let preferred = self.preferred.lock().clone();
+        candidates.sort_by_key(|address| Some(address) != preferred.as_ref());
         let mut reported = None;
         for address in candidates {
             match self.call_at(&address, api, limit, &request).await {
                 Err(error) if error.is_retriable() => reported = reported.or(Some(error)),
-                other => return other,
+                other => {
+                    *self.preferred.lock() = other.is_ok().then_some(address);
+                    return other;
+                }
             }
         }
         Err(reported.expect("the bootstrap list is not empty"))
     }
 
     /// Retries an operation on retriable errors until the timeout, then returns the last error.
-    async fn with_retries<T>(&self, step: impl AsyncFnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
+    async fn with_retries<T, F: Future<Output = Result<T, ClientError>>>(
+        &self,
+        step: impl FnMut() -> F,
+    ) -> Result<T, ClientError> {
         retry(self.timeout, ClientError::is_retriable, step).await
     }
 }
 
 /// Retries an operation while a restarted node is still loading its topic metadata.
-async fn once_known<T>(limit: Duration, step: impl AsyncFnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
+async fn once_known<T, F: Future<Output = Result<T, ClientError>>>(
+    limit: Duration,
+    step: impl FnMut() -> F,
+) -> Result<T, ClientError> {
     retry(limit, |error| error.code() == Some(ResponseError::LeaderNotAvailable), step).await
 }
 
-async fn retry<T>(
+async fn retry<T, F: Future<Output = Result<T, ClientError>>>(
     limit: Duration,
     is_transient: fn(&ClientError) -> bool,
-    mut step: impl AsyncFnMut() -> Result<T, ClientError>,
+    mut step: impl FnMut() -> F,
 ) -> Result<T, ClientError> {
     let end = Instant::now() + limit;
     loop {
@@ -214,6 +269,10 @@ fn check(what: impl FnOnce() -> String, code: i16, message: Option<&StrBytes>) -
         None => Ok(()),
         Some(code) => Err(ClientError::rejected(what(), code, message.map(StrBytes::as_str))),
     }
+}
+
+fn partition_label(topic: &str, partition: i32) -> String {
+    format!("partition {partition} of topic {topic:?}")
 }
 
 fn text(text: &str) -> StrBytes {

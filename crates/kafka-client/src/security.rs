@@ -1,11 +1,11 @@
-//! The TLS settings and the credentials with which a command connects.
+//! The TLS settings and the credentials with which a client connects.
 
 use std::io;
+use std::time::Duration;
 
-use duolog_net::connect_tcp;
+use duolog_net::{CONNECT_TIMEOUT, Network, Socket};
 use duolog_security::sasl::Mechanism;
 use duolog_security::tls::{ClientStream, Connector, is_certificate_error};
-use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
 use super::Address;
@@ -43,7 +43,7 @@ impl std::fmt::Debug for Login {
 pub struct CleartextError(&'static str);
 
 /// A plaintext or TLS stream. TLS buffers writes until they are flushed.
-pub type Stream = Either<TcpStream, Box<ClientStream<TcpStream>>>;
+pub type Stream = Either<Socket, Box<ClientStream<Socket>>>;
 
 impl Security {
     /// Checks that a password or a signing secret may be sent. `what` names it in the error.
@@ -54,13 +54,40 @@ impl Security {
     /// Connects. The TLS handshake has no timeout. An error of the kind `InvalidData` is a failed handshake, which a
     /// retry cannot fix.
     pub async fn connect(&self, address: &Address) -> io::Result<Stream> {
-        let tcp = connect_tcp(&address.host, address.port).await?;
-        let Some(tls) = &self.tls else { return Ok(Either::Left(tcp)) };
-        let stream = tls.connect(self.server_name.as_ref().unwrap_or(&address.host), tcp).await.map_err(|error| {
+        Dialer::new(self.clone()).connect(address, CONNECT_TIMEOUT).await
+    }
+}
+
+/// What the connections of a client have in common.
+pub(super) struct Dialer {
+    pub(super) security: Security,
+    pub(super) network: Network,
+    pub(super) client_id: &'static str,
+    /// What precedes the names of command-line options in errors.
+    pub(super) option_prefix: &'static str,
+}
+
+impl std::fmt::Debug for Dialer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Dialer({:?})", self.security)
+    }
+}
+
+impl Dialer {
+    pub(super) fn new(security: Security) -> Self {
+        Self { security, network: Network::default(), client_id: "duolog-cli", option_prefix: "--" }
+    }
+
+    /// As [`Security::connect`]. `limit` applies to each IP address of the host.
+    pub(super) async fn connect(&self, address: &Address, limit: Duration) -> io::Result<Stream> {
+        let socket = self.network.connect_within(&address.host, address.port, limit).await?;
+        let Some(tls) = &self.security.tls else { return Ok(Either::Left(socket)) };
+        let name = self.security.server_name.as_ref().unwrap_or(&address.host);
+        let stream = tls.connect(name, socket).await.map_err(|error| {
             let hint = if is_certificate_error(&error) {
-                "check --tls-ca and the host name"
+                format!("check {}tls-ca and the host name", self.option_prefix)
             } else {
-                "does the port use TLS?"
+                "does the port use TLS?".to_owned()
             };
             io::Error::new(error.kind(), format!("the TLS handshake failed ({error}); {hint}"))
         })?;

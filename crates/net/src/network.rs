@@ -52,9 +52,17 @@ impl Network {
     /// # Errors
     /// The name cannot be resolved, or no address responds within [`CONNECT_TIMEOUT`].
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<Socket> {
+        self.connect_within(host, port, CONNECT_TIMEOUT).await
+    }
+
+    /// Like [`Self::connect`], with another time limit per address.
+    ///
+    /// # Errors
+    /// The name cannot be resolved, or no address responds.
+    pub async fn connect_within(&self, host: &str, port: u16, limit: Duration) -> io::Result<Socket> {
         match &self.0 {
-            None => connect_tcp(host, port).await.map(Socket::Tcp),
-            Some(net) => timeout(CONNECT_TIMEOUT, net.connect(host.to_owned(), port)).await?,
+            None => connect_tcp_within(host, port, limit).await.map(Socket::Tcp),
+            Some(net) => timeout(limit, net.connect(host.to_owned(), port)).await?,
         }
     }
 }

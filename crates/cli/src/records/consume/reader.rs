@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use duolog_kafka_client::{
-    Client, ClientError, FETCH_PARTITION_BYTES_MAX, FetchFrom, FetchedBatch, FetchedPartition, OffsetSpec,
-};
+use duolog_kafka_client::{Client, ClientError, FetchLimits, Fetched, FetchedBatch, OffsetSpec, Position, TopicInfo};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 
@@ -14,6 +12,7 @@ use super::printer::Printer;
 /// How long a leader waits for records. With several leaders, an available record may be delayed this long by the
 /// others.
 const WAIT: Duration = Duration::from_millis(250);
+const LIMITS: FetchLimits = FetchLimits { bytes_max: 16 << 20, partition_bytes_max: 2 << 20, wait: WAIT };
 const BACKOFF: Duration = Duration::from_millis(100);
 
 /// Reads from positions onwards.
@@ -22,15 +21,15 @@ pub(super) struct Reader<'a> {
     topic: &'a str,
     /// The next offset to deliver, by partition.
     positions: BTreeMap<i32, i64>,
-    /// By partition; empty when they must be looked up.
-    leaders: BTreeMap<i32, i32>,
+    /// `None` when the leaders must be looked up.
+    metadata: Option<TopicInfo>,
     /// The start of the current series of failed rounds.
     failing_since: Option<Instant>,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(client: &'a Client, topic: &'a str, positions: BTreeMap<i32, i64>) -> Self {
-        Self { client, topic, positions, leaders: BTreeMap::new(), failing_since: None }
+        Self { client, topic, positions, metadata: None, failing_since: None }
     }
 
     /// Whether the last round had a retriable error.
@@ -58,7 +57,7 @@ impl<'a> Reader<'a> {
             if !is_retriable || since.elapsed() > self.client.timeout() {
                 return Err(error);
             }
-            self.leaders.clear();
+            self.metadata = None;
             tokio::time::sleep(BACKOFF).await;
         } else {
             self.failing_since = None;
@@ -67,31 +66,26 @@ impl<'a> Reader<'a> {
     }
 
     async fn round(&mut self, printer: &mut Printer) -> anyhow::Result<()> {
-        if self.leaders.is_empty() {
-            self.leaders = self.client.leaders(self.topic).await?;
-        }
-        let mut by_leader: BTreeMap<i32, Vec<FetchFrom>> = BTreeMap::new();
+        let metadata = match self.metadata.take() {
+            Some(metadata) => metadata,
+            None => self.client.topic(self.topic).await?,
+        };
+        let mut by_leader: BTreeMap<i32, Vec<Position>> = BTreeMap::new();
         let mut result = Ok(());
         for (partition, offset) in &self.positions {
-            match self.leaders.get(partition) {
-                Some(leader) => {
-                    let from =
-                        FetchFrom { partition: *partition, offset: *offset, bytes_max: FETCH_PARTITION_BYTES_MAX };
-                    by_leader.entry(*leader).or_default().push(from);
-                }
-                None => {
-                    let what = format!("partition {partition} of topic {:?}", self.topic);
-                    result = Err(ClientError::NoLeader { what });
-                }
+            match metadata.locate(*partition, *offset) {
+                Ok((leader, position)) => by_leader.entry(leader).or_default().push(position),
+                Err(error) => result = Err(error),
             }
         }
-        let fetches = by_leader.iter().map(|(leader, from)| self.client.fetch(*leader, self.topic, from, WAIT));
+        self.metadata = Some(metadata);
+        let fetches = by_leader.iter().map(|(leader, from)| self.client.fetch_at(*leader, from, LIMITS));
         let mut taken = self.positions.clone();
-        for fetched in join_all(fetches).await {
+        for (positions, fetched) in by_leader.values().zip(join_all(fetches).await) {
             match fetched {
                 Ok(partitions) => {
-                    for partition in partitions {
-                        if let Err(error) = self.take(partition, &mut taken, printer).await? {
+                    for (position, fetched) in positions.iter().zip(partitions) {
+                        if let Err(error) = self.take(position.partition, fetched, &mut taken, printer).await? {
                             result = Err(error);
                         }
                     }
@@ -107,27 +101,28 @@ impl<'a> Reader<'a> {
     /// Delivers the fetched records of a partition. The inner error affects only that partition.
     async fn take(
         &self,
-        fetched: FetchedPartition,
+        partition: i32,
+        fetched: Result<Fetched, ClientError>,
         positions: &mut BTreeMap<i32, i64>,
         printer: &mut Printer,
     ) -> anyhow::Result<Result<(), ClientError>> {
-        let Some(position) = positions.get_mut(&fetched.partition) else { return Ok(Ok(())) };
-        match fetched.batches {
-            Ok(batches) => {
+        let Some(position) = positions.get_mut(&partition) else { return Ok(Ok(())) };
+        match fetched {
+            Ok(Fetched { batches, .. }) => {
                 for batch in batches {
                     if printer.is_done() {
                         break;
                     }
                     *position = match batch {
-                        FetchedBatch::Records(batch) => printer.take(fetched.partition, &batch, *position)?,
-                        FetchedBatch::Skipped { end_offset } => end_offset.max(*position),
+                        FetchedBatch::Records(batch) => printer.take(partition, &batch, *position)?,
+                        FetchedBatch::Skipped(batch) => batch.end_offset().0.max(*position),
                     };
                 }
                 Ok(Ok(()))
             }
             Err(error) if error.code() == Some(ResponseError::OffsetOutOfRange) => {
                 // The records of other partitions are still delivered.
-                Ok(self.back_in_range(fetched.partition, *position).await.map(|back| *position = back))
+                Ok(self.back_in_range(partition, *position).await.map(|back| *position = back))
             }
             Err(error) => Ok(Err(error)),
         }
