@@ -1,5 +1,7 @@
 //! Produce: record batches to the leaders of partitions.
 
+use std::collections::BTreeMap;
+
 use duolog_record::RecordBatch;
 use duolog_types::{ProducerEpoch, ProducerId};
 use kafka_protocol::ResponseError;
@@ -77,6 +79,15 @@ impl Client {
         };
         check(|| partition_label(topic, partition), reply.error_code, reply.error_message.as_ref())?;
         Ok(Appended { base_offset: reply.base_offset })
+    }
+
+    /// The leaders of a topic's partitions; those without one are left out.
+    ///
+    /// # Errors
+    /// The topic is unknown, or no node is reachable.
+    pub async fn leaders(&self, topic: &str) -> Result<BTreeMap<i32, i32>, ClientError> {
+        let info = self.topic(topic).await?;
+        Ok(info.partitions.iter().filter_map(|p| Some((p.partition, p.leader?))).collect())
     }
 
     async fn leader(&self, topic: &str, partition: i32) -> Result<i32, ClientError> {
