@@ -1,0 +1,151 @@
+//! The verification of a partition: a job at its leader compares it with the source's committed records.
+//!
+//! Each request collects what the job has found since the previous one. A job ends when the requests stop. If no job has a request's
+//! cursor, as after a leader change or a lost response, a new one continues from there.
+
+mod comparison;
+mod reader;
+mod scan;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_admin_api::{Verified, VerifyPartition};
+use duolog_broker::api::TopicRef;
+use duolog_broker::{Call, CallOptions, CallResult, CallService};
+use futures_util::future::{BoxFuture, FutureExt};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::timeout;
+
+use crate::{LinkError, Links};
+use scan::Scan;
+
+const STEP: Duration = Duration::from_secs(3);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
+/// A job ends after this time without a request.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// The jobs of a node that wait for their next request. One more ends the oldest.
+const WAITING_MAX: usize = 8;
+
+impl Links {
+    /// Runs one step of a partition's comparison with the source.
+    pub fn verify(&self, name: String, request: VerifyPartition) -> BoxFuture<'_, Result<Verified, LinkError>> {
+        Box::pin(async move {
+            self.find(&name)?;
+            let topic = self.broker.metadata().topic(&TopicRef::Name(request.topic.clone()))?;
+            let Some(partition) = topic.partitions.get(request.partition as usize) else {
+                return Err(LinkError::NotFound(format!(
+                    "topic {:?} has no partition {}",
+                    topic.name, request.partition
+                )));
+            };
+            self.broker.calls().call_leader(partition.broker_group, Step { link: name, request }).await
+        })
+    }
+}
+
+/// Makes this node verify the partitions that it leads.
+pub(crate) fn register(links: &Arc<Links>) {
+    links.broker.calls().register::<Step>(&Arc::new(Verifier { links: links.clone(), waiting: Mutex::default() }));
+}
+
+struct Verifier {
+    links: Arc<Links>,
+    /// With the request that continues each, the oldest first.
+    waiting: Mutex<Vec<(Step, Job)>>,
+}
+
+impl CallService for Verifier {
+    const OPTIONS: CallOptions = CallOptions::idempotent(Duration::from_secs(25));
+    type Error = LinkError;
+
+    fn is_transient(error: &LinkError) -> bool {
+        <Links as CallService>::is_transient(error)
+    }
+}
+
+impl Verifier {
+    fn take(&self, step: &Step) -> Option<Job> {
+        let mut waiting = self.waiting.lock();
+        let index = waiting.iter().position(|(next, _)| next == step)?;
+        Some(waiting.remove(index).1)
+    }
+
+    fn keep(&self, next: Step, job: Job) {
+        let mut waiting = self.waiting.lock();
+        if waiting.len() == WAITING_MAX {
+            waiting.remove(0);
+        }
+        waiting.push((next, job));
+    }
+}
+
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+struct Step {
+    link: String,
+    request: VerifyPartition,
+}
+
+impl Call for Step {
+    const NAME: &'static str = "link.verify";
+    type Service = Verifier;
+    type Response = Verified;
+
+    async fn serve(mut self, verifier: &Verifier) -> CallResult<Self> {
+        let mut job = match verifier.take(&self) {
+            Some(job) => job,
+            None => {
+                let opened = timeout(OPEN_TIMEOUT, Scan::open(&verifier.links, &self.link, &self.request)).await;
+                let late = |_| LinkError::Source(format!("the source did not respond within {OPEN_TIMEOUT:?}"));
+                Job::start(opened.map_err(late)??)
+            }
+        };
+        job.requested.notify_one();
+        // Without an outcome, the job has expired. The next request then starts another.
+        let outcome = timeout(STEP, &mut job.outcome).await;
+        let is_running = outcome.is_err();
+        if let Ok(Ok(Err(error))) = outcome {
+            return Err(error);
+        }
+        let verified = job.take_report();
+        if is_running && verified.cursor.is_some() {
+            self.request.cursor = verified.cursor;
+            verifier.keep(self, job);
+        }
+        Ok(verified)
+    }
+}
+
+/// A running scan. Dropping it ends the scan.
+struct Job {
+    report: Arc<Mutex<Verified>>,
+    requested: Arc<Notify>,
+    outcome: oneshot::Receiver<Result<(), LinkError>>,
+}
+
+impl Job {
+    fn start(scan: Scan) -> Self {
+        let ((mut sender, outcome), requested) = (oneshot::channel(), Arc::new(Notify::new()));
+        let job = Self { report: scan.report.clone(), requested: requested.clone(), outcome };
+        let idle = async move { while timeout(IDLE_MAX, requested.notified()).await.is_ok() {} };
+        let task = async move {
+            let outcome = tokio::select! {
+                biased;
+                () = sender.closed() => return,
+                () = idle => return,
+                outcome = scan.run() => outcome,
+            };
+            drop(sender.send(outcome));
+        };
+        tokio::spawn(task.boxed());
+        job
+    }
+
+    fn take_report(&self) -> Verified {
+        let mut report = self.report.lock();
+        let empty = Verified { cursor: report.cursor, ..Verified::default() };
+        std::mem::replace(&mut *report, empty)
+    }
+}
