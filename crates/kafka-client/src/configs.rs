@@ -5,9 +5,9 @@ use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 
 use super::{Api, Client, ClientError, api, text};
 
-const DESCRIBE_CONFIGS: Api = api("DescribeConfigs", 1, 4);
+pub(super) const DESCRIBE_CONFIGS: Api = api("DescribeConfigs", 1, 4);
 /// Kafka's ConfigResource.Type of a topic.
-const RESOURCE_TOPIC: i8 = 2;
+pub(super) const RESOURCE_TOPIC: i8 = 2;
 
 impl Client {
     /// Returns the effective value of a topic config; `None` if the topic is unknown or the user may not read it.

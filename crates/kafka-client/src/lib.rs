@@ -3,6 +3,7 @@
 //! - `connection.rs`: one connection, correlation, versions;
 //! - `lengths.rs`: the limit on what a response may allocate;
 //! - this file: nodes, routing, retries;
+//! - `admin/`: the configs, groups, ACLs and inventory that a link reads;
 //! - `metadata.rs`, `configs.rs`, `offsets.rs`, `produce.rs`, `fetch.rs`, `groups.rs`: the requests, by resource.
 //!
 //! A [`Client`] starts from a bootstrap list and discovers the other nodes through Metadata. Partition requests go to
@@ -12,6 +13,7 @@
 //! Deliberately absent: pipelining (one request per connection at a time), fetch sessions, older record formats.
 
 mod address;
+mod admin;
 mod configs;
 mod connection;
 mod error;
@@ -37,6 +39,7 @@ use tokio::time::Instant;
 use security::Dialer;
 
 pub use address::Address;
+pub use admin::{DescribedConfig, DescribedConfigs, GroupOffset, ListedGroup};
 pub use connection::{Connection, is_kafka_port};
 pub use error::ClientError;
 pub use fetch::{FetchLimits, Fetched, FetchedBatch, complete_batches};
