@@ -14,6 +14,7 @@ pub use crate::error::ItemResult;
 pub use crate::error::UserError;
 pub use crate::group::JoinError;
 pub use crate::group::offset_commit::{OffsetCommits, PartitionOffset};
+pub use crate::group::offset_copy::{OffsetCopy, StoredGroup};
 pub use crate::group::offset_fetch::GroupOffset;
 pub use crate::group::resets::{PullPosition, Redirect, RunningConsumers};
 pub use crate::message::delay_levels::DelayLevels;

@@ -135,6 +135,7 @@ pub struct CommittedOffset {
     /// Leader epoch of the last consumed record, if the client sent it.
     pub leader_epoch: Option<LeaderEpoch>,
     /// Whether the partition's log showed the epoch to be wrong when it was committed. Such an epoch proves no loss.
+    /// Without an epoch, it marks a link's copy: see [`Self::is_copied`].
     pub is_epoch_stale: bool,
     /// Client-defined metadata.
     pub metadata: String,
@@ -165,5 +166,17 @@ impl CommittedOffset {
     #[must_use]
     pub fn new(offset: Offset, metadata: String, commit_timestamp: TimestampMs) -> Self {
         Self { offset, leader_epoch: None, is_epoch_stale: false, metadata, commit_timestamp, expire_timestamp: None }
+    }
+
+    /// An offset that a link has copied from another cluster, whose epochs mean nothing here (ADR 0087).
+    #[must_use]
+    pub fn copied(offset: Offset, metadata: String, commit_timestamp: TimestampMs) -> Self {
+        Self { is_epoch_stale: true, ..Self::new(offset, metadata, commit_timestamp) }
+    }
+
+    /// Whether a link has stored it. No client can commit such an offset.
+    #[must_use]
+    pub fn is_copied(&self) -> bool {
+        self.is_epoch_stale && self.leader_epoch.is_none()
     }
 }

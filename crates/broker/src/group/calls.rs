@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::epoch_check::FindBounds;
+use super::offset_copy::{CopyOffsets, ReadGroups};
 use super::offset_truncation::FindLosses;
 use super::reset_cache::ListResets;
 use super::stored_offsets::{HasOffsets, ReadOffsets};
@@ -87,6 +88,8 @@ impl GroupCoordinator {
         calls.register::<AlterShareOffsets>(&service);
         calls.register::<DeleteGroup>(&service);
         calls.register::<DeleteHostedOffsets>(&service);
+        calls.register::<ReadGroups>(&service);
+        calls.register::<CopyOffsets>(&service);
         self.register_reset_calls();
         leader_query::register::<FindBounds>(partitions);
         leader_query::register::<FindLosses>(partitions);

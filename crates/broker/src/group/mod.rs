@@ -15,6 +15,7 @@ mod consumer;
 pub(crate) mod driver;
 mod epoch_check;
 pub(crate) mod offset_commit;
+pub(crate) mod offset_copy;
 mod offset_expiry;
 pub(crate) mod offset_fetch;
 mod offset_truncation;

@@ -63,7 +63,7 @@ pub(super) async fn check(
                     from: offset.committed.offset,
                     from_leader_epoch: offset.committed.leader_epoch,
                     to,
-                    to_leader_epoch,
+                    to_leader_epoch: to_leader_epoch.filter(|_| !offset.committed.is_copied()),
                 };
                 offset.committed = truncate_offset(term, truncation).await?;
             }

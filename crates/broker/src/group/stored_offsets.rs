@@ -22,8 +22,7 @@ impl StoredOffset {
         group: &GroupId,
         partition: TopicPartition,
     ) -> Result<Self, StateError> {
-        let has_members = reader::has_consumer_members(tables, group)?
-            || reader::group(tables, group)?.is_some_and(|stored| !stored.members.is_empty());
+        let has_members = reader::has_members(tables, group)?;
         Ok(Self { committed: reader::committed_offset(tables, group, partition)?, has_members })
     }
 }

@@ -49,11 +49,11 @@ fn sync_of(group: &str, joined: &JoinReply, assignment: &'static [u8]) -> SyncRe
 }
 
 impl Node {
-    fn join(&self, group: &str) -> JoinReply {
+    pub fn join(&self, group: &str) -> JoinReply {
         self.runtime.block_on(self.broker.groups().join_group(join_of(group), None)).unwrap()
     }
 
-    fn sync(&self, group: &str, joined: &JoinReply, assignment: &'static [u8]) -> Bytes {
+    pub fn sync(&self, group: &str, joined: &JoinReply, assignment: &'static [u8]) -> Bytes {
         self.runtime
             .block_on(self.broker.groups().sync_group(sync_of(group, joined, assignment), None))
             .unwrap()
@@ -66,7 +66,7 @@ impl Node {
         self.runtime.block_on(self.broker.groups().heartbeat(request))
     }
 
-    fn leave(&self, group: &str, member_id: &MemberId) -> Vec<Result<(), BrokerError>> {
+    pub fn leave(&self, group: &str, member_id: &MemberId) -> Vec<Result<(), BrokerError>> {
         let members = vec![LeavingMember { member_id: Some(member_id.clone()), instance_id: None }];
         let request = LeaveRequest { group: GroupId(group.to_owned()), members };
         self.runtime.block_on(self.broker.groups().leave_group(request)).unwrap()

@@ -12,6 +12,7 @@ mod fetch;
 mod gaps;
 mod groups;
 mod leader_terms;
+mod offset_copies;
 mod offsets;
 mod pop;
 mod produce;

@@ -90,6 +90,12 @@ fn publish_progress(
     group: GroupId,
     progress: Vec<Progress>,
 ) -> Result<Response, StateError> {
+    // A member gets its partitions only after it is stored, so no copy can follow its OffsetFetch.
+    if progress.iter().any(|of| of.now.is_copied())
+        && (reader::has_members(&context.tables, &group)? || reader::has_pending_offsets(&context.tables, &group)?)
+    {
+        return Ok(Response::Unchanged);
+    }
     for Progress { partition, seen, .. } in &progress {
         if reader::committed_offset(&context.tables, &group, *partition)? != *seen {
             return Ok(Response::Unchanged);

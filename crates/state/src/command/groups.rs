@@ -36,6 +36,7 @@ pub enum GroupCommand {
         seen: Vec<(TopicPartition, TimestampMs)>,
     },
     /// Atomically commits a pop group's progress, unless any of the offsets changed since the proposer read them.
+    /// It also stores a link's copies, unless the group has Kafka members or pending offsets.
     PublishProgress {
         /// The group.
         group: GroupId,

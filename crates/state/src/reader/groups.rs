@@ -97,3 +97,11 @@ pub fn committed_offsets(tables: &dyn TableReader, id: &GroupId) -> Result<Commi
     })?;
     Ok(offsets)
 }
+
+/// Whether a consumer group has Kafka members, of either protocol.
+///
+/// # Errors
+/// The tables cannot be read.
+pub fn has_members(tables: &dyn TableReader, id: &GroupId) -> Result<bool, StateError> {
+    Ok(super::has_consumer_members(tables, id)? || group(tables, id)?.is_some_and(|stored| !stored.members.is_empty()))
+}

@@ -32,7 +32,9 @@ pub use consumer_groups::{consumer_groups, has_consumer_members};
 pub use deferred::{Timer, deferred, deferred_of_topic, reference_behind, references, timers, timers_from};
 pub(crate) use epochs::last_epoch;
 pub use epochs::{CurrentEpoch, EpochEnd, epoch_end_offset, epoch_of, leader_epochs};
-pub use groups::{committed_offset, committed_offsets, group, groups, groups_with_offsets, has_offsets, stored_group};
+pub use groups::{
+    committed_offset, committed_offsets, group, groups, groups_with_offsets, has_members, has_offsets, stored_group,
+};
 pub use light::{
     light_commits, light_message, light_messages, light_queue, light_queues, light_queues_of_group, lite_cursor,
     lite_messages, lite_offset,
