@@ -47,6 +47,13 @@
 //! | `POST /backups/{id}/restore` | [`RestoreTopic`] | [`BackupJob`] |
 //! | `GET /backup-jobs/{id}` | | [`BackupJob`] |
 //! | `PATCH /backup-schedule` | [`AlterBackupSchedule`] | [`BackupSchedule`] |
+//! | `GET /links` | | [`LinkList`] |
+//! | `POST /links` | [`CreateLink`] | [`Assessment`] |
+//! | `GET /links/{name}` | | [`LinkStatus`] |
+//! | `PATCH /links/{name}` | [`AlterLink`] | [`LinkView`] |
+//! | `DELETE /links/{name}` | ?[`DeleteLink`] | |
+//! | `POST /links/{name}/verify` | [`VerifyPartition`] | [`Verified`] |
+//! | `POST /links/{name}/promote` | [`PromoteTopics`] | [`Promotions`] |
 //! | `GET /topics` | | [`TopicList`] |
 //! | `POST /topics` | [`CreateTopic`] | [`CreatedTopic`] |
 //! | `GET /topics/{topic}` | ?[`Page`] | [`TopicDetails`] |

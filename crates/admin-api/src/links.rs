@@ -2,7 +2,7 @@
 
 use duolog_types::Password;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 /// A new link.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
@@ -152,6 +152,22 @@ pub enum AssessmentSeverity {
     Note,
 }
 
+/// The options of a link's deletion.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct DeleteLink {
+    /// Whether its mirror topics are deleted too. Default: false, which requires that it has none.
+    pub delete_topics: Option<bool>,
+}
+
+/// All links.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LinkList {
+    /// By name.
+    pub links: Vec<LinkStatus>,
+}
+
 /// The progress of a link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LinkStatus {
@@ -232,6 +248,12 @@ pub struct PromoteTopics {
     /// Whether to fail over at once, without contact to the source.
     #[serde(default)]
     pub accept_loss: bool,
+}
+
+/// The outcomes of [`PromoteTopics`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Promotions {
+    pub topics: Vec<PromotionResult>,
 }
 
 /// The outcome of one topic's promotion.

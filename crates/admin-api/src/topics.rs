@@ -31,6 +31,8 @@ pub struct Topic {
     pub tiered: bool,
     /// Whether its permission or its queue counts restrict any partition.
     pub restricted: bool,
+    /// Null unless a link copies it from another cluster.
+    pub mirror: Option<TopicMirror>,
     pub partitions: u32,
     pub replicas: u32,
     /// `REPLICATION/FLUSH`, such as `sync/async`.
@@ -50,6 +52,14 @@ pub struct Topic {
     pub under_replicated_partitions: u32,
     /// The partitions without a leader.
     pub offline_partitions: u32,
+}
+
+/// The link of a mirror topic. Such a topic rejects producers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TopicMirror {
+    pub link: String,
+    /// Whether its promotion has begun.
+    pub promoting: bool,
 }
 
 /// A topic with a page of its partitions.

@@ -45,6 +45,13 @@ impl Caller {
         }
     }
 
+    /// Adds arguments to the audit event of a request whose body is secret or empty.
+    pub(super) fn add_body(&self, body: serde_json::Value) {
+        if let Some(event) = &self.event {
+            event.add_body(body);
+        }
+    }
+
     /// Writes the effect of a change to the audit log.
     pub(super) fn changed(&self, change: impl std::fmt::Display) {
         audit::changed(&self.session, change);

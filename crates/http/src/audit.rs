@@ -22,10 +22,8 @@ impl AuditEvent {
         event
     }
 
-    pub(super) fn add_body(&self, json: &[u8]) {
-        if let Ok(body) = serde_json::from_slice(json) {
-            self.change().values.json(body);
-        }
+    pub(super) fn add_body(&self, body: serde_json::Value) {
+        self.change().values.json(body);
     }
 
     pub(super) fn discard(&self) {

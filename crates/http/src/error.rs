@@ -9,6 +9,7 @@ use duolog_broker::api::GroupError;
 use duolog_broker::api::bucket::BackupError;
 use duolog_broker::{BrokerError, CallError, UserError};
 use duolog_cluster::admin::AdminError;
+use duolog_link::LinkError;
 use duolog_types::TransactionError;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinError;
@@ -154,6 +155,18 @@ impl From<BackupError> for ApiError {
             // The node has already retried, and a client would repeat `Unavailable` until its timeout.
             BackupError::Failed(_) => Self::conflict(error),
             BackupError::Broker(error) => error.into(),
+        }
+    }
+}
+
+impl From<LinkError> for ApiError {
+    fn from(error: LinkError) -> Self {
+        match error {
+            LinkError::NotFound(message) => Self::not_found(message),
+            LinkError::Invalid(message) => Self::invalid(message),
+            // `Unavailable` means this cluster, and a client would repeat a wrong login until its timeout.
+            LinkError::Conflict(message) | LinkError::Source(message) => Self::conflict(message),
+            LinkError::Broker(error) => error.into(),
         }
     }
 }

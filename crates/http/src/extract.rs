@@ -35,8 +35,10 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
         }
         let parsed = serde_json::from_slice::<T>(if body.is_empty() { b"{}" } else { &body });
         // An invalid body may have a secret anywhere.
-        if let Some(event) = event.filter(|_| parsed.is_ok()) {
-            event.add_body(&body);
+        if let Some(event) = event.filter(|_| parsed.is_ok())
+            && let Ok(body) = serde_json::from_slice(&body)
+        {
+            event.add_body(body);
         }
         parsed.map(Self).map_err(|error| ApiError::invalid(format!("invalid request body: {error}")))
     }
@@ -66,13 +68,13 @@ impl<T: Serialize> IntoResponse for Json<T> {
 }
 
 /// A small JSON body with a password or a secret. An error gives only the position, because serde's messages quote the input.
-pub(super) struct SecretJson<T>(pub(super) T);
+pub(super) struct SecretJson<T, const BYTES_MAX: usize = { 16 << 10 }>(pub(super) T);
 
-impl<T: DeserializeOwned, S: Sync> FromRequest<S> for SecretJson<T> {
+impl<T: DeserializeOwned, S: Sync, const BYTES_MAX: usize> FromRequest<S> for SecretJson<T, BYTES_MAX> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _: &S) -> ApiResult<Self> {
-        serde_json::from_slice(&read(request.into_body(), 16 << 10).await?).map(Self).map_err(|error| {
+        serde_json::from_slice(&read(request.into_body(), BYTES_MAX).await?).map(Self).map_err(|error| {
             let (line, column) = (error.line(), error.column());
             ApiError::invalid(format!(
                 "invalid request body at line {line}, column {column}: /api/v1/openapi.json describes the expected object"

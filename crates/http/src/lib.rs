@@ -26,6 +26,7 @@ use axum::http::request;
 use duolog_admin_api::ErrorCode;
 use duolog_broker::{Broker, CallService, Calls};
 use duolog_frontend::listener::Port;
+use duolog_link::Links;
 use duolog_security::login::Authenticator;
 use duolog_types::NodeId;
 use futures_util::future::BoxFuture;
@@ -75,6 +76,7 @@ pub fn openapi() -> &'static str {
 struct NodeHandles {
     broker: Broker,
     calls: Calls,
+    links: Links,
     config: Arc<HttpConfig>,
     registry: Arc<Registry>,
     node_id: NodeId,
@@ -113,6 +115,7 @@ impl HttpState {
         &self,
         config: HttpConfig,
         broker: Broker,
+        links: Links,
         registry: Arc<Registry>,
         authenticator: Arc<Authenticator>,
         is_accepting: Arc<AtomicBool>,
@@ -121,6 +124,7 @@ impl HttpState {
             calls: broker.calls().clone(),
             node_id: broker.node_id(),
             broker,
+            links,
             registry,
             is_accepting,
             authenticator,

@@ -15,6 +15,7 @@ use duolog_cluster::Member;
 use duolog_cluster::admin::{GroupStatus, ReplicaStatus};
 use duolog_types::AclOperation::Describe;
 use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, NodeId, Protocol, TimestampMs, millis};
+use futures_util::future::join;
 use serde::{Deserialize, Serialize};
 
 use crate::NodeHandles;
@@ -51,10 +52,11 @@ fn address(member: &Member, protocol: Protocol, caller: &Caller) -> Option<Strin
 /// The nodes, the broker groups and the health of the cluster. It needs no quorum.
 #[utoipa::path(get, path = "/cluster", responses((status = 200, body = Cluster)))]
 async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
-    let ClusterHealth { reports, groups, health } = survey::cluster_health(&node.broker).await;
+    let (ClusterHealth { reports, groups, health }, link_warnings) =
+        join(survey::cluster_health(&node.broker), super::links::warnings(&node)).await;
     let problems =
         health.problems.into_iter().map(|problem| Problem { status: status(problem.status), message: problem.message });
-    let health = Health { status: status(health.status), problems: problems.collect() };
+    let health = Health { status: status(health.status), problems: problems.chain(link_warnings).collect() };
     let (known, partitions) = (node.broker.replication().members(), node.broker.partition_counts());
     let topology = node.broker.replication().topology();
     // Every member has a replica of the system group.

@@ -8,6 +8,7 @@ mod data;
 mod diagnostics;
 mod durability;
 mod expiry;
+mod links;
 mod nodes;
 mod quotas;
 mod recovery;
@@ -31,6 +32,7 @@ pub(super) fn add(routes: &mut Routes) {
     recovery::add(routes);
     upgrade::add(routes);
     backups::add(routes);
+    links::add(routes);
     diagnostics::add(routes);
     durability::add(routes);
     expiry::add(routes);

@@ -29,6 +29,8 @@ use duolog_cluster::{
 use duolog_commit_log::LogOptions;
 use duolog_http::{HttpConfig, HttpState};
 use duolog_kafka::{KafkaConfig, KafkaServer};
+use duolog_link::Links;
+use duolog_net::Network;
 use duolog_rocketmq::{AccessConfig, FrontEnds, RemotingConfig, RocketmqConfig};
 use duolog_security::scram;
 use duolog_types::{NodeId, Protocol, User, UserType, VERSION, quick_build_notice};
@@ -172,6 +174,7 @@ async fn serve(
         (!ports.rocketmq.is_empty()).then(|| rocketmq_config(config, limits)),
         (!ports.remoting.is_empty()).then(|| remoting_config(config, limits)),
     );
+    let links = Links::start(broker.clone(), Network::default());
     let is_accepting = Arc::new(AtomicBool::new(false));
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics::new()));
@@ -185,7 +188,15 @@ async fn serve(
     broker.register_metrics(&mut registry, config.metrics.per_partition);
     kafka.metrics().register(&mut registry);
     rocketmq.register_metrics(&mut registry);
-    http_state.open(http_config(config), broker.clone(), Arc::new(registry), authenticator, is_accepting.clone());
+    links.register_metrics(&mut registry);
+    http_state.open(
+        http_config(config),
+        broker.clone(),
+        links,
+        Arc::new(registry),
+        authenticator,
+        is_accepting.clone(),
+    );
     let mut serving = JoinSet::new();
     let (known, stopped) = (broker.clone(), stop.clone());
     serving.spawn(async move {

@@ -1,6 +1,8 @@
 //! Topics: listing, describing, creating, growing and deleting.
 
-use duolog_admin_api::{CreateTopic, CreatedTopic, Page, Partition, Rates, Topic, TopicDetails, TopicList};
+use duolog_admin_api::{
+    CreateTopic, CreatedTopic, Page, Partition, Rates, Topic, TopicDetails, TopicList, TopicMirror,
+};
 use duolog_broker::api::{NewPartitions, NewTopic, PartitionView, TopicRef, TopicView};
 use duolog_broker::{Controller, MutationQuota, Ranges};
 use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, ROCKETMQ_NAME_CHARACTERS, TRACE_TOPIC};
@@ -60,6 +62,7 @@ fn summary(view: &TopicView, ranges: &Ranges) -> Topic {
         lite: view.config.message_type() == MessageType::Lite,
         tiered: view.config.is_tiered(),
         restricted: view.partitions.iter().any(|partition| partition.access != PartitionAccess::UNRESTRICTED),
+        mirror: view.config.mirror().map(|mirror| TopicMirror { link: mirror.link, promoting: mirror.is_fenced }),
         partitions: view.partitions.len() as u32,
         replicas: view.partitions.iter().map(|partition| partition.replicas.len() as u32).max().unwrap_or(0),
         durability: view.config.durability().to_string(),
