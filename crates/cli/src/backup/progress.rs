@@ -1,36 +1,32 @@
 //! Shows the progress of long operations. The cluster runs its jobs, so an interrupted command stops none.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use duolog_admin_api::{Backup, BackupJob, BackupJobState, segment};
 
 use crate::connection::{Api, Retry};
-use crate::terminal::output::{size, word};
+use crate::terminal::output::{ProgressLines, size, word};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const PRINT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Reports progress on standard error, at most every two seconds.
 #[derive(Debug)]
 pub struct Progress {
     verb: &'static str,
-    printed_at: Instant,
+    lines: ProgressLines,
 }
 
 impl Progress {
     /// Each line starts with `verb`, such as "verified".
     #[must_use]
     pub fn new(verb: &'static str) -> Self {
-        Self { verb, printed_at: Instant::now() }
+        Self { verb, lines: ProgressLines::default() }
     }
 
     /// Prints a line if one is due. A total of 0 is unknown.
     pub fn show(&mut self, done_bytes: u64, total_bytes: u64) {
-        if self.printed_at.elapsed() >= PRINT_INTERVAL {
-            self.printed_at = Instant::now();
-            crate::note!("{} {}\n", self.verb, share(done_bytes, total_bytes));
-        }
+        self.lines.show(&format!("{} {}", self.verb, share(done_bytes, total_bytes)));
     }
 
     /// Polls a job until it ends. Returns its backup and its notes.

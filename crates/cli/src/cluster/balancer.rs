@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use clap::{ArgGroup, Args, Subcommand};
 use duolog_admin_api::{AlterBalancer, Balance, CancelMoves, MoveBrokerGroup, NodeLoad};
 
 use super::moves::{self, StallArgs, WaitArgs};
 use super::{CommonArgs, PlainCommand};
+use crate::terminal::arguments::parse_rate;
 use crate::terminal::output::{Out, Table, list, or_dash, or_unknown, size};
 use crate::terminal::time::{format_duration, parse_duration};
 
@@ -182,24 +183,4 @@ async fn move_group(MoveCommand { common, broker_group: id, to, dry_run, wait }:
         "the move of broker group {id} was cancelled or replaced by another; see `duolog cluster balancer status`"
     );
     moves::print(common.output, &balance, &format!("done: broker group {id} is on nodes {}", list(&to)))
-}
-
-/// A rate needs its unit, because a bare 50 that was meant as MiB would halt all repairs.
-fn parse_rate(text: &str) -> anyhow::Result<u64> {
-    let amount = text.strip_suffix("/s").unwrap_or(text);
-    let in_unit =
-        |(unit, shift): (&str, u32)| amount.strip_suffix(unit)?.trim().parse::<u64>().ok()?.checked_mul(1 << shift);
-    let rate = [("KiB", 10), ("MiB", 20), ("GiB", 30)].into_iter().find_map(in_unit);
-    rate.or((text == "0").then_some(0)).context("expected a rate such as 512KiB, 50MiB or 1GiB, or 0 for no limit")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_rate_needs_a_unit_unless_it_is_zero() {
-        let parsed = ["0", "50MiB", "2 KiB/s", "50", "MiB", "99999999999999GiB"].map(|text| parse_rate(text).ok());
-        assert_eq!(parsed, [Some(0), Some(50 << 20), Some(2_048), None, None, None]);
-    }
 }

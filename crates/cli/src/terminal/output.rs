@@ -5,6 +5,7 @@
 
 use std::io::{self, BufWriter, ErrorKind, Stdout, Write};
 use std::os::fd::AsRawFd;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::ValueEnum;
@@ -23,6 +24,7 @@ macro_rules! note {
 const TABLE_COLUMNS_MAX: u16 = 100;
 /// The space after each column.
 const GAP: u16 = 2;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The output format of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
@@ -150,6 +152,28 @@ impl Table {
 impl std::fmt::Display for Table {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         writeln!(f, "{}", self.0.trim_fmt())
+    }
+}
+
+/// Reports progress on standard error, at most every two seconds.
+#[derive(Debug)]
+pub(crate) struct ProgressLines {
+    printed_at: Instant,
+}
+
+impl Default for ProgressLines {
+    fn default() -> Self {
+        Self { printed_at: Instant::now() }
+    }
+}
+
+impl ProgressLines {
+    /// Prints the line if one is due.
+    pub(crate) fn show(&mut self, line: &str) {
+        if self.printed_at.elapsed() >= PROGRESS_INTERVAL {
+            self.printed_at = Instant::now();
+            crate::note!("{}\n", printable(line));
+        }
     }
 }
 
