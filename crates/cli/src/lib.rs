@@ -1,7 +1,7 @@
 //! The commands of `duolog` that talk to a running cluster.
 //!
 //! - `produce`, `consume`, `bench`: over the Kafka protocol, as any other client, with `duolog-kafka-client`;
-//! - `topic`, `group`, `message`, `transaction`, `user`, `acl`, `quota`, `durability`, `cluster`, `backup`, `debug`, `verify`: over the admin API;
+//! - `topic`, `group`, `message`, `transaction`, `user`, `acl`, `quota`, `durability`, `cluster`, `backup`, `link`, `debug`, `verify`: over the admin API;
 //! - `cert`, `profile`: on local files;
 //! - `dev`: on local processes.
 //!
@@ -19,6 +19,7 @@ mod cluster;
 mod connection;
 mod dev;
 mod group;
+mod link;
 mod profile;
 mod records;
 mod terminal;
@@ -34,6 +35,7 @@ pub use cluster::verify::ReplicaComparison;
 pub use connection::{Remote, check_ready};
 pub use dev::DevCommand;
 pub use group::ConsumerGroupCommand;
+pub use link::LinkCommand;
 pub use profile::ProfileCommand;
 pub use records::bench::BenchCommand;
 pub use records::consume::ConsumeCommand;

@@ -13,8 +13,8 @@ use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use duolog_cli::{
     AclCommand, BenchCommand, CertCommand, ClusterCommand, ConsumeCommand, ConsumerGroupCommand, DebugCommand,
-    DevCommand, DurabilityCommand, Exit, MessageCommand, Out, OutputClosed, ProduceCommand, ProfileCommand,
-    QuotaCommand, TopicCommand, TransactionCommand, UserCommand,
+    DevCommand, DurabilityCommand, Exit, LinkCommand, MessageCommand, Out, OutputClosed, ProduceCommand,
+    ProfileCommand, QuotaCommand, TopicCommand, TransactionCommand, UserCommand,
 };
 use duolog_types::{VERSION, quick_build_notice};
 
@@ -101,6 +101,9 @@ Environment variables override the keys in the file: see docs/reference/config.m
     Cert(CertCommand),
     /// Backups in the bucket: create, list, status, verify, delete, schedule, restore.
     Backup(duolog_cli::backup::Args),
+    /// Links that copy a Kafka or Duolog cluster: create, alter, list, status, pause, resume, verify, promote, delete.
+    #[command(subcommand)]
+    Link(LinkCommand),
     /// Verifies a stopped node's data directory, or compares the replicas of a running cluster.
     Verify(commands::verify::VerifyCommand),
     /// Measures produce throughput and latency, with the four durability modes side by side.
@@ -170,6 +173,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Consume(command) => command.run(),
         Command::Group(command) => command.run(),
         Command::Backup(args) => commands::backup::run(args),
+        Command::Link(command) => command.run(),
         Command::Verify(command) => command.run(),
         Command::Cluster(command) => command.run(),
         Command::Durability(command) => command.run(),

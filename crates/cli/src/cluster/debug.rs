@@ -27,10 +27,11 @@ use crate::terminal::output::{count, printable, size};
 use crate::terminal::run;
 
 /// The files about the whole cluster, and their endpoints.
-const OVERVIEWS: [(&str, &str); 8] = [
+const OVERVIEWS: [(&str, &str); 9] = [
     ("cluster.json", "/cluster"),
     ("balancer.json", "/balancer"),
     ("bucket.json", "/bucket"),
+    ("links.json", "/links"),
     ("activity.json", "/cluster/activity"),
     ("durability.json", "/durability"),
     ("topics.json", "/topics"),

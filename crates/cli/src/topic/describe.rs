@@ -1,7 +1,7 @@
 //! `duolog topic describe`.
 
 use clap::Args;
-use duolog_admin_api::{ConfigSource, Configs, ErrorCode, Partition, TopicDetails};
+use duolog_admin_api::{ConfigSource, Configs, ErrorCode, Partition, TopicDetails, TopicMirror};
 use serde_json::json;
 
 use super::path;
@@ -45,6 +45,10 @@ pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
     }
     let retained = or_unknown(topic.retained_bytes.map(size));
     out.line(&format!("topic {}, durability {}, size {retained}\nid {}\n", topic.name, topic.durability, topic.id))?;
+    if let Some(TopicMirror { link, promoting }) = &topic.mirror {
+        let state = if *promoting { "its promotion has begun" } else { "it rejects producers until it is promoted" };
+        out.line(&format!("mirror of link {link}: {state}; see `duolog link status {link}`\n"))?;
+    }
     out.table(&partition_table(&partitions))?;
     if topic.tiered {
         out.line("")?;

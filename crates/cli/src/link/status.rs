@@ -1,0 +1,228 @@
+//! `duolog link status`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use duolog_admin_api::{LinkStatus, LinkView, MirrorPartitionStatus, MirrorState, MirrorTopicStatus};
+
+use super::{LinkArgs, POLL_INTERVAL};
+use crate::connection::{Api, Retry};
+use crate::terminal::exit::Exit;
+use crate::terminal::output::{ProgressLines, Table, count, or_dash, or_unknown, printable, size, word};
+use crate::terminal::time::{format_duration, format_elapsed};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  duolog link status old
+  duolog link status old --topic orders
+  duolog link status old --wait
+
+LAG counts the offsets that are not copied yet. BEHIND is the time since the link was last caught up.
+SKIPPED counts the offsets that the source deleted before they were copied. LATE counts those that only the source has after a promotion.
+The exit code is 1 if the link is failing, a partition has stopped, or a topic has late offsets. With --wait, it is also 1 for a paused link.")]
+pub struct StatusCommand {
+    #[command(flatten)]
+    link: LinkArgs,
+    /// Show only this topic, with its partitions.
+    #[arg(short, long)]
+    topic: Option<String>,
+    /// Show the progress until the link has copied what the source has now.
+    #[arg(long)]
+    wait: bool,
+}
+
+pub(super) async fn run(StatusCommand { link, topic, wait }: StatusCommand) -> anyhow::Result<Exit> {
+    let (api, selected) = (link.connection.api().await?, topic.as_slice());
+    let status = match wait {
+        true => catch_up(&api.with(api.limit(), Retry::Always), &link, selected).await?,
+        false => link.status(&api, selected).await?,
+    };
+    link.output.print(&status, report(&status, topic.is_some()).trim_end())?;
+    let state = state_of(&status, selected);
+    let has_late_offsets = status.topics.iter().any(|topic| topic.late_offsets > 0);
+    let needs_attention = state >= MirrorState::Failing || has_late_offsets || (wait && status.link.paused);
+    Ok(if needs_attention { Exit::Degraded } else { Exit::Success })
+}
+
+/// The state of the selected topic, or else of the link.
+fn state_of(status: &LinkStatus, selected: &[String]) -> MirrorState {
+    status.topics.first().filter(|_| !selected.is_empty()).map_or(status.state, |topic| topic.state)
+}
+
+/// Polls until the link has caught up, or cannot without an operator.
+async fn catch_up(api: &Api, link: &LinkArgs, selected: &[String]) -> anyhow::Result<LinkStatus> {
+    let (mut targets, mut progress) = (Targets::default(), ProgressLines::default());
+    loop {
+        let mut status = link.status(api, &[]).await?;
+        // The first pass creates the topics.
+        let has_synced = status.sync_age_ms.is_some();
+        if has_synced || status.link.paused {
+            link.select(&mut status, selected)?;
+        }
+        let state = if has_synced { state_of(&status, selected) } else { status.state };
+        let (mut done, mut total) = (0, 0);
+        for topic in &status.topics {
+            done += topic.partitions.iter().filter(|partition| targets.is_reached(&topic.name, partition)).count();
+            total += topic.partitions.len();
+        }
+        let has_caught_up = done == total && state != MirrorState::Failing;
+        if status.link.paused || (has_synced && (has_caught_up || state == MirrorState::Stopped)) {
+            return Ok(status);
+        }
+        let lag = or_unknown(status.topics.iter().map(lag_of).sum::<Option<i64>>());
+        let problem = problems(&status).first().map(|problem| format!("; {problem}")).unwrap_or_default();
+        progress.show(&format!(
+            "{}: {done} of {} caught up, lag {lag}{problem}",
+            word(state),
+            count(total as u64, "partition")
+        ));
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn lag_of(topic: &MirrorTopicStatus) -> Option<i64> {
+    if topic.state == MirrorState::Promoted { Some(0) } else { topic.lag }
+}
+
+/// By topic and partition, the first end that the source has reported. The lag of a busy source may never be 0.
+#[derive(Default)]
+struct Targets(BTreeMap<(String, u32), i64>);
+
+impl Targets {
+    fn is_reached(&mut self, topic: &str, partition: &MirrorPartitionStatus) -> bool {
+        match (partition.state, partition.end, partition.source_end) {
+            (MirrorState::Promoted, ..) => true,
+            (MirrorState::Copying, Some(end), Some(source_end)) => {
+                end >= *self.0.entry((topic.to_owned(), partition.partition)).or_insert(source_end)
+            }
+            _ => false,
+        }
+    }
+}
+
+fn report(status: &LinkStatus, shows_partitions: bool) -> String {
+    let mut lines = vec![format!(
+        "link {}: {}, {}, {} promoted, lag {}",
+        status.link.name,
+        word(status.state),
+        count(status.mirror_topics as u64, "mirror topic"),
+        status.promoted_topics,
+        or_unknown(status.lag)
+    )];
+    lines.extend(settings(&status.link).iter().map(|line| printable(line)));
+    lines.push(match status.sync_age_ms {
+        Some(age) => {
+            format!("last sync {} ago, with the offsets of {}\n", elapsed(age), count(status.groups as u64, "group"))
+        }
+        None => "no sync has completed yet\n".to_owned(),
+    });
+    if let Some(first) = status.topics.first() {
+        lines.push(topic_table(&status.topics).to_string());
+        if shows_partitions {
+            lines.push(partition_table(&first.partitions).to_string());
+        }
+    }
+    lines.extend(problems(status).iter().map(|problem| format!("problem: {}", printable(problem))));
+    lines.join("\n")
+}
+
+fn settings(link: &LinkView) -> [String; 3] {
+    let pattern = |included: &str, excluded: &str| match (included, excluded) {
+        ("", _) => "none".to_owned(),
+        (_, "") => format!("'{included}'"),
+        _ => format!("'{included}' except '{excluded}'"),
+    };
+    let transport = if link.tls { "TLS" } else { "plaintext" };
+    let user = link.username.as_ref().map(|name| format!(", user {name}")).unwrap_or_default();
+    let (topics, groups) = (pattern(&link.topics, &link.exclude_topics), pattern(&link.groups, &link.exclude_groups));
+    let throttle = match link.throttle_bytes_per_second {
+        0 => "no throttle".to_owned(),
+        rate => format!("throttle {}/s per node", size(rate)),
+    };
+    let interval = format_duration(Duration::from_millis(link.sync_interval_ms));
+    [
+        format!("source {}, cluster {}, {transport}{user}", link.bootstrap.join(","), link.source_cluster_id),
+        format!("topics {topics}, groups {groups}, {} ACLs", if link.acls { "with" } else { "without" }),
+        format!("{throttle}, sync every {interval}, skip deleted {}", pattern(&link.skip_deleted, "")),
+    ]
+}
+
+fn topic_table(topics: &[MirrorTopicStatus]) -> Table {
+    let mut table = Table::new(&["TOPIC", "STATE", ">PARTITIONS", ">LAG", ">BEHIND", ">SKIPPED", ">LATE"]).unwrapped(0);
+    for topic in topics {
+        table.row(vec![
+            topic.name.clone(),
+            word(topic.state),
+            topic.partitions.len().to_string(),
+            or_unknown(lag_of(topic)),
+            or_dash(topic.partitions.iter().filter_map(|partition| partition.lag_ms).max().map(elapsed)),
+            topic.partitions.iter().map(|partition| partition.skipped).sum::<i64>().to_string(),
+            topic.late_offsets.to_string(),
+        ]);
+    }
+    table
+}
+
+fn partition_table(partitions: &[MirrorPartitionStatus]) -> Table {
+    let mut table = Table::new(&[">PARTITION", "STATE", ">END", ">SOURCE END", ">LAG", ">BEHIND", ">SKIPPED"]);
+    for row in partitions {
+        table.row(vec![
+            row.partition.to_string(),
+            word(row.state),
+            or_unknown(row.end),
+            or_unknown(row.source_end),
+            or_unknown(row.lag),
+            or_dash(row.lag_ms.map(elapsed)),
+            row.skipped.to_string(),
+        ]);
+    }
+    table
+}
+
+/// The problems of the link and its partitions. An unreachable source gives all partitions the same one, which is listed once.
+fn problems(status: &LinkStatus) -> Vec<String> {
+    let mut affected = BTreeMap::<&str, Vec<String>>::new();
+    for topic in &status.topics {
+        for row in &topic.partitions {
+            if let Some(problem) = &row.problem {
+                affected.entry(problem).or_default().push(format!("{}-{}", topic.name, row.partition));
+            }
+        }
+    }
+    let of_partitions = affected.into_iter().map(|(problem, partitions)| match partitions.len() - 1 {
+        0 => format!("partition {}: {problem}", partitions[0]),
+        more => format!("partition {} and {more} more: {problem}", partitions[0]),
+    });
+    status.problems.iter().cloned().chain(of_partitions).collect()
+}
+
+fn elapsed(ms: u64) -> String {
+    format_elapsed(0, ms.cast_signed())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wait_ends_although_the_source_keeps_growing() {
+        let mut targets = Targets::default();
+        let polls = [(MirrorState::Failing, 5, 5), (MirrorState::Copying, 5, 20), (MirrorState::Copying, 20, 30)];
+        let reached = polls.map(|(state, end, source_end)| {
+            let (end, source_end) = (Some(end), Some(source_end));
+            let partition = MirrorPartitionStatus {
+                partition: 0,
+                state,
+                end,
+                source_end,
+                lag: None,
+                lag_ms: None,
+                skipped: 0,
+                problem: None,
+            };
+            targets.is_reached("t", &partition)
+        });
+        assert_eq!(reached, [false, false, true]);
+    }
+}
