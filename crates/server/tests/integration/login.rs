@@ -192,7 +192,7 @@ fn deleting_the_last_verifier_keeps_the_acls() {
     assert!(users.contains(r#""credentials":["signing-secret"],"acls":1"#), "{users}");
 }
 
-fn holds(path: &Path, text: &str) -> bool {
+pub fn holds(path: &Path, text: &str) -> bool {
     match std::fs::read_dir(path) {
         Ok(mut entries) => entries.any(|entry| holds(&entry.unwrap().path(), text)),
         Err(_) => {

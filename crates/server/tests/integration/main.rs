@@ -25,6 +25,7 @@ mod http_cluster;
 mod http_data;
 mod identity;
 mod kafka_transactions;
+mod links;
 mod login;
 mod lost_quorum;
 mod membership;

@@ -37,6 +37,18 @@ fn selectors(file: &str) -> Vec<(String, Vec<String>)> {
     file.split("duolog_").skip(1).map(selector).collect()
 }
 
+/// The selectors of the files that match no sample.
+pub fn unserved(metrics: &str) -> Vec<(String, Vec<String>)> {
+    let named = FILES.map(selectors);
+    assert!(named.iter().all(|selectors| selectors.len() > 10), "{named:?}");
+    let mut named = named.concat();
+    named.retain(|(name, labels)| {
+        let mut samples = metrics.lines().filter(|line| line.split(['{', ' ']).next() == Some(name.as_str()));
+        !samples.any(|line| labels.iter().all(|label| line.contains(label.as_str())))
+    });
+    named
+}
+
 fn send_message(node: &Node) -> Code {
     let mut system = SystemProperties { message_id: "id".to_owned(), ..SystemProperties::default() };
     system.set_message_type(MessageType::Normal);
@@ -98,17 +110,12 @@ fn named_series_exist_and_end_with_their_topic() {
         wait_for(series, || node.get("/metrics").is_some_and(|(_, metrics)| metrics.contains(series)));
     }
     let (_, metrics) = node.get("/metrics").expect("metrics");
-    for file in FILES {
-        let mut named = selectors(file);
-        assert!(named.len() > 10, "{named:?}");
-        // This node has no TLS. `certificate_metrics.rs` checks the series of that alert.
-        named.retain(|(name, _)| name != "duolog_tls_certificate_expiry_timestamp_seconds");
-        named.retain(|(name, labels)| {
-            let mut samples = metrics.lines().filter(|line| line.split(['{', ' ']).next() == Some(name.as_str()));
-            !samples.any(|line| labels.iter().all(|label| line.contains(label.as_str())))
-        });
-        assert!(named.is_empty(), "not served: {named:?}");
-    }
+    let mut missing = unserved(&metrics);
+    // This node has no TLS and no link. `certificate_metrics.rs` and `links.rs` check those series.
+    missing.retain(|(name, _)| {
+        name != "duolog_tls_certificate_expiry_timestamp_seconds" && !name.starts_with("duolog_link_")
+    });
+    assert!(missing.is_empty(), "not served: {missing:?}");
 
     let topic = DeleteTopicState::default().with_name(Some(topic_name(TOPIC)));
     let request = DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(60_000);
