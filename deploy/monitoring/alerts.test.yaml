@@ -664,3 +664,63 @@ tests:
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="DuologVerdictsContradict", job="duolog", instance="a", broker_group="1"}', value: 1 }
+
+  - name: DuologLinkLagging
+    interval: 1m
+    input_series:
+      - { series: 'duolog_link_lag_seconds{job="duolog", instance="a", link="old", topic="t"}', values: 300x9 301x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 19m
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="DuologLinkLagging", job="duolog", link="old", topic="t"}', value: 1 }
+
+  - name: DuologLinkFailing
+    interval: 1m
+    input_series:
+      - { series: 'duolog_link_failing_partitions{job="duolog", instance="a", link="old", topic="t"}', values: 0x9 1x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 14m
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="DuologLinkFailing", job="duolog", link="old"}', value: 1 }
+
+  - name: DuologLinkStopped
+    interval: 1m
+    input_series:
+      - { series: 'duolog_link_stopped_partitions{job="duolog", instance="a", link="old", topic="t"}', values: 0x9 1x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="DuologLinkStopped", job="duolog", link="old", topic="t"}', value: 1 }
+
+  - name: DuologLinkLateWrites
+    interval: 1m
+    input_series:
+      - { series: 'duolog_link_late_offsets{job="duolog", instance="a", link="old", topic="t"}', values: 0x9 1x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="DuologLinkLateWrites", job="duolog", link="old", topic="t"}', value: 1 }
+
+  - name: DuologLinkProblems
+    interval: 1m
+    input_series:
+      - { series: 'duolog_link_problems{job="duolog", instance="a", link="old"}', values: 0x9 1x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 24m
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{alertname="DuologLinkProblems", job="duolog", link="old"}', value: 1 }

@@ -405,3 +405,42 @@ groups:
         annotations:
           summary: "A prepared record in broker group {{ $labels.broker_group }} got both a commit and a rollback."
           runbook_url: docs/operations/runbook.md#when-prepared-records-stay-in-doubt
+
+      - alert: DuologLinkLagging
+        expr: max by (job, namespace, link, topic) (duolog_link_lag_seconds) > 300
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Link {{ $labels.link }} has not caught up with topic {{ $labels.topic }} for {{ $value | humanizeDuration }}."
+          runbook_url: docs/operations/runbook.md#when-a-link-lags-or-stops
+
+      - alert: DuologLinkFailing
+        expr: sum by (job, namespace, link) (duolog_link_failing_partitions) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Link {{ $labels.link }} fails to copy partitions: {{ $value }}."
+          runbook_url: docs/operations/runbook.md#when-a-link-lags-or-stops
+
+      - alert: DuologLinkStopped
+        expr: sum by (job, namespace, link, topic) (duolog_link_stopped_partitions) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Link {{ $labels.link }} has stopped copying partitions of topic {{ $labels.topic }}."
+          runbook_url: docs/operations/runbook.md#when-a-link-lags-or-stops
+
+      - alert: DuologLinkLateWrites
+        expr: max by (job, namespace, link, topic) (duolog_link_late_offsets) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The source of link {{ $labels.link }} has offsets that the promoted topic {{ $labels.topic }} lacks: {{ $value }}."
+          runbook_url: docs/operations/runbook.md#when-a-link-lags-or-stops
+
+      - alert: DuologLinkProblems
+        expr: max by (job, namespace, link) (duolog_link_problems) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Link {{ $labels.link }} reports problems with topics, configs, offsets or ACLs."
+          runbook_url: docs/operations/runbook.md#when-a-link-lags-or-stops
