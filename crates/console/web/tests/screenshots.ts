@@ -8,7 +8,17 @@ import { deadLetter, kafka, openTransaction, sendMessage } from "./support/clien
 import type { Cluster } from "./support/cluster";
 import { button, dialog, expect, row, submit, test } from "./support/test";
 
-const PAGES = ["overview", "durability", "topics", "producers", "groups", "transactions", "clients", "security"];
+const PAGES = [
+  "overview",
+  "durability",
+  "topics",
+  "producers",
+  "groups",
+  "transactions",
+  "clients",
+  "links",
+  "security",
+];
 const DETAILS = ["topics/orders", "topics/orders/partitions", "groups/billing", "nodes/1"];
 
 /** A topic, its partitions, its mode, and the records in each of its batches. */

@@ -63,3 +63,4 @@ export function segment(name: string): string {
 
 export const topicPath = (topic: string) => ({ path: { topic: segment(topic) } });
 export const groupPath = (group: string) => ({ path: { group: segment(group) } });
+export const linkPath = (name: string) => ({ path: { name: segment(name) } });

@@ -9,6 +9,8 @@ import { ClientsPage } from "../clients/ClientsPage";
 import { DurabilityPage } from "../durability/DurabilityPage";
 import { GroupPage } from "../groups/GroupPage";
 import { GroupsPage } from "../groups/GroupsPage";
+import { LinkPage } from "../links/LinkPage";
+import { LinksPage } from "../links/LinksPage";
 import { NodePage } from "../nodes/NodePage";
 import { HEALTH, OverviewPage } from "../overview/OverviewPage";
 import { ProducersPage } from "../producers/ProducersPage";
@@ -32,6 +34,7 @@ const SECTIONS = [
   ["transactions", "Transactions"],
   ["clients", "Clients"],
   ["backups", "Backups"],
+  ["links", "Links"],
   ["security", "Security"],
 ] as const;
 /** The sections of the pages that the navigation does not list. */
@@ -59,6 +62,8 @@ function page([section, name, tab]: string[], identity: Identity, cluster: Live<
       return <ClientsPage />;
     case "backups":
       return <BackupsPage />;
+    case "links":
+      return name ? <LinkPage key={name} name={name} topic={tab} /> : <LinksPage />;
     case "security":
       return <SecurityPage identity={identity} tab={name} />;
     default:

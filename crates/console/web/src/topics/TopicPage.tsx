@@ -11,7 +11,7 @@ import { DialogButton } from "../ui/dialog";
 import { byteRate, bytes, count, rate } from "../ui/format";
 import { Card, Figures, Page, Tabs } from "../ui/layout";
 import { href } from "../ui/route";
-import { Badge, known, Loaded, Warnings } from "../ui/status";
+import { Badge, known, Loaded, Notice, Warnings } from "../ui/status";
 import { type Column, PAGE_ROWS, Pager, Table } from "../ui/Table";
 import { DeleteTopic, GrowTopic, ProtectTopic } from "./dialogs";
 import { LiteTopics } from "./LiteTopics";
@@ -44,10 +44,14 @@ export function TopicPage({ name, tab = "messages" }: { name: string; tab?: stri
             <DialogButton dialog={<ProtectTopic topic={topic} />}>
               {topic.protected ? "Remove protection" : "Protect"}
             </DialogButton>
-            <DialogButton dialog={<GrowTopic topic={topic} />}>Add partitions</DialogButton>
-            <DialogButton class="primary" dialog={<SendMessage topic={topic} />}>
-              Send message
-            </DialogButton>
+            {!topic.mirror && (
+              <>
+                <DialogButton dialog={<GrowTopic topic={topic} />}>Add partitions</DialogButton>
+                <DialogButton class="primary" dialog={<SendMessage topic={topic} />}>
+                  Send message
+                </DialogButton>
+              </>
+            )}
           </>
         )
       }
@@ -56,6 +60,13 @@ export function TopicPage({ name, tab = "messages" }: { name: string; tab?: stri
         {({ topic, partitions, warnings }) => (
           <>
             <Warnings of={warnings} />
+            {topic.mirror && (
+              <Notice tone="info">
+                This topic is a mirror of{" "}
+                <a href={href(["links", topic.mirror.link, name])}>link {topic.mirror.link}</a>.{" "}
+                {topic.mirror.promoting ? "Its promotion has begun." : "It rejects producers until it is promoted."}
+              </Notice>
+            )}
             <TopicFigures topic={topic} />
             <Tabs tabs={topic.lite ? LITE_TABS : TABS} current={tab} href={(tab) => href(["topics", name, tab])} />
             {tab === "messages" && <MessageBrowser topic={topic} />}

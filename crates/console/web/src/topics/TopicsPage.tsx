@@ -29,7 +29,8 @@ const COLUMNS: Column<Topic>[] = [
     cell: (topic) => (
       <>
         <a href={href(["topics", topic.name])}>{topic.name}</a> {topic.internal && <Badge>internal</Badge>}{" "}
-        {topic.protected && <Badge>protected</Badge>} {topic.restricted && <Badge tone="warn">restricted</Badge>}
+        {topic.mirror && <Badge tone="info">mirror</Badge>} {topic.protected && <Badge>protected</Badge>}{" "}
+        {topic.restricted && <Badge tone="warn">restricted</Badge>}
       </>
     ),
   },

@@ -8,6 +8,7 @@ const PATHS = {
   transactions: "M2.5 5h11M11 2.5 13.5 5 11 7.5M13.5 11h-11M5 8.5 2.5 11 5 13.5",
   clients: "M2.5 3h11v7.5h-11zM8 10.5v3M5.5 13.5h5",
   backups: "M2 3h12v3H2zM3 6v7h10V6M6.5 8.8h3",
+  links: "M6.5 5H4.8a3 3 0 0 0 0 6h1.7M9.5 5h1.7a3 3 0 0 1 0 6H9.5M5.5 8h5",
   security: "M3.5 7h9v6.5h-9zM5.5 7V4.8a2.5 2.5 0 0 1 5 0V7M8 9.7v1.2",
   check: "M3.5 8.5 6.5 11.5 12.5 4.5",
   warning: "M8 2.2 14.3 13.3H1.7zM8 6.5v3M8 11.4v.1",
