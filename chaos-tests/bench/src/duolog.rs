@@ -311,7 +311,7 @@ impl Duolog {
     }
 
     /// Runs `duolog …` and returns its output.
-    fn command(&self, arguments: &[&str]) -> Result<String> {
+    pub fn command(&self, arguments: &[&str]) -> Result<String> {
         let login = self.setup.secure.as_ref().map(SecurityFiles::client_environment).transpose()?;
         let output = client_command(&self.binary).envs(login.into_iter().flatten()).args(arguments).output();
         let output = output.with_context(|| format!("cannot run {}", self.binary.display()))?;

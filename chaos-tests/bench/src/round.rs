@@ -108,7 +108,7 @@ pub fn compare<'a, B: Bench>(
         return turns.try_for_each(|(name, side)| while_running(side, || turn(name, side)));
     };
     while_running(peer, || {
-        warm_up(lab.warm_up_limit, peer, || {
+        warm_up(lab.warm_up_limit, &peer.pids()?, || {
             let bench = prepare(peer)?;
             cases.iter().map(|(_, case)| bench.warm(case)).collect()
         })?;
@@ -136,13 +136,13 @@ pub fn while_running<T>(side: &Side, work: impl FnOnce() -> Result<T>) -> Result
     result.and_then(|value| stopped.map(|()| value))
 }
 
-/// Repeats `pass` until the peer is warm or the time is up. The rate of a pass is the geometric mean over its runs.
-pub fn warm_up(limit: Duration, peer: &Side, mut pass: impl FnMut() -> Result<Vec<Figures>>) -> Result<()> {
-    let (begin, brokers, mut best_rate) = (Instant::now(), peer.pids()?, 0.0_f64);
+/// Repeats `pass` until the peer's processes are warm or the time is up. The rate of a pass is the geometric mean over its runs.
+pub fn warm_up(limit: Duration, pids: &[u32], mut pass: impl FnMut() -> Result<Vec<Figures>>) -> Result<()> {
+    let (begin, mut best_rate) = (Instant::now(), 0.0_f64);
     while begin.elapsed() < limit {
-        let before = Sample::take(&brokers, None);
+        let before = Sample::take(pids, None);
         let runs = pass().context("in the peer's warm-up")?;
-        let percent = Sample::take(&brokers, None).jit_cpu_percent_since(&before);
+        let percent = Sample::take(pids, None).jit_cpu_percent_since(&before);
         let rates: Vec<f64> = runs.iter().filter_map(|run| run.get(RATE)).collect();
         let rate: f64 = rates.iter().map(|rate| rate.powf(1.0 / rates.len() as f64)).product();
         let seconds = begin.elapsed().as_secs();

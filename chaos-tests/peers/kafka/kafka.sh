@@ -16,10 +16,12 @@
 #   kafka.sh directory            prints the directory of the cluster's data
 #   kafka.sh tool CLASS ARGS…     runs an administration tool, such as org.apache.kafka.tools.TopicCommand
 #   kafka.sh load CLASS ARGS…     runs a tool for a benchmark
+#   kafka.sh mirror-maker ARGS…   fetches MirrorMaker 2, and runs `java ARGS…` with its jars
 #
 #   PEERS_DIR         where jars and data are kept; default ~/.cache/broker-peers
 #   KAFKA_CLUSTER     the cluster's name; clusters of different names and ports can run side by side
 #   KAFKA_BASE_PORT   node ID serves clients on this port + 10 ID (ids start at 0), and controllers on the next; default 19092
+#   KAFKA_HEAP        the heap of a node; default 1g
 #   KAFKA_EXTRA       more broker properties for `start`, one per line
 #   KAFKA_SECURITY    a directory like that of `cargo xtask up --secure`: clients then use TLS and SCRAM, and brokers mutual TLS
 set -euo pipefail
@@ -42,6 +44,12 @@ distribution() {
   local libs=$peers_dir/kafka/libs/distribution-$broker_version
   fetch "$here/pom.xml" "$libs" "-Dkafka.version=$broker_version" -P streams
   echo "$libs"
+}
+
+mirror_maker() {
+  local libs=$peers_dir/kafka/libs/mirror-$tools_version
+  fetch "$here/pom.xml" "$libs" "-Dkafka.version=$tools_version" -P mirror < /dev/null
+  exec java -Xms2g -Xmx2g -XX:+UseParallelGC "$logging" -Dlog.level=ERROR -cp "$libs/*" "$@"
 }
 
 ids() { seq 0 $(($1 - 1)); }
@@ -92,7 +100,7 @@ EOF
 
 # The options are those of Kafka's own kafka-run-class.sh.
 launch_node() {
-  launch "node-$1" java -Xms1g -Xmx1g -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 \
+  launch "node-$1" java "-Xms${KAFKA_HEAP:-1g}" "-Xmx${KAFKA_HEAP:-1g}" -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 \
     -XX:+ExplicitGCInvokesConcurrent "$logging" -Dlog.level=INFO -cp "$broker_libs/*" kafka.Kafka server.properties
 }
 
@@ -171,5 +179,6 @@ case ${1:-} in
   directory) echo "$run" ;;
   tool) exec java $quick_jvm "${tool_jvm[@]}" "${@:2}" "${login[@]}" ;;
   load) exec java -XX:+UseG1GC "${tool_jvm[@]}" "${@:2}" "${login[@]}" ;;
+  mirror-maker) mirror_maker "${@:2}" ;;
   *) usage >&2 && exit 2 ;;
 esac

@@ -47,7 +47,7 @@ fn compare(sides: &[(&str, Side)], lab: &Lab, program: &Path, report: &mut Repor
     }
     let last_write = Instant::now();
     if let Some(peer) = readers.iter_mut().find(|reader| reader.name == PEER) {
-        round::warm_up(WARM_UP_LIMIT, peer.side, || Ok(vec![peer.measure()?]))?;
+        round::warm_up(WARM_UP_LIMIT, &peer.side.pids()?, || Ok(vec![peer.measure()?]))?;
     }
     sleep(WAIT.saturating_sub(last_write.elapsed()));
     for _ in 0..lab.rounds {

@@ -6,6 +6,7 @@ mod cases;
 mod catch_up;
 pub mod go;
 pub mod hot_path;
+mod link;
 pub mod long;
 pub mod nats;
 mod neighbours;
@@ -49,7 +50,7 @@ pub fn case_names() -> Vec<String> {
     let cases = cases::suites().into_iter().flat_map(|suite| suite.cases);
     cases
         .map(|(name, _)| name)
-        .chain([catch_up::NAME.to_owned()])
+        .chain([catch_up::NAME, link::NAME].map(str::to_owned))
         .chain(storage::case_names())
         .chain(scale::NAMES.map(str::to_owned))
         .chain(long::NAMES.map(str::to_owned))
@@ -85,6 +86,9 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     }
     if lab.has_case(catch_up::NAME) {
         catch_up::run(script, lab, &program, report).context("case catch-up")?;
+    }
+    if lab.has_case(link::NAME) {
+        link::run(script, lab, report).context("case link")?;
     }
     scale::run(script, lab, &program, report)?;
     long::run(script, lab, &program, report)?;

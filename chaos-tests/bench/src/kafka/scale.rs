@@ -108,7 +108,7 @@ fn rebalance(bench: &HotPath) -> Result<Figures> {
             script.call_unread(&["add-node", "3"])?;
             let brokers = bench.side.pids()?;
             let there_and_back = || (0..2).map(|_| small.request("reassign", &brokers)).collect();
-            round::warm_up(bench.lab.warm_up_limit, bench.side, there_and_back)?;
+            round::warm_up(bench.lab.warm_up_limit, &bench.side.pids()?, there_and_back)?;
             small.finish()?;
             rustix::fs::sync();
         }

@@ -85,7 +85,7 @@ fn prepare_peer(peer: &HotPath) -> Result<LoadProcess> {
     let mut topic = create_topic(peer, LOAD)?;
     topic.request("start", &[])?;
     topic.request(&format!("await {}", READ_RECORDS / peer.lab.shrink), &[])?;
-    round::warm_up(WARM_UP_LIMIT / peer.lab.shrink, peer.side, || Ok(vec![catch_up(peer, &mut topic, 0)?]))?;
+    round::warm_up(WARM_UP_LIMIT / peer.lab.shrink, &peer.side.pids()?, || Ok(vec![catch_up(peer, &mut topic, 0)?]))?;
     topic.request("stop", &[])?;
     Ok(topic)
 }
