@@ -44,7 +44,8 @@ pub(crate) struct Local {
 impl Links {
     /// A link in this node's catalog.
     pub(crate) fn find(&self, name: &str) -> Result<Arc<Link>, LinkError> {
-        let unknown = || LinkError::NotFound(format!("link {name:?} does not exist: `duolog link list` shows all links"));
+        let unknown =
+            || LinkError::NotFound(format!("link {name:?} does not exist: `duolog link list` shows all links"));
         self.broker.mirrors().link(name).ok_or_else(unknown)
     }
 
@@ -63,9 +64,9 @@ impl Links {
     }
 
     /// Waits until the link's throttle on this node has paid for bytes that were fetched.
-    pub(crate) async fn throttle(&self, link: &Link, bytes: u64) {
+    pub(crate) async fn throttle(&self, link: &Link, bytes: usize) {
         if bytes > 0 {
-            self.local(&link.name).limiter.wait(bytes, || link.throttle_bytes_per_second).await;
+            self.local(&link.name).limiter.wait(bytes as u64, || link.throttle_bytes_per_second).await;
         }
     }
 

@@ -42,7 +42,8 @@ impl Progress {
             None if self.source.is_none() => (MirrorState::Starting, None),
             None => (MirrorState::Copying, None),
         };
-        let lag = self.source.zip(end).map(|((start, source_end), end)| source_end.0.saturating_sub(end.max(start).0).max(0));
+        let lag =
+            self.source.zip(end).map(|((start, source_end), end)| source_end.0.saturating_sub(end.max(start).0).max(0));
         MirrorPartitionStatus {
             partition,
             state,

@@ -34,7 +34,9 @@ impl Selection {
     fn new(included: &str, excluded: &str) -> Result<Self, LinkError> {
         let parse = |pattern: &str| {
             Pattern::new(pattern).ok_or_else(|| {
-                LinkError::Invalid(format!("invalid pattern {pattern:?}: expected a regular expression, such as orders.*"))
+                LinkError::Invalid(format!(
+                    "invalid pattern {pattern:?}: expected a regular expression, such as orders.*"
+                ))
             })
         };
         Ok(Self { included: parse(included)?, excluded: parse(excluded)? })
@@ -56,6 +58,7 @@ impl Source {
         let client = Client::new(bootstrap, security(&link, key)?, TIMEOUT)
             .with_isolation_level(IsolationLevel::ReadCommitted)
             .with_network(network)
+            .with_option_prefix("--source-")
             .with_client_id("duolog-link");
         Ok(Self {
             client,

@@ -62,7 +62,9 @@ impl Links {
     fn stored_tls(&self, link: &Link, tls: LinkSourceTls) -> Result<LinkTls, LinkError> {
         let invalid = |reason: &str| Err(LinkError::Invalid(reason.to_owned()));
         if tls.ca.iter().chain(&tls.certificate).any(|text| text.contains("PRIVATE KEY")) {
-            return invalid("a certificate for the source contains a private key, which would be stored unencrypted: give the key separately");
+            return invalid(
+                "a certificate for the source contains a private key, which would be stored unencrypted: give the key separately",
+            );
         }
         let certificate = match (tls.certificate, tls.private_key) {
             (Some(chain), Some(key)) => Some((chain, self.encrypt(link, &key.0)?)),
@@ -73,9 +75,12 @@ impl Links {
     }
 
     fn stored_login(&self, link: &Link, login: LinkSourceLogin) -> Result<LinkLogin, LinkError> {
-        let Some(mechanism) = login.mechanism.parse().ok().filter(|found| Mechanism::FOR_PASSWORDS.contains(found)) else {
+        let Some(mechanism) = login.mechanism.parse().ok().filter(|found| Mechanism::FOR_PASSWORDS.contains(found))
+        else {
             let found = login.mechanism;
-            return Err(LinkError::Invalid(format!("SASL mechanism {found:?}: expected PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")));
+            return Err(LinkError::Invalid(format!(
+                "SASL mechanism {found:?}: expected PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"
+            )));
         };
         if mechanism == Mechanism::Plain && link.tls.is_none() && !login.allow_cleartext {
             let reason = "PLAIN would send the password unencrypted: set --source-tls, use SCRAM, or set \

@@ -24,13 +24,17 @@ impl Links {
             check_name(&name)?;
             self.catch_up().await?;
             if !dry_run && self.find(&name).is_ok() {
-                return Err(LinkError::Conflict(format!("link {name} already exists: change it with `duolog link alter`")));
+                return Err(LinkError::Conflict(format!(
+                    "link {name} already exists: change it with `duolog link alter`"
+                )));
             }
             let link = self.altered(defaults(name), settings)?;
             let source = self.connect(Arc::new(link.clone()))?;
             let source_cluster_id = check_connection(&source).await?;
             if self.broker.replication().identity().get().cluster_id.is_some_and(|own| own == source_cluster_id) {
-                return Err(LinkError::Invalid("the source is this cluster: give the address of the cluster to copy".to_owned()));
+                return Err(LinkError::Invalid(
+                    "the source is this cluster: give the address of the cluster to copy".to_owned(),
+                ));
             }
             let assessment = assess(&self.broker, &source).await?;
             if !dry_run {
@@ -65,11 +69,16 @@ fn defaults(name: String) -> Link {
 }
 
 fn check_findings(findings: &[AssessmentFinding]) -> Result<(), LinkError> {
-    let Some(error) = findings.iter().find(|finding| finding.severity == AssessmentSeverity::Error) else { return Ok(()) };
+    let Some(error) = findings.iter().find(|finding| finding.severity == AssessmentSeverity::Error) else {
+        return Ok(());
+    };
     let resources = match &error.resources[..] {
         [] => String::new(),
         [only] => format!("{only}: "),
         [first, more @ ..] => format!("{first} and {} more: ", more.len()),
     };
-    Err(LinkError::Conflict(format!("the link was not created (--dry-run lists all findings): {resources}{}", error.message)))
+    Err(LinkError::Conflict(format!(
+        "the link was not created (--dry-run lists all findings): {resources}{}",
+        error.message
+    )))
 }

@@ -26,7 +26,9 @@ impl Links {
                 let copied = mirrors.topics(&name).into_iter().filter(|topic| !topic.mirror.is_fenced);
                 let topics = copied.map(|topic| TopicRef::Id(topic.id)).collect();
                 for result in mirrors.controller().delete_topics(topics, TIMEOUT).await {
-                    result.map_err(|error| LinkError::Conflict(format!("link {name} is paused, and not deleted: {error}")))?;
+                    result.map_err(|error| {
+                        LinkError::Conflict(format!("link {name} is paused, and not deleted: {error}"))
+                    })?;
                 }
             }
             mirrors.delete_link(name).await.map_err(|error| match error {

@@ -30,7 +30,11 @@ impl Links {
     ///
     /// # Errors
     /// `NotFound`, `Invalid`; without `accept_loss`, `Conflict` for a paused link and `Source` for an unreachable source.
-    pub fn promote(&self, name: String, request: PromoteTopics) -> BoxFuture<'_, Result<Vec<PromotionResult>, LinkError>> {
+    pub fn promote(
+        &self,
+        name: String,
+        request: PromoteTopics,
+    ) -> BoxFuture<'_, Result<Vec<PromotionResult>, LinkError>> {
         self.broker.calls().call_leader(BrokerGroupId::SYSTEM, Promote { name, request })
     }
 }
@@ -71,7 +75,8 @@ impl Call for Promote {
         }
         for (topic, error) in links.broker.mirrors().promote_fenced(&link.name).await {
             if let Some(result) = job.results.get_mut(&topic) {
-                result.error = Some(format!("the promotion has begun, and completes when the cluster is available: {error}"));
+                result.error =
+                    Some(format!("the promotion has begun, and completes when the cluster is available: {error}"));
             }
         }
         Ok(job.results.into_values().collect())
@@ -100,9 +105,14 @@ impl<'a> Job<'a> {
         let mut topics = links.broker.mirrors().topics(link);
         let (promotions, mut results) = (links.broker.mirrors().promotions(link)?, BTreeMap::new());
         for topic in names {
-            let is_known = promotions.contains_key(&topic) || topics.binary_search_by(|own| own.name.cmp(&topic)).is_ok();
-            let error = (!is_known).then(|| format!("it is no mirror of link {link}: `duolog link status {link}` lists them"));
-            results.insert(topic.clone(), PromotionResult { topic, error, catching_up: false, lag: None, notes: Vec::new() });
+            let is_known =
+                promotions.contains_key(&topic) || topics.binary_search_by(|own| own.name.cmp(&topic)).is_ok();
+            let error =
+                (!is_known).then(|| format!("it is no mirror of link {link}: `duolog link status {link}` lists them"));
+            results.insert(
+                topic.clone(),
+                PromotionResult { topic, error, catching_up: false, lag: None, notes: Vec::new() },
+            );
         }
         topics.retain(|topic| results.contains_key(&topic.name) && !topic.mirror.is_fenced);
         Ok(Self { links, link, topics, results })
@@ -137,7 +147,8 @@ impl<'a> Job<'a> {
                 Err(Refusal::Final(reason)) => self.result(index).error = Some(reason),
                 Err(Refusal::CatchingUp) => {
                     let result = self.result(index);
-                    (result.error, result.catching_up) = (Some("the link has not reached the source's end yet".to_owned()), true);
+                    (result.error, result.catching_up) =
+                        (Some("the link has not reached the source's end yet".to_owned()), true);
                 }
             }
         }
@@ -146,10 +157,12 @@ impl<'a> Job<'a> {
         for (index, (before, after)) in before.into_iter().zip(after).enumerate() {
             let result = self.result(index);
             if after != before && (result.error.is_none() || result.catching_up) {
-                let reason = after.err().unwrap_or_else(|| "the source still grows: stop its producers first".to_owned());
+                let reason =
+                    after.err().unwrap_or_else(|| "the source still grows: stop its producers first".to_owned());
                 (result.error, result.catching_up) = (Some(reason), false);
             } else if result.error.is_none() {
-                result.error = copied.failures.first().map(|failure| format!("the group offsets are not copied: {failure}"));
+                result.error =
+                    copied.failures.first().map(|failure| format!("the group offsets are not copied: {failure}"));
                 // They concern groups, so the first topic has them all.
                 result.notes = std::mem::take(&mut copied.notes);
             }
@@ -184,7 +197,8 @@ impl<'a> Job<'a> {
         self.topics.retain(|topic| self.results[&topic.name].error.is_none());
         let ids = self.topics.iter().map(|topic| topic.id).collect();
         for (index, fenced) in self.links.broker.mirrors().fence(ids).await.into_iter().enumerate() {
-            self.result(index).error = fenced.err().map(|error| format!("the promotion may have begun, so repeat it: {error}"));
+            self.result(index).error =
+                fenced.err().map(|error| format!("the promotion may have begun, so repeat it: {error}"));
         }
     }
 }
@@ -202,7 +216,13 @@ fn check_mirror(ends: &SourceEnds, partitions: &[MirrorPartitionStatus], quiet_m
     }
     let ends = ends.as_ref().map_err(|reason| Refusal::Final(reason.clone()))?;
     let is_complete = |(status, end): (&MirrorPartitionStatus, &i64)| {
-        status.state == MirrorState::Copying && status.end == Some(*end) && status.lag_ms.is_some_and(|ms| ms < quiet_ms)
+        status.state == MirrorState::Copying
+            && status.end == Some(*end)
+            && status.lag_ms.is_some_and(|ms| ms < quiet_ms)
     };
-    if ends.len() == partitions.len() && partitions.iter().zip(ends).all(is_complete) { Ok(()) } else { Err(Refusal::CatchingUp) }
+    if ends.len() == partitions.len() && partitions.iter().zip(ends).all(is_complete) {
+        Ok(())
+    } else {
+        Err(Refusal::CatchingUp)
+    }
 }

@@ -41,7 +41,7 @@ impl Links {
 
     async fn status_of(&self, link: Arc<Link>) -> Result<LinkStatus, LinkError> {
         let report = self.broker.calls().call_leader(BrokerGroupId::SYSTEM, GetReport(link.name.clone())).await;
-        let report = report.unwrap_or_else(|error| {
+        let mut report = report.unwrap_or_else(|error| {
             let problems = vec![format!("the leader of the catalog is unavailable: {error}")];
             Report { is_failing: true, problems, ..Report::default() }
         });
@@ -50,7 +50,8 @@ impl Links {
         mirrors.retain(|topic| !promotions.contains_key(&topic.name));
         let (mirror_topics, promoted_topics) = (mirrors.len(), promotions.len());
         let statuses = collect(self, &link.name, &mirrors).await;
-        let mut topics: Vec<_> = mirrors.into_iter().zip(statuses).map(|(topic, all)| of_mirror(&link, topic, all)).collect();
+        let mut topics: Vec<_> =
+            mirrors.into_iter().zip(statuses).map(|(topic, all)| of_mirror(&link, topic, all)).collect();
         topics.extend(promotions.into_iter().map(|(name, promotion)| of_promoted(name, &promotion, &report)));
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         let own_state = match report {
@@ -60,6 +61,15 @@ impl Links {
             _ if topics.is_empty() => MirrorState::Copying,
             _ => MirrorState::Promoted,
         };
+        let mut late = topics.iter().filter(|topic| topic.late_offsets > 0);
+        if let Some(first) = late.next() {
+            report.problems.push(format!(
+                "late writes: the source has records that {} of the promoted topics lack, such as {}: stop its producers, and send \
+                 these records again",
+                late.count() + 1,
+                first.name
+            ));
+        }
         Ok(LinkStatus {
             link: view(&link),
             state: topics.iter().map(|topic| topic.state).fold(own_state, MirrorState::max),
@@ -89,7 +99,8 @@ fn of_mirror(link: &Link, topic: MirrorTopic, mut partitions: Vec<MirrorPartitio
 fn of_promoted(name: String, promotion: &Promotion, report: &Report) -> MirrorTopicStatus {
     let (state, lag) = (MirrorState::Promoted, Some(0));
     let ends = promotion.ends.iter().zip(0_u32..);
-    let partitions = ends.map(|(end, number)| MirrorPartitionStatus { end: Some(end.0), lag, ..without_progress(number, state) });
+    let partitions =
+        ends.map(|(end, number)| MirrorPartitionStatus { end: Some(end.0), lag, ..without_progress(number, state) });
     let late_offsets = report.late_offsets.get(&name).copied().unwrap_or(0);
     MirrorTopicStatus { name, state, lag, late_offsets, partitions: partitions.collect() }
 }

@@ -37,7 +37,9 @@ impl Continuation {
             timestamp = batch.view().max_timestamp();
             if has_records {
                 if base_offset < read_end {
-                    return Err(format!("the source's batch at offset {base_offset} overlaps the mirror, which ends at {read_end}"));
+                    return Err(format!(
+                        "the source's batch at offset {base_offset} overlaps the mirror, which ends at {read_end}"
+                    ));
                 }
                 next.fill_gap(base_offset, timestamp)?;
                 let invalid = |error| format!("the source's batch at offset {base_offset} is invalid: {error}");
@@ -90,10 +92,16 @@ mod tests {
 
     #[test]
     fn adjacent_offsets_without_records_become_one_empty_batch() {
-        let fetched =
-            vec![Records(batch(2, 1)), Records(batch(4, 1)), Skipped(batch(9, 3)), Records(batch(11, 3)), Skipped(batch(13, 3))];
+        let fetched = vec![
+            Records(batch(2, 1)),
+            Records(batch(4, 1)),
+            Skipped(batch(9, 3)),
+            Records(batch(11, 3)),
+            Skipped(batch(13, 3)),
+        ];
         let next = Continuation::new(Offset(4), MirrorRow::default(), fetched).unwrap();
-        let shape = |batch: &RecordBatch| (batch.view().base_offset().0, batch.end_offset().0, batch.view().record_count());
+        let shape =
+            |batch: &RecordBatch| (batch.view().base_offset().0, batch.end_offset().0, batch.view().record_count());
         assert_eq!(Vec::from_iter(next.batches.iter().map(shape)), [(4, 6, 2), (6, 11, 0), (11, 13, 2), (13, 15, 0)]);
         assert_eq!(next.row.epochs, [(Offset(4), LeaderEpoch(1)), (Offset(6), LeaderEpoch(3))]);
     }

@@ -102,7 +102,8 @@ impl Copier<'_> {
                 let own = progress.entry(id).or_insert(known.remove(&id).unwrap_or_else(Progress::new));
                 if !topic.mirror.is_fenced {
                     self.assigned.insert(id, topic.clone());
-                    self.idle.extend((!before.contains_key(&id)).then(|| Partition::new(id, topic.clone(), own.clone())));
+                    self.idle
+                        .extend((!before.contains_key(&id)).then(|| Partition::new(id, topic.clone(), own.clone())));
                 }
             }
         }
@@ -111,11 +112,18 @@ impl Copier<'_> {
     fn read_metadata(&mut self) {
         let (now, source) = (Instant::now(), self.source);
         let is_due = self.metadata.as_ref().is_none_or(|&(_, read_at)| {
-            let is_awaited = self.idle.iter().any(|partition| read_at < partition.retry_at && partition.retry_at <= now);
+            let is_awaited =
+                self.idle.iter().any(|partition| read_at < partition.retry_at && partition.retry_at <= now);
             now >= read_at + if is_awaited { RETRY_INTERVAL } else { METADATA_INTERVAL }
         });
         if !is_due || self.is_reading_metadata || self.assigned.is_empty() {
             return;
+        }
+        // A node that is cut off would name the same stale leader again.
+        if let Ok(source) = source
+            && self.idle.iter().any(|partition| partition.has_failed)
+        {
+            source.client.switch_node();
         }
         let mut names: Vec<String> = self.assigned.values().map(|topic| topic.name.clone()).collect();
         names.dedup();
@@ -174,7 +182,9 @@ impl Copier<'_> {
                     tracing::warn!(%link, %topic, partition, %reason, "a mirror partition has stopped");
                 }
                 // A leader change fails one attempt.
-                (Some(Problem::Failing(reason)), Some(_)) if self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) => {
+                (Some(Problem::Failing(reason)), Some(_))
+                    if self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) =>
+                {
                     self.logged_at = Some(Instant::now());
                     tracing::warn!(%link, %topic, partition, %reason, "failed to copy a partition; retrying");
                 }

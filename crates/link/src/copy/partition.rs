@@ -120,8 +120,12 @@ impl Partition {
         if self.topic.mirror.source_id.is_some_and(|id| topic.id != Some(id)) {
             return Err(self.diverged("the topic was deleted and recreated at the source"));
         }
-        let found = topic.partitions.get(self.id.partition as usize).and_then(|found| Some((found.leader?, found.leader_epoch)));
-        let (node, epoch) = found.ok_or_else(|| Problem::Failing("the partition has no leader at the source".to_owned()))?;
+        let found = topic
+            .partitions
+            .get(self.id.partition as usize)
+            .and_then(|found| Some((found.leader?, found.leader_epoch)));
+        let (node, epoch) =
+            found.ok_or_else(|| Problem::Failing("the partition has no leader at the source".to_owned()))?;
         if std::mem::replace(&mut self.leader_epoch, epoch) != epoch {
             self.step = self.step.min(Step::CheckEpoch);
         }
@@ -139,11 +143,15 @@ impl Partition {
         }
         if found.end_offset < end.0 {
             let lost = found.end_offset;
-            return Err(self.diverged(format!("the source was truncated to offset {lost}, and the mirror ends at {end}")));
+            return Err(
+                self.diverged(format!("the source was truncated to offset {lost}, and the mirror ends at {end}"))
+            );
         }
         // A replica that was filled from a compacted log lacks the epochs whose batches are gone.
         if found.epoch < requested && !self.topic.config.compacts() {
-            return Err(self.diverged(format!("the source was truncated: it has lost the records of leader epoch {requested}")));
+            return Err(
+                self.diverged(format!("the source was truncated: it has lost the records of leader epoch {requested}"))
+            );
         }
         Ok(())
     }

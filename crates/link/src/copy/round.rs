@@ -88,13 +88,18 @@ impl Round<'_> {
         for (partition, source_end) in self.offsets(partitions, OffsetSpec::Latest).await {
             let end = partition.stored.end;
             partition.fail(match source_end < end {
-                true => partition.diverged(format!("the source was truncated to offset {source_end}, and the mirror ends at {end}")),
+                true => partition
+                    .diverged(format!("the source was truncated to offset {source_end}, and the mirror ends at {end}")),
                 false => Problem::Failing(format!("the source has no offset {}", partition.position().offset)),
             });
         }
     }
 
-    async fn offsets<'p>(&self, partitions: Vec<&'p mut Partition>, spec: OffsetSpec) -> Vec<(&'p mut Partition, Offset)> {
+    async fn offsets<'p>(
+        &self,
+        partitions: Vec<&'p mut Partition>,
+        spec: OffsetSpec,
+    ) -> Vec<(&'p mut Partition, Offset)> {
         if partitions.is_empty() {
             return Vec::new();
         }
@@ -142,7 +147,7 @@ impl Round<'_> {
                 Err((_, error)) => partition.fail(failing(&error)),
             }
         }
-        self.links.throttle(&self.source.link, size_bytes as u64).await;
+        self.links.throttle(&self.source.link, size_bytes).await;
         self.store(all, sent_at).await;
         self.check_ends(out_of_range).await;
         size_bytes

@@ -50,7 +50,16 @@ pub(crate) fn of_term(links: &Links, link: &str, term: &MirrorTerm) -> Statuses 
 }
 
 pub(crate) fn without_progress(partition: u32, state: MirrorState) -> MirrorPartitionStatus {
-    MirrorPartitionStatus { partition, state, end: None, source_end: None, lag: None, lag_ms: None, skipped: 0, problem: None }
+    MirrorPartitionStatus {
+        partition,
+        state,
+        end: None,
+        source_end: None,
+        lag: None,
+        lag_ms: None,
+        skipped: 0,
+        problem: None,
+    }
 }
 
 /// The lag of a topic, if that of every partition is known.

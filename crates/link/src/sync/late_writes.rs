@@ -10,7 +10,11 @@ use crate::error::LinkError;
 use crate::source::Source;
 
 /// Updates, by promoted topic, the offsets that only the source has. A topic without a response keeps its count.
-pub(super) async fn count(broker: &Broker, source: &Source, counts: &mut BTreeMap<String, i64>) -> Result<(), LinkError> {
+pub(super) async fn count(
+    broker: &Broker,
+    source: &Source,
+    counts: &mut BTreeMap<String, i64>,
+) -> Result<(), LinkError> {
     let promotions = broker.mirrors().promotions(&source.link.name)?;
     if promotions.is_empty() {
         return Ok(());
@@ -23,7 +27,8 @@ pub(super) async fn count(broker: &Broker, source: &Source, counts: &mut BTreeMa
                 // A forgotten producer may have created the topic anew.
                 let is_same = promotion.source_id.is_none_or(|id| bounds.id == Some(id));
                 let ends = promotion.ends.into_iter().filter(|_| is_same).chain(std::iter::repeat(Offset(0)));
-                let late = bounds.partitions.iter().zip(ends).map(|(bounds, end)| bounds.high_watermark.max(end.0) - end.0);
+                let late =
+                    bounds.partitions.iter().zip(ends).map(|(bounds, end)| bounds.high_watermark.max(end.0) - end.0);
                 late.fold(0, i64::saturating_add)
             }
             Some(Err(error)) if error.code() != Some(ResponseError::UnknownTopicOrPartition) => {

@@ -1,9 +1,10 @@
 //! The task of a link on the leader of the system group. Each pass copies everything but the records.
 
-mod acls;
+pub(crate) mod acls;
 pub(crate) mod configs;
 mod late_writes;
 pub(crate) mod offsets;
+mod problems;
 pub(crate) mod topics;
 
 use std::sync::Arc;
@@ -76,7 +77,9 @@ async fn pass(links: &Links, source: &Source, report: &mut SyncReport) -> Result
     if results.iter().all(Result::is_ok) {
         report.synced_at = Some(Instant::now());
     }
-    report.problems.extend(results.into_iter().flat_map(|result| result.unwrap_or_else(|error| vec![error.to_string()])));
+    report
+        .problems
+        .extend(results.into_iter().flat_map(|result| result.unwrap_or_else(|error| vec![error.to_string()])));
     Ok(())
 }
 
@@ -86,7 +89,8 @@ async fn copy_offsets(links: &Links, source: &Source) -> Result<offsets::OffsetS
     let mut topics = links.broker.mirrors().topics(&source.link.name);
     topics.retain(|topic| !topic.mirror.is_fenced);
     let statuses = status::collect(links, &source.link.name, &topics).await;
-    let ends: Vec<_> = topics.into_iter().zip(statuses).map(|(topic, partitions)| (topic, copied_ends(&partitions))).collect();
+    let ends: Vec<_> =
+        topics.into_iter().zip(statuses).map(|(topic, partitions)| (topic, copied_ends(&partitions))).collect();
     offsets::sync(&links.broker, source, &ends).await
 }
 
