@@ -1,0 +1,3 @@
+//! Links between two Duolog clusters, in virtual time.
+
+mod fixture;
