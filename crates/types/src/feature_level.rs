@@ -1,5 +1,7 @@
 //! Feature levels: one number for the stored formats, the rules of apply and the protocol between nodes (ADR 0069).
 
+#[cfg(feature = "test-util")]
+use std::cell::Cell;
 use std::fmt;
 #[cfg(feature = "test-util")]
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,6 +28,10 @@ impl FeatureLevel {
     /// The highest level that this process supports. Nothing is written by it: writers use the level of their broker group.
     #[must_use]
     pub fn highest() -> Self {
+        #[cfg(feature = "test-util")]
+        if let Some(level) = THREAD_LIMIT.get() {
+            return level;
+        }
         #[cfg(feature = "test-util")]
         if HAS_REHEARSAL.load(Ordering::Relaxed) {
             return Self::REHEARSAL;
@@ -69,6 +75,15 @@ pub struct BuildTooOld {
 /// Global, because it stands for a property of the binary.
 #[cfg(feature = "test-util")]
 static HAS_REHEARSAL: AtomicBool = AtomicBool::new(false);
+
+#[cfg(feature = "test-util")]
+thread_local!(static THREAD_LIMIT: Cell<Option<FeatureLevel>> = const { Cell::new(None) });
+
+/// Sets [`FeatureLevel::highest`] for this thread, so that a scenario can found a cluster at an earlier level. `None` ends that.
+#[cfg(feature = "test-util")]
+pub fn limit_thread_to(level: Option<FeatureLevel>) {
+    THREAD_LIMIT.set(level);
+}
 
 /// Makes the whole process support [`FeatureLevel::REHEARSAL`].
 #[cfg(feature = "test-util")]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use duolog_admin_api::{
     AlterLink, CreateLink, LinkSource, LinkStatus, MirrorPartitionStatus, MirrorState, PromoteTopics, PromotionResult,
+    RecordDifference, VerifyPartition,
 };
 use duolog_broker::Settings;
 use duolog_broker::api::{Acks, ProducePartition, TransactionPhase, TransactionalProducer};
@@ -259,12 +260,38 @@ impl Pair {
         self.send_promotion(PromoteTopics { topics: vec![topic.to_owned()], accept_loss: false })
     }
 
+    /// Asserts that a planned promotion of topic "t" fails, and does not fence it.
+    #[track_caller]
+    pub fn assert_not_promotable(&self, cause: &str) {
+        let request = PromoteTopics { topics: vec!["t".to_owned()], accept_loss: false };
+        let error = match self.target.run(self.links[0].promote(LINK.to_owned(), request)) {
+            Ok(mut results) => results.remove(0).error.expect("the promotion fails"),
+            Err(error) => error.to_string(),
+        };
+        assert_contains(&error, cause);
+        assert!(self.target.mirrors().topics(LINK).iter().any(|topic| topic.name == "t" && !topic.mirror.is_fenced));
+    }
+
     pub fn fail_over(&self, topic: &str) -> PromotionResult {
         self.send_promotion(PromoteTopics { topics: vec![topic.to_owned()], accept_loss: true })
     }
 
     fn send_promotion(&self, request: PromoteTopics) -> PromotionResult {
         self.target.run(self.links[0].promote(LINK.to_owned(), request)).unwrap().remove(0)
+    }
+
+    /// The number of equal records in partition 0, and the differences.
+    pub fn verify(&self, topic: &str) -> (u64, Vec<RecordDifference>) {
+        let (mut records, mut differences, mut cursor) = (0, Vec::new(), None);
+        loop {
+            let request = VerifyPartition { topic: topic.to_owned(), partition: 0, cursor };
+            let step = self.target.run(self.links[0].verify(LINK.to_owned(), request)).unwrap();
+            (records, cursor) = (records + step.records, step.cursor);
+            differences.extend(step.differences);
+            if cursor.is_none() {
+                return (records, differences);
+            }
+        }
     }
 
     pub fn kill_first_target_node(&mut self) {

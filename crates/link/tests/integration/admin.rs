@@ -1,0 +1,64 @@
+//! The creation, verification and deletion of links.
+
+use duolog_admin_api::{AlterLink, CreateLink, DifferenceKind, RecordDifference};
+use duolog_link::LinkError;
+use duolog_simulator::scenario;
+use duolog_types::{FeatureLevel, TransactionOutcome, feature_level};
+
+use crate::fixture::{LINK, Pair, assert_contains, settle};
+
+#[scenario]
+fn a_link_needs_feature_level_2() {
+    feature_level::limit_thread_to(Some(FeatureLevel::FIRST));
+    let pair = Pair::start();
+    feature_level::limit_thread_to(None);
+    let error = pair.target.run(pair.links[0].create(Pair::request(AlterLink::default()))).unwrap_err();
+    assert_contains(&error.to_string(), "duolog cluster upgrade");
+    assert!(pair.target.mirrors().links().is_empty());
+}
+
+#[scenario]
+fn a_dry_run_stores_nothing_and_a_name_is_used_once() {
+    let pair = Pair::start();
+    let request = Pair::request(AlterLink { topics: Some("t".to_owned()), ..AlterLink::default() });
+    let assessment = pair.target.run(pair.links[0].create(CreateLink { dry_run: true, ..request.clone() })).unwrap();
+    assert_eq!(assessment.topics[0].name, "t");
+    assert!(pair.target.mirrors().links().is_empty());
+    pair.create(AlterLink::default());
+    assert!(matches!(pair.target.run(pair.links[0].create(request)), Err(LinkError::Conflict(_))));
+}
+
+#[scenario]
+fn a_deletion_takes_mirrors_only_on_request_and_never_promoted_topics() {
+    let pair = Pair::start().mirroring("a");
+    assert_eq!(pair.promote("t").error, None);
+    pair.source.create_topic("u", 1, &[]);
+    pair.catch_up("u", 0);
+    let delete = |deletes_topics| pair.target.run(pair.links[0].delete(LINK.to_owned(), deletes_topics));
+    assert_contains(&delete(false).unwrap_err().to_string(), "--delete-topics");
+    pair.source.write("u", 0, "b");
+    pair.catch_up("u", 0);
+
+    delete(true).unwrap();
+    settle();
+    assert!(pair.source.has_topic("u") && !pair.target.has_topic("u"));
+    assert_eq!(pair.target.read("t", 0), "0:a");
+    assert!(matches!(delete(true), Err(LinkError::NotFound(_))));
+}
+
+#[scenario]
+fn a_verification_compares_the_copied_records() {
+    let mut pair = Pair::start().mirroring("a b");
+    pair.source.end(pair.source.begin("t", "x"), TransactionOutcome::Abort);
+    let disk = pair.source.copy_disk();
+    pair.source.write("t", 0, "c1");
+    pair.catch_up("t", 0);
+    assert_eq!(pair.verify("t"), (3, Vec::new()));
+
+    assert_eq!(pair.promote("t").error, None);
+    pair.target.write("t", 0, "local");
+    assert_eq!(pair.verify("t"), (3, Vec::new()));
+
+    pair.replace_source(&disk, |source| assert_eq!(source.write("t", 0, "c2"), 4));
+    assert_eq!(pair.verify("t"), (2, vec![RecordDifference { offset: 4, kind: DifferenceKind::Value }]));
+}

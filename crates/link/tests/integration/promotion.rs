@@ -1,0 +1,162 @@
+//! Planned promotions and fail-overs.
+
+use duolog_admin_api::{AlterLink, MirrorState, PromoteTopics};
+use duolog_broker::MirrorAppend;
+use duolog_broker::admin::append::Append;
+use duolog_broker::api::TransactionalProducer;
+use duolog_broker::api::messages::{Delivery, SendMessage};
+use duolog_record::{BatchBuilder, gap_batches};
+use duolog_simulator::{TICK, pass, scenario};
+use duolog_test_broker::{DATA_GROUP, TIMEOUT, topic_ref, until};
+use duolog_types::{Offset, TimestampMs, TopicPartition, TransactionOutcome, TransactionVersion, TransactionalId};
+
+use crate::fixture::{Cluster, LINK, Pair, assert_contains, batch, run, settle};
+
+/// Writes to topic "t" through Kafka, through the admin API, and as RocketMQ's plain and half messages. Returns the errors.
+fn write_in_every_way(target: &Cluster) -> Vec<Option<String>> {
+    let batch = batch(BatchBuilder::new(), "w");
+    let mut errors = vec![run(target.client.try_append("t", 0, &batch)).err().map(|error| error.to_string())];
+    let append = Append { topic: target.topic_id("t"), batches: vec![(0, batch.bytes().clone())] };
+    let appended = target.run(target.calls().call(target.node_id(), append)).unwrap().remove(0);
+    errors.push(appended.err().map(|error| error.to_string()));
+    for delivery in [Delivery::Now, Delivery::OnCommit { check_at: TimestampMs(target.clock().now().0 + 60_000) }] {
+        let message = SendMessage {
+            topic: topic_ref("t"),
+            partition: 0,
+            batch: batch.bytes().clone(),
+            delivery,
+            has_light_queues: false,
+        };
+        let sent = target.run(target.deferred().send_messages(vec![message], TIMEOUT)).remove(0);
+        errors.push(sent.err().map(|error| error.to_string()));
+    }
+    errors
+}
+
+#[scenario]
+fn producers_are_admitted_only_after_the_promotion() {
+    let pair = Pair::start().mirroring("a");
+    for error in write_in_every_way(&pair.target) {
+        assert_contains(&error.unwrap(), "duolog link promote old t");
+    }
+    let promoted = pair.promote("t");
+    assert_eq!((promoted.error, promoted.lag), (None, Some(0)));
+    assert_eq!(write_in_every_way(&pair.target), [None, None, None, None]);
+    assert_eq!(pair.target.read("t", 0), "0:a 1:w 2:w 3:w");
+    assert_eq!(pair.promote("t").error, None, "a retry succeeds");
+}
+
+#[scenario]
+fn a_planned_promotion_is_rejected_while_it_could_lose_records() {
+    let mut pair = Pair::start().mirroring("a");
+    pair.target.create_topic("local", 1, &[]);
+    assert_contains(&pair.promote("local").error.unwrap(), "mirror");
+    pair.while_paused(|| pair.assert_not_promotable("paused"));
+
+    let open = pair.source.begin("t", "b");
+    pair.assert_not_promotable("transaction");
+    pair.source.end(open, TransactionOutcome::Commit);
+    pair.catch_up("t", 0);
+
+    pair.source.nodes.clear();
+    pair.assert_not_promotable("--accept-loss");
+}
+
+#[scenario]
+fn a_planned_promotion_is_rejected_while_producers_write_to_the_source() {
+    let pair = Pair::start().mirroring("a");
+    let (links, request) = (pair.links[0].clone(), PromoteTopics { topics: vec!["t".to_owned()], accept_loss: false });
+    let promotion = pair.target.runtime().spawn(async move { links.promote(LINK.to_owned(), request).await });
+    while !promotion.is_finished() {
+        pass(100 * TICK);
+        pair.source.write("t", 0, "b");
+    }
+    assert_contains(&run(promotion).unwrap().unwrap().remove(0).error.unwrap(), "producers");
+    pair.catch_up("t", 0);
+}
+
+#[scenario]
+fn a_planned_promotion_waits_for_the_backlog() {
+    let pair = Pair::start().mirroring("a");
+    pair.while_paused(|| {
+        pair.alter(AlterLink { throttle_bytes_per_second: Some(16 << 10), ..AlterLink::default() });
+        for _ in 0..16 {
+            pair.source.write("t", 0, &"x".repeat(64 << 10));
+        }
+    });
+    let early = pair.promote("t");
+    assert!(early.catching_up && early.error.is_some() && early.lag > Some(0), "{early:?}");
+    pair.alter(AlterLink { throttle_bytes_per_second: Some(0), ..AlterLink::default() });
+    until("it is promoted", || pair.promote("t").error.is_none());
+    assert_eq!(pair.target.write("t", 0, "b"), 17);
+}
+
+#[scenario]
+fn a_fail_over_needs_no_source_and_reports_the_last_lag() {
+    let mut pair = Pair::start().mirroring("a");
+    pair.source.begin("t", "x y");
+    until("the lag is known", || pair.status().lag == Some(2));
+    pair.source.nodes.clear();
+    pair.until_state("t", MirrorState::Failing);
+    let promoted = pair.fail_over("t");
+    assert_eq!((promoted.error, promoted.lag), (None, Some(2)));
+    pair.target.write("t", 0, "b");
+    assert_eq!(pair.target.read("t", 0), "0:a 1:b");
+}
+
+#[scenario]
+fn another_node_completes_an_interrupted_promotion_without_the_source() {
+    let mut pair = Pair::of_sizes::<1, 3>().mirroring("a");
+    settle();
+    pair.source.nodes.clear();
+    pair.target.run(pair.target.mirrors().fence(vec![pair.target.topic_id("t")])).remove(0).unwrap();
+    pair.kill_first_target_node();
+    assert_eq!(pair.target.mirrors().topics(LINK).len(), 1, "the promotion is incomplete");
+    until("it is promoted", || pair.target.nodes.iter().all(|node| node.mirrors().topics(LINK).is_empty()));
+    assert_eq!(pair.target.write("t", 0, "b"), 1);
+}
+
+#[scenario]
+fn late_writes_at_the_source_are_reported_and_never_copied() {
+    let pair = Pair::start().mirroring("a");
+    assert_eq!(pair.promote("t").error, None);
+    pair.source.write("t", 0, "x y");
+    until("they are reported", || pair.status().topics[0].late_offsets == 2);
+    assert_eq!(pair.target.read("t", 0), "0:a");
+
+    pair.target.delete_topic("t");
+    settle();
+    assert!(!pair.target.has_topic("t"), "a promoted name is not mirrored again");
+}
+
+/// The test plays a round that was in flight during the promotion.
+#[scenario]
+fn no_copy_is_appended_after_the_fence() {
+    let pair = Pair::start().mirroring("a");
+    let target = &pair.target;
+    let partition = TopicPartition { topic: target.topic_id("t"), partition: 0 };
+    let term = target.mirrors().terms().into_iter().find(|term| term.group() == DATA_GROUP).unwrap();
+    let append = |offset: i64| {
+        let batches = gap_batches(Offset(offset)..Offset(offset + 1), TimestampMs(-1)).collect();
+        target.run(term.append(vec![MirrorAppend { partition, row: None, batches }])).remove(0)
+    };
+    append(1).unwrap();
+    target.run(target.mirrors().fence(vec![partition.topic])).remove(0).unwrap();
+    assert_contains(&append(2).unwrap_err().to_string(), "accepts no batches");
+    assert_eq!(pair.fail_over("t").error, None);
+    assert_contains(&append(2).unwrap_err().to_string(), "accepts no batches");
+}
+
+#[scenario]
+fn the_marker_of_a_local_transaction_takes_no_offset_of_a_mirror() {
+    let pair = Pair::start().mirroring("a");
+    let (target, service, id) = (&pair.target, pair.target.transactions(), TransactionalId("early".to_owned()));
+    let identity = target.run(service.init_txn_producer(id.clone(), 60_000, None)).unwrap();
+    let producer = TransactionalProducer { id, identity };
+    target.run(service.add_partitions_to_txn(producer.clone(), vec![(topic_ref("t"), 0)])).remove(0).unwrap();
+    target.run(service.end_txn(producer, TransactionOutcome::Abort, TransactionVersion::V1)).unwrap();
+    settle();
+    pair.source.write("t", 0, "b");
+    pair.catch_up("t", 0);
+    assert_eq!(target.read("t", 0), "0:a 1:b");
+}

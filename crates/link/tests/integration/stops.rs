@@ -1,0 +1,104 @@
+//! Sources that no longer continue their mirrors, and the remedies. Each mirror begins with the records "a" and "b".
+
+use duolog_admin_api::{AlterLink, MirrorState};
+use duolog_simulator::scenario;
+use duolog_test_broker::until;
+
+use crate::fixture::{Pair, assert_contains, settle};
+
+fn assert_stopped(pair: &Pair, cause: &str) {
+    assert_contains(&pair.until_state("t", MirrorState::Stopped).problem.unwrap(), cause);
+    pair.assert_not_promotable(cause);
+    settle();
+    assert_eq!((pair.target.read("t", 0).as_str(), pair.status().state), ("0:a 1:b", MirrorState::Stopped));
+}
+
+fn copy_anew(pair: &Pair) -> String {
+    pair.target.delete_topic("t");
+    pair.catch_up("t", 0);
+    pair.target.read("t", 0)
+}
+
+#[scenario]
+fn a_recreated_topic_is_copied_only_after_its_mirror_is_deleted() {
+    let pair = Pair::start().mirroring("a b");
+    pair.source.delete_topic("t");
+    pair.source.create_topic("t", 1, &[]);
+    pair.source.write("t", 0, "x y");
+    pair.source.write("t", 0, "z");
+    settle();
+    assert_stopped(&pair, "recreated");
+    assert_eq!(copy_anew(&pair), "0:x 1:y 2:z");
+}
+
+#[scenario]
+fn the_mirror_of_a_deleted_topic_stays_and_can_fail_over() {
+    let pair = Pair::start().mirroring("a b");
+    pair.source.delete_topic("t");
+    assert_stopped(&pair, "deleted");
+    assert_eq!(pair.fail_over("t").error, None);
+    assert_eq!(pair.target.write("t", 0, "c"), 2);
+}
+
+/// A fetch never shows the tail that `async` replication can lose. So the source restarts from an older disk.
+#[scenario]
+fn a_truncated_source_stays_stopped_when_it_grows_again() {
+    let mut pair = Pair::start().mirroring("a");
+    let disk = pair.source.copy_disk();
+    pair.source.write("t", 0, "b");
+    pair.catch_up("t", 0);
+    pair.replace_source(&disk, |_| {});
+    assert_stopped(&pair, "truncated");
+    pair.source.write("t", 0, "x");
+    pair.source.write("t", 0, "y");
+    assert_stopped(&pair, "truncated");
+    assert_eq!(copy_anew(&pair), "0:a 1:x 2:y");
+}
+
+#[scenario]
+fn a_truncation_that_only_the_epochs_show_stops_each_leader() {
+    let mut pair = Pair::of_sizes::<1, 3>().mirroring("a");
+    let disk = pair.source.copy_disk();
+    pair.source.write("t", 0, "b");
+    pair.catch_up("t", 0);
+    pair.replace_source(&disk, |source| assert_eq!([source.write("t", 0, "x"), source.write("t", 0, "y")], [1, 2]));
+    assert_stopped(&pair, "truncated");
+    pair.kill_first_target_node();
+    assert_stopped(&pair, "truncated");
+}
+
+#[scenario]
+fn an_overtaken_mirror_continues_only_if_it_may_skip() {
+    let pair = Pair::start().mirroring("a b");
+    pair.while_paused(|| {
+        pair.source.write("t", 0, "c d");
+        pair.source.write("t", 0, "e");
+        pair.source.delete_records("t", 4);
+    });
+    assert_stopped(&pair, "--skip-deleted");
+    pair.alter(AlterLink { skip_deleted: Some("t".to_owned()), ..AlterLink::default() });
+    pair.catch_up("t", 0);
+    assert_eq!(pair.target.read("t", 0), "4:e");
+    assert_eq!(pair.until_state("t", MirrorState::Copying).skipped, 2);
+}
+
+#[scenario]
+fn another_cluster_at_the_address_is_not_read() {
+    let mut pair = Pair::start().mirroring("a b");
+    let (disk, id) = (pair.source.copy_disk(), pair.status().link.source_cluster_id);
+    pair.replace_source(&tempfile::tempdir().unwrap(), |other| {
+        for topic in ["t", "foreign"] {
+            other.create_topic(topic, 1, &[]);
+            other.write(topic, 0, "x y");
+            other.write(topic, 0, "z");
+        }
+    });
+    until("the link names its source", || pair.status().problems.iter().any(|problem| problem.contains(&id)));
+    pair.assert_not_promotable(&id);
+    settle();
+    assert!(!pair.target.has_topic("foreign"));
+
+    pair.replace_source(&disk, |source| assert_eq!(source.write("t", 0, "c"), 2));
+    pair.catch_up("t", 0);
+    assert_eq!(pair.target.read("t", 0), "0:a 1:b 2:c");
+}
