@@ -35,6 +35,7 @@ pub use duolog_raft::storage::scrub_schedule::{ScrubPass, ScrubPosition, ScrubTa
 pub use duolog_raft::storage::state_dir::{ReplicatedState, StateFactory, StateFiles};
 pub use duolog_raft::transport::dialer::Traffic;
 pub use duolog_raft::transport::tls::NodeTls;
+pub use duolog_raft::types::injected_bugs::InjectedBugs;
 pub use duolog_raft::types::raft_times::RaftTimes;
 pub use duolog_raft::types::type_config::{CommandResponse, Member, Proposal, TypeConfig};
 pub use duolog_raft::types::watermarks::{Mark, Watermarks, quorum_received_next};

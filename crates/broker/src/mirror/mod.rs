@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_cluster::InjectedBugs;
 use duolog_state::command::{CatalogCommand, LinkCommand};
 use duolog_state::{Response, reader};
 use duolog_types::link::{Link, Mirror, Promotion};
@@ -65,6 +66,12 @@ impl MirrorService {
     #[must_use]
     pub fn controller(&self) -> &Controller {
         &self.controller
+    }
+
+    /// The bugs that the simulation has injected into this node.
+    #[must_use]
+    pub fn injected_bugs(&self) -> InjectedBugs {
+        self.controller.replicas.system().group().injected_bugs()
     }
 
     /// Watches the version of this node's catalog.

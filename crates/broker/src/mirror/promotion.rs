@@ -52,8 +52,10 @@ impl MirrorService {
     }
 
     fn promotion(&self, topic: &MirrorTopic, ends: &Ends) -> ItemResult<LinkCommand> {
+        let missed = i64::from(self.injected_bugs().early_fence_ends());
         let end = |(group, partition): (&BrokerGroupId, u32)| {
-            let end = ends.get(&TopicPartition { topic: topic.id, partition }).copied();
+            let end =
+                ends.get(&TopicPartition { topic: topic.id, partition }).map(|end| Offset((end.0 - missed).max(0)));
             end.ok_or_else(|| {
                 BrokerError::RequestTimedOut(format!("broker group {group} has not confirmed the fence yet"))
             })

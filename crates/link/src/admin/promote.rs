@@ -59,7 +59,8 @@ impl Call for Promote {
         links.catch_up().await?;
         let link = links.find(&self.name)?;
         let mut job = Job::new(links, &link.name, self.request.topics)?;
-        if self.request.accept_loss || job.topics.is_empty() {
+        if self.request.accept_loss || job.topics.is_empty() || links.broker.mirrors().injected_bugs().early_promotion()
+        {
             job.read_progress().await;
             job.fence().await;
         } else if link.is_paused {

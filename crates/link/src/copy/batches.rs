@@ -5,6 +5,7 @@
 //!  mirror   [records][───────────── empty ──────────][records]
 //! ```
 
+use duolog_cluster::InjectedBugs;
 use duolog_kafka_client::FetchedBatch;
 use duolog_record::{RecordBatch, gap_batches};
 use duolog_state::rows::MirrorRow;
@@ -69,6 +70,21 @@ impl Continuation {
         if epoch > self.row.epochs.last().map_or(LeaderEpoch(-1), |(_, last)| *last) {
             self.row.epochs.push((first, epoch));
         }
+    }
+}
+
+/// The effects of [`InjectedBugs::lost_copies`] and [`InjectedBugs::copied_aborts`].
+pub(super) fn inject_bugs(bugs: InjectedBugs, batches: &mut [FetchedBatch]) {
+    for fetched in batches {
+        *fetched = match &*fetched {
+            FetchedBatch::Records(batch) if bugs.lost_copies() && batch.end_offset().0 % 8 == 7 => {
+                FetchedBatch::Skipped(batch.clone())
+            }
+            FetchedBatch::Skipped(batch) if bugs.copied_aborts() && !batch.view().is_control() => {
+                FetchedBatch::Records(batch.clone())
+            }
+            _ => continue,
+        };
     }
 }
 

@@ -8,7 +8,7 @@ use duolog_types::{Offset, TimestampMs};
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep_until};
 
-use super::batches::Continuation;
+use super::batches::{Continuation, inject_bugs};
 use super::partition::{Partition, Step, failing};
 use crate::links::Links;
 use crate::progress::Problem;
@@ -157,6 +157,7 @@ impl Round<'_> {
     async fn store(&self, mut all: Vec<(&mut Partition, Fetched)>, sent_at: Instant) {
         let mut changed = Vec::new();
         for (partition, fetched) in &mut all {
+            inject_bugs(self.links.broker.mirrors().injected_bugs(), &mut fetched.batches);
             match continuation(partition, fetched) {
                 Ok(next) => changed.extend(next.map(|next| (&mut **partition, next))),
                 Err(cause) => partition.fail(partition.diverged(cause)),

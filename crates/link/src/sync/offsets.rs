@@ -179,6 +179,7 @@ impl Pass<'_> {
         let refresh = self.broker.settings().offsets_retention / REFRESHES_PER_RETENTION;
         for offset in offsets {
             let Some((partition, end)) = self.locate(&offset) else { continue };
+            let end = if self.broker.mirrors().injected_bugs().uncapped_offsets() { Offset(i64::MAX) } else { end };
             let seen = stored.offsets.get(&partition);
             if group.has_members {
                 self.notes.add(name, ACTIVE_AT_SOURCE);

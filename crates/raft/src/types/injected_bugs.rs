@@ -96,6 +96,16 @@ injected_bugs! {
     skipped_miss,
     /// A backup has some broker groups from a later instant than the others.
     uneven_cut,
+    /// A link takes some batches of its source for gaps.
+    lost_copies,
+    /// A link copies the records of aborted transactions.
+    copied_aborts,
+    /// A promotion misses the last copied offset, as if its append had passed the fence.
+    early_fence_ends,
+    /// A planned promotion does not wait until the mirror is complete.
+    early_promotion,
+    /// A link copies group offsets beyond the mirror's end.
+    uncapped_offsets,
     /// A rebuild does not fence the lost nodes.
     unfenced_rebuild,
     /// A broker group is rebuilt from the survivor with the oldest log.

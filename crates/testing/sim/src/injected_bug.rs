@@ -122,6 +122,16 @@ pub enum InjectedBug {
     ForgottenIds,
     /// The well-behaved client has the owner of its neighbours, as if a node had no shares per owner.
     SharedOwner,
+    /// A link takes some batches of its source for gaps.
+    LostCopies,
+    /// A link copies the records of aborted transactions.
+    CopiedAborts,
+    /// A promotion misses the last copied offset, as if its append had passed the fence.
+    EarlyFenceEnds,
+    /// A planned promotion does not wait until the mirror is complete.
+    EarlyPromotion,
+    /// A link copies group offsets beyond the mirror's end.
+    UncappedOffsets,
 }
 
 impl InjectedBug {
@@ -172,6 +182,14 @@ impl InjectedBug {
         )
     }
 
+    /// Whether the bug has no effect without a cluster link.
+    pub fn needs_link(self) -> bool {
+        matches!(
+            self,
+            Self::LostCopies | Self::CopiedAborts | Self::EarlyFenceEnds | Self::EarlyPromotion | Self::UncappedOffsets
+        )
+    }
+
     /// The switches for the bugs that are in the code of the broker.
     pub fn in_replication(bug: Option<Self>) -> InjectedBugs {
         InjectedBugs {
@@ -212,6 +230,11 @@ impl InjectedBug {
             uneven_cut: bug == Some(Self::UnevenCut),
             unfenced_rebuild: bug == Some(Self::UnfencedRebuild),
             worst_survivor: bug == Some(Self::WorstSurvivor),
+            lost_copies: bug == Some(Self::LostCopies),
+            copied_aborts: bug == Some(Self::CopiedAborts),
+            early_fence_ends: bug == Some(Self::EarlyFenceEnds),
+            early_promotion: bug == Some(Self::EarlyPromotion),
+            uncapped_offsets: bug == Some(Self::UncappedOffsets),
             bucket_turns: false,
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::future::Future;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +33,8 @@ const GRPC_PORT: u16 = 7_070;
 pub const DISK_FREE_BYTES_MIN: u64 = 16 << 20;
 /// Initial number of nodes.
 pub const NODES: u32 = 3;
+/// The nodes of a link's source. No other node has such an id.
+const SOURCE_NODES: Range<u32> = 100..100 + NODES;
 const RACKS: u32 = 3;
 /// The defaults of the server.
 const TIMES: RaftTimes =
@@ -39,7 +42,7 @@ const TIMES: RaftTimes =
 /// A follower with these times promises less than the default lease.
 const SHORT_TIMES: RaftTimes = RaftTimes { election_timeout_min_ms: 160, election_timeout_max_ms: 300, ..TIMES };
 
-/// What all nodes of a run have in common.
+/// What all nodes of a cluster have in common.
 #[derive(Debug, Clone, Copy)]
 pub struct Setup {
     /// The initial broker groups, the system group included.
@@ -55,6 +58,21 @@ pub struct Setup {
     pub limits: Limits,
     pub profile: LoadProfile,
     pub bug: Option<InjectedBug>,
+    /// `None` in a seed without a cluster link.
+    pub link_role: Option<LinkRole>,
+}
+
+impl Setup {
+    pub fn founders(self) -> Range<u32> {
+        if self.link_role == Some(LinkRole::Source) { SOURCE_NODES } else { 0..NODES }
+    }
+}
+
+/// A cluster's side of a cluster link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LinkRole {
+    Source,
+    Target,
 }
 
 /// A node's membership status.
@@ -156,6 +174,7 @@ struct NodeProcess {
     broker: Broker,
     runtime: Handle,
     front_ends: front_ends::Running,
+    cluster_links: Option<duolog_link::Links>,
 }
 
 /// How a node goes down.
@@ -186,9 +205,9 @@ pub fn address(id: u32) -> NodeAddress {
 }
 
 impl Storage {
-    fn new(dir: PathBuf, random: &mut Random, bug: Option<InjectedBug>) -> Self {
+    fn new(dir: PathBuf, random: &mut Random, setup: Setup) -> Self {
         fs::create_dir_all(&dir).expect("a directory of this simulation");
-        Self { dir, disk: SimDisk::new(), store: SimStore::new(random.fork(), bug) }
+        Self { dir, disk: SimDisk::new(), store: SimStore::new(random.fork(), setup.bug, setup.link_role) }
     }
 }
 
@@ -201,13 +220,17 @@ impl SimNode {
         bucket: Arc<Mutex<SimBucket>>,
         setup: Setup,
     ) -> Self {
-        let storage = Storage::new(home.join(host(id)), &mut random, setup.bug);
+        let storage = Storage::new(home.join(host(id)), &mut random, setup);
         let node = Self {
             id,
             bucket,
             restore: Mutex::default(),
             cold_files: Arc::default(),
-            membership: Mutex::new(if id < NODES { MembershipStatus::Present } else { MembershipStatus::Absent }),
+            membership: Mutex::new(if setup.founders().contains(&id) {
+                MembershipStatus::Present
+            } else {
+                MembershipStatus::Absent
+            }),
             join: Mutex::default(),
             former: Mutex::default(),
             storage: Mutex::new(storage),
@@ -286,7 +309,9 @@ impl SimNode {
                 self.check_logs_reach(&broker, &applied);
                 let mut fatal = broker.fatal();
                 let front_ends = front_ends::start(&broker, &host(self.id), self.links.network(self.id));
-                *self.life.lock() = Some(NodeProcess { broker, runtime: Handle::current(), front_ends });
+                let cluster_links = (self.setup.link_role == Some(LinkRole::Target))
+                    .then(|| duolog_link::Links::start(broker.clone(), self.links.network(self.id)));
+                *self.life.lock() = Some(NodeProcess { broker, runtime: Handle::current(), front_ends, cluster_links });
                 let reason = fatal.wait_for(Option::is_some).await;
                 reason.expect("the broker lives as long as this process").clone().unwrap_or_default()
             }
@@ -360,7 +385,7 @@ impl SimNode {
         let mut random = self.random.lock().fork();
         let dir = self.storage().dir.with_extension(random.next_u64().to_string());
         *self.former.lock() = Some(self.storage());
-        self.mount(Storage::new(dir, &mut random, self.setup.bug));
+        self.mount(Storage::new(dir, &mut random, self.setup));
         self.boot();
     }
 
@@ -398,6 +423,11 @@ impl SimNode {
         let NodeProcess { broker, runtime, .. } = self.life.lock().clone()?;
         let _runtime = runtime.enter();
         Some(read(&broker))
+    }
+
+    /// `None` if the node is down, or its cluster is not the target of a link.
+    pub fn cluster_links(&self) -> Option<duolog_link::Links> {
+        self.life.lock().as_ref()?.cluster_links.clone()
     }
 
     /// The incarnation of its data directory; `None` if the node is down.
@@ -440,7 +470,7 @@ impl SimNode {
     /// Starts a clean shutdown. Returns `false` if the node is down.
     pub fn stop(self: &Arc<Self>) -> bool {
         // Client calls fail from here on.
-        let Some(NodeProcess { broker, runtime, front_ends }) = self.life.lock().take() else { return false };
+        let Some(NodeProcess { broker, runtime, front_ends, .. }) = self.life.lock().take() else { return false };
         let node = self.clone();
         runtime.spawn(async move {
             broker.transfer_leaderships().await;
@@ -537,7 +567,7 @@ impl SimNode {
             tls: None,
             bucket: self.setup.bucket.map(|_| SimBucket::connect(&self.bucket, self.id)),
             restore,
-            nodes: if is_founder { (0..NODES).map(address).collect() } else { vec![address(self.id)] },
+            nodes: if is_founder { self.setup.founders().map(address).collect() } else { vec![address(self.id)] },
             join,
             log: LogOptions {
                 segment_size_bytes: self.setup.profile.shrink(128 << 10),

@@ -18,6 +18,7 @@ use duolog_types::BrokerGroupId;
 use parking_lot::Mutex;
 
 use crate::injected_bug::{self, InjectedBug};
+use crate::node::LinkRole;
 use crate::theme::Extra;
 
 /// One write in this many flushes the tables, like a full write buffer.
@@ -38,10 +39,11 @@ pub struct SimStore {
     corrupted: Arc<Mutex<BTreeSet<PathBuf>>>,
     random: Arc<Mutex<Random>>,
     bug: Option<InjectedBug>,
+    link_role: Option<LinkRole>,
 }
 
 impl SimStore {
-    pub fn new(random: Random, bug: Option<InjectedBug>) -> Self {
+    pub fn new(random: Random, bug: Option<InjectedBug>, link_role: Option<LinkRole>) -> Self {
         Self {
             durable: Arc::default(),
             opened: Arc::default(),
@@ -49,13 +51,14 @@ impl SimStore {
             corrupted: Arc::default(),
             random: Arc::new(Mutex::new(random)),
             bug,
+            link_role,
         }
     }
 
     /// A copy of the durable tables.
     pub fn fork(&self) -> Self {
         let durable = Arc::new(Mutex::new(self.durable.lock().clone()));
-        Self { durable, ..Self::new(self.random.lock().fork(), self.bug) }
+        Self { durable, ..Self::new(self.random.lock().fork(), self.bug, self.link_role) }
     }
 
     /// The last entry that the current tables have durably applied from the local log.
@@ -92,8 +95,10 @@ fn applied_index(tables: &MemoryTables) -> Option<u64> {
     reader::applied(tables).expect("the applied position is readable").map(|applied| applied.index.0)
 }
 
-/// Hashes of states, by broker group and applied index. Each seed runs in its own process.
-static STATES: Mutex<BTreeMap<(BrokerGroupId, u64), u64>> = Mutex::new(BTreeMap::new());
+/// A cluster, a broker group and an applied index.
+type StateKey = (Option<LinkRole>, BrokerGroupId, u64);
+/// Hashes of states. Each seed runs in its own process.
+static STATES: Mutex<BTreeMap<StateKey, u64>> = Mutex::new(BTreeMap::new());
 /// States are compared when a write ends at a multiple of this log index.
 const COMPARED_EVERY: u64 = 512;
 
@@ -149,7 +154,7 @@ impl SimTables {
         let index = reader::applied(&self.tables)?.map_or(0, |applied| applied.index.0);
         if index > 0 && index.is_multiple_of(COMPARED_EVERY) && !HAS_FORKED.load(Ordering::Relaxed) {
             let hash = state_hash(&self.tables)?;
-            let known = *STATES.lock().entry((self.group, index)).or_insert(hash);
+            let known = *STATES.lock().entry((self.store.link_role, self.group, index)).or_insert(hash);
             assert_eq!(hash, known, "the state of broker group {} at log index {index} differs", self.group);
         }
         Ok(())
@@ -273,6 +278,7 @@ impl TableWriter for SimTables {
 struct SimReader {
     tables: MemoryTables,
     bug: Option<InjectedBug>,
+    link_role: Option<LinkRole>,
 }
 
 impl SimReader {

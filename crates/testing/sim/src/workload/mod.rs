@@ -47,6 +47,7 @@ use crate::theme::{Extra, Theme};
 use topics::deletions::Deleted;
 
 pub use messages::topics as message_topics;
+pub use topics::cluster_link;
 pub use transactions::topics as transaction_topics;
 pub use verification::final_read::final_read;
 pub use verification::restored::check as check_restored;

@@ -2,6 +2,7 @@
 
 mod faults;
 mod last_copy;
+mod link_source;
 mod neighbours;
 mod objects;
 mod placement;
@@ -29,11 +30,12 @@ use crate::cluster::SimCluster;
 use crate::cluster::links::ClientLinks;
 use crate::injected_bug::InjectedBug;
 use crate::load_profile::LoadProfile;
-use crate::node::{NODES, Setup, SimNode, Storage};
+use crate::node::{LinkRole, NODES, Setup, SimNode, Storage};
 use crate::observer::Observer;
 use crate::theme::Theme;
 use crate::workload::{self, Clients, Phase};
 use faults::{Ending, LATENCY_MIN, LostDisk, Members, Skew};
+use link_source::LinkSource;
 
 /// The longest time from the last fault until every partition accepts records.
 const PROGRESS_MAX: Duration = Duration::from_secs(15);
@@ -106,7 +108,8 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     let neighbours = neighbours::choose(plan);
     let limits = if neighbours.is_some() { workload::neighbours::limits() } else { limits };
     let (broker_groups, has_mixed_times) = (theme.broker_groups(), theme != Theme::Large && random.one_in(4));
-    let setup = Setup { broker_groups, has_racks, has_mixed_times, auto_join, bucket, limits, profile, bug };
+    let link_role = link_source::is_chosen(plan).then_some(LinkRole::Target);
+    let setup = Setup { broker_groups, has_racks, has_mixed_times, auto_join, bucket, limits, profile, bug, link_role };
     let nodes: Vec<Arc<SimNode>> = (0..theme.nodes_max())
         .map(|id| SimNode::new(id, home, random.fork(), links.clone(), store.clone(), setup))
         .map(Arc::new)
@@ -144,8 +147,12 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         fault_log: RefCell::default(),
         broken: Vec::new(),
         load: (0, 0),
+        link_source: None,
     };
     (0..NODES).for_each(|node| world.start_process(node));
+    if link_role.is_some() {
+        world.start_link_source(plan.seed, home);
+    }
     let mut errors: Vec<String> =
         world.live(plan.seed, plan.load, neighbours).err().map(|error| error.to_string()).into_iter().collect();
     let is_complete = errors.is_empty();
@@ -211,6 +218,8 @@ pub struct World {
     /// Violations that the history does not show.
     pub broken: Vec<String>,
     load: (u64, u64),
+    /// The second cluster, until the workload of the link has ended.
+    link_source: Option<LinkSource>,
 }
 
 impl World {
@@ -232,6 +241,7 @@ impl World {
         let (clients, random) = (self.clients.clone(), self.random.fork());
         self.sim.client(workload::run(clients, random));
         let neighbours = neighbours.map(|random| self.start_neighbours(random));
+        self.start_link_workload();
         self.for_time(CALM)?;
         self.plan_changes();
         let upgrade = self.plan_upgrade(seed, load);
@@ -360,6 +370,7 @@ impl World {
         }
         self.crash_trapped();
         self.handle_exits();
+        self.step_link_source()?;
         if step.is_multiple_of(OBSERVED_EVERY) {
             self.observe(step / OBSERVED_EVERY);
             self.crash_at_steps();

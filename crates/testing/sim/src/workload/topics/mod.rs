@@ -1,5 +1,6 @@
 //! Clients that change topics, or test their cleanup.
 
+pub mod cluster_link;
 pub mod compaction;
 pub mod configs;
 pub mod deletions;
