@@ -37,8 +37,6 @@ pub(crate) struct Local {
     pub(crate) progress: Mutex<BTreeMap<BrokerGroupId, GroupProgress>>,
     /// Set while this node leads the system group.
     pub(crate) report: Mutex<Option<SyncReport>>,
-    /// Held while group offsets are copied, so that an older copy cannot replace that of a promotion.
-    pub(crate) offsets_turn: tokio::sync::Mutex<()>,
 }
 
 impl Links {

@@ -50,7 +50,7 @@ impl Progress {
             end: end.map(|end| end.0),
             source_end: self.source.map(|(_, end)| end.0),
             lag,
-            lag_ms: Some(millis(self.caught_up_at.elapsed())),
+            lag_ms: Some(millis(self.caught_up_at.elapsed()).unsigned_abs()),
             skipped: self.skipped,
             problem,
         }

@@ -453,7 +453,7 @@ impl Sequencer {
         output: &mut Output,
     ) -> Result<(), StateError> {
         let &MirrorItem { waiter, partition, ref batches, light_flags: flags, arrival } = item;
-        let taken = match state.is_copying(partition.topic)? {
+        let taken = match state.mirror(partition.topic)?.is_some_and(|mirror| !mirror.is_fenced) {
             true => self.partitions.get_mut(&partition).expect("loaded before validation").take_offsets_of(batches),
             false => Err(ProduceError::NotCopying),
         };
@@ -487,7 +487,7 @@ impl Sequencer {
             return Ok(());
         }
         // A producer can add a mirror to its transaction, but cannot write to it. Its offsets belong to the source.
-        if !self.windows.contains_key(&key) && state.is_copying(item.partition.topic)? {
+        if !self.windows.contains_key(&key) && state.mirror(item.partition.topic)?.is_some() {
             let produced = Acknowledgement { base_offset: NO_OFFSET, max_timestamp: item.now, deferred_slot: None };
             self.join(item.waiter, produced, None, open_entry, output);
             return Ok(());

@@ -4,6 +4,7 @@ use duolog_record::check_back::IdHash;
 use duolog_record::entry::Address;
 use duolog_state::rows::{DeferredRow, PreparedIdRow, ProducerRow};
 use duolog_state::{StateError, TableReader, reader};
+use duolog_types::link::Mirror;
 use duolog_types::{Offset, ProducerId, TopicId, TopicPartition};
 
 /// The applied state. Every entry reported as applied MUST be visible in it.
@@ -14,11 +15,11 @@ pub trait SequencerState {
     /// When the tables fail: the replica stops.
     fn log_end(&self, partition: TopicPartition) -> Result<Option<Offset>, StateError>;
 
-    /// Whether a topic is a mirror that is not fenced.
+    /// The mark of a topic; `None` if it is no mirror.
     ///
     /// # Errors
     /// When the tables fail: the replica stops.
-    fn is_copying(&self, topic: TopicId) -> Result<bool, StateError>;
+    fn mirror(&self, topic: TopicId) -> Result<Option<Mirror>, StateError>;
 
     /// An idempotent producer in a partition.
     ///
@@ -47,8 +48,8 @@ impl SequencerState for TableState<'_> {
         reader::log_end(self.0, partition)
     }
 
-    fn is_copying(&self, topic: TopicId) -> Result<bool, StateError> {
-        Ok(reader::hosted_mirror(self.0, topic)?.is_some_and(|mirror| !mirror.is_fenced))
+    fn mirror(&self, topic: TopicId) -> Result<Option<Mirror>, StateError> {
+        reader::hosted_mirror(self.0, topic)
     }
 
     fn producer(&self, partition: TopicPartition, id: ProducerId) -> Result<Option<ProducerRow>, StateError> {

@@ -137,9 +137,7 @@ impl<'a> Job<'a> {
         let before = self.source_ends(source).await?;
         let read_at = Instant::now();
         sleep(QUIET_TIME).await;
-        let local = self.links.local(self.link);
-        let _turn = local.offsets_turn.lock().await;
-        let quiet_ms = millis(read_at.elapsed());
+        let quiet_ms = millis(read_at.elapsed()).unsigned_abs();
         let statuses = self.read_progress().await;
         let mut complete = Vec::new();
         for (index, (ends, partitions)) in before.iter().zip(&statuses).enumerate() {
@@ -153,6 +151,8 @@ impl<'a> Job<'a> {
                 }
             }
         }
+        // A pass misses a group whose coordinator moves while the source's nodes are listed.
+        offsets::sync(&self.links.broker, source, &complete).await?;
         let mut copied = offsets::sync(&self.links.broker, source, &complete).await?;
         let after = self.source_ends(source).await?;
         for (index, (before, after)) in before.into_iter().zip(after).enumerate() {

@@ -148,7 +148,7 @@ impl Call for GetReport {
         links.term(BrokerGroupId::SYSTEM)?;
         let report = links.local(&self.0).report.lock().clone().unwrap_or_default();
         Ok(Report {
-            age_ms: report.synced_at.map(|at| millis(at.elapsed())),
+            age_ms: report.synced_at.map(|at| millis(at.elapsed()).unsigned_abs()),
             is_failing: report.is_failing,
             groups: report.groups,
             problems: report.problems,

@@ -90,7 +90,8 @@ pub(super) fn inject_bugs(bugs: InjectedBugs, batches: &mut [FetchedBatch]) {
 
 #[cfg(test)]
 mod tests {
-    use duolog_record::{BatchBuilder, body_after_header, patched_header};
+    use duolog_record::BatchBuilder;
+    use duolog_record::patch::{body_after_header, patched_header};
 
     use super::FetchedBatch::{Records, Skipped};
     use super::*;

@@ -112,13 +112,13 @@ impl Partition {
             Err(error) => return Err(Problem::Failing(error.to_string())),
             Ok(None) => return Err(Problem::Failing("the source has not described the topic".to_owned())),
             Ok(Some(Err(error))) if error.code() == Some(ResponseError::UnknownTopicOrPartition) => {
-                return Err(self.diverged("the topic was deleted at the source"));
+                return Err(self.missing("the topic was deleted at the source"));
             }
             Ok(Some(Err(error))) => return Err(failing(error)),
             Ok(Some(Ok(topic))) => topic,
         };
         if self.topic.mirror.source_id.is_some_and(|id| topic.id != Some(id)) {
-            return Err(self.diverged("the topic was deleted and recreated at the source"));
+            return Err(self.missing("the topic was deleted and recreated at the source"));
         }
         let found = topic
             .partitions
@@ -169,6 +169,14 @@ impl Partition {
         }
         self.source_start = start;
         Ok(())
+    }
+
+    /// The metadata of one node may be stale, so the first attempts do not stop the mirror. Each asks another node.
+    fn missing(&self, cause: &str) -> Problem {
+        match self.backoff < RETRY_INTERVAL_MAX {
+            true => Problem::Failing("a node of the source does not have the topic".to_owned()),
+            false => self.diverged(cause),
+        }
     }
 
     /// The stop of a mirror that is no prefix of its source.

@@ -84,8 +84,6 @@ async fn pass(links: &Links, source: &Source, report: &mut SyncReport) -> Result
 }
 
 async fn copy_offsets(links: &Links, source: &Source) -> Result<offsets::OffsetSync, LinkError> {
-    let local = links.local(&source.link.name);
-    let _turn = local.offsets_turn.lock().await;
     let mut topics = links.broker.mirrors().topics(&source.link.name);
     topics.retain(|topic| !topic.mirror.is_fenced);
     let statuses = status::collect(links, &source.link.name, &topics).await;
