@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::published::delete_all;
 use super::{Manifest, Progress, copy_tiered, describe_lost_tiered, get_json, put_checked, read_manifest, to_json};
+use crate::control::membership::bootstrap::new_cluster_id;
 use crate::control::placement::balancer::initial_topology;
 use crate::options::NodeAddress;
 
@@ -62,7 +63,7 @@ pub fn plan_restore<'a>(
     progress: &'a Progress,
 ) -> BoxFuture<'a, Result<PlannedRestore, BucketError>> {
     Box::pin(async move {
-        let cluster_id = uuid::Uuid::new_v4().to_string();
+        let cluster_id = new_cluster_id();
         let (from, to) = (bucket.objects(&summary.prefix), bucket.objects(&cluster_id));
         let manifest = read_manifest(bucket, summary).await?;
         let accept = |loss: Option<String>| match loss {

@@ -508,3 +508,11 @@ async fn topic_with_a_lower_factor_lists_its_true_replicas() {
     assert_eq!((created.topics[0].replication_factor, listed.topics[0].partitions[0].replica_nodes.len()), (3, 3));
     server.stop().await;
 }
+
+#[scenario]
+async fn cluster_id_has_the_form_of_kafka() {
+    let (server, mut client) = TestServer::with_client(TestNode::start()).await;
+    let id = client.call(0, DescribeClusterRequest::default()).await.cluster_id;
+    assert!(id.len() == 22 && id.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)), "{id:?}");
+    server.stop().await;
+}

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use duolog_raft::group::error_text;
 use duolog_raft::transport::client;
 use duolog_raft::transport::codec::{level_from_wire, member_from_wire, member_to_wire, proto};
@@ -171,7 +172,7 @@ async fn found(shared: &Shared, replies: &Replies) -> Result<(), String> {
         founders.push((node.id, member_from_wire(member)));
         cluster_id = cluster_id.or_else(|| Some(reply.cluster_id.clone()).filter(|id| !id.is_empty()));
     }
-    let cluster_id = cluster_id.unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
+    let cluster_id = cluster_id.unwrap_or_else(new_cluster_id);
     shared.identity.adopt(&cluster_id)?;
     // An interrupted attempt may have stored a level. The first leader takes the level of its own directory.
     shared.accept_level(supported.max(stored))?;
@@ -209,6 +210,14 @@ fn check_founder(shared: &Shared, node: &NodeAddress, reply: &proto::ProbeReply)
         }
     }
     Ok(())
+}
+
+/// A random id in Kafka's form: 16 bytes in base64. Older clusters have a UUID of 36 characters, so nothing may parse an id.
+pub(crate) fn new_cluster_id() -> String {
+    let mut bytes = uuid::Uuid::new_v4().into_bytes();
+    // The id then starts with a letter. Command lines would take a leading dash for an option.
+    bytes[0] &= 0x7f;
+    BASE64_URL_SAFE_NO_PAD.encode(bytes)
 }
 
 async fn adopt(shared: &Shared, node: &NodeAddress, cluster_id: &str) -> Result<(), String> {
