@@ -9,3 +9,4 @@ pub(crate) mod header;
 pub(crate) mod output;
 pub(crate) mod response;
 pub(crate) mod schema;
+mod utf8;

@@ -10,6 +10,8 @@
 
 use bytes::Bytes;
 
+use crate::protocol::utf8::Replacements;
+
 /// Limit on the total of array elements and tagged fields in a request.
 pub(crate) const ELEMENTS_MAX: usize = 200_000;
 
@@ -119,19 +121,23 @@ pub(crate) struct FieldError {
 
 /// Validates a body against its schema. Trailing bytes are ignored, as in Kafka.
 pub(crate) fn check(shape: &Schema, version: i16, body: &[u8]) -> Result<(), FieldError> {
-    let flexible = version >= shape.flexible_from;
-    let mut walk =
-        SchemaWalker { bytes: body, position: 0, elements_left: ELEMENTS_MAX, failed: None, flexible, version };
+    let mut walk = SchemaWalker::new(shape, version, body);
     walk.fields(shape.fields).map_err(|error| FieldError { field: walk.failed.unwrap_or("tagged fields"), error })
+}
+
+/// Copies a valid body, with U+FFFD in place of the bytes of its strings that are not UTF-8. `None` if nothing is replaced.
+pub(crate) fn replace_invalid_utf8(shape: &Schema, version: i16, body: &[u8]) -> Option<Bytes> {
+    let mut walk =
+        SchemaWalker { replacements: Some(Replacements::default()), ..SchemaWalker::new(shape, version, body) };
+    walk.fields(shape.fields).ok()?;
+    walk.replacements?.apply(body)
 }
 
 /// Splits a valid body into the layout of `older_version`, and the top-level fields that `version` adds to it.
 pub(crate) fn split_added_fields(shape: &Schema, version: i16, older_version: i16, body: Bytes) -> (Bytes, Vec<u8>) {
     let is_added = |field: &Field| field.is_in(version) && !field.is_in(older_version);
     let Some(last) = shape.fields.iter().rposition(is_added) else { return (body, Vec::new()) };
-    let flexible = version >= shape.flexible_from;
-    let mut walk =
-        SchemaWalker { bytes: &body, position: 0, elements_left: ELEMENTS_MAX, failed: None, flexible, version };
+    let mut walk = SchemaWalker::new(shape, version, &body);
     let (mut older, mut added) = (Vec::with_capacity(body.len()), Vec::new());
     for field in shape.fields[..=last].iter().filter(|field| field.tag.is_none() && field.is_in(version)) {
         let start = walk.position;
@@ -145,8 +151,7 @@ pub(crate) fn split_added_fields(shape: &Schema, version: i16, older_version: i1
 
 /// Returns the end of the tagged fields that start at `position`. Used for request headers.
 pub(crate) fn skip_tagged_fields(bytes: &[u8], position: usize) -> Result<usize, SchemaError> {
-    let mut walk =
-        SchemaWalker { bytes, position, elements_left: ELEMENTS_MAX, failed: None, flexible: true, version: 0 };
+    let mut walk = SchemaWalker { position, ..SchemaWalker::new(&Schema { flexible_from: 0, fields: &[] }, 0, bytes) };
     walk.tagged_fields(&[])?;
     Ok(walk.position)
 }
@@ -159,9 +164,16 @@ struct SchemaWalker<'a> {
     failed: Option<&'static str>,
     flexible: bool,
     version: i16,
+    /// `None` if the contents of strings are skipped.
+    replacements: Option<Replacements>,
 }
 
-impl SchemaWalker<'_> {
+impl<'a> SchemaWalker<'a> {
+    fn new(shape: &Schema, version: i16, bytes: &'a [u8]) -> Self {
+        let flexible = version >= shape.flexible_from;
+        Self { bytes, position: 0, elements_left: ELEMENTS_MAX, failed: None, flexible, version, replacements: None }
+    }
+
     fn fields(&mut self, fields: &[Field]) -> Result<(), SchemaError> {
         let version = self.version;
         for field in fields.iter().filter(|f| f.tag.is_none() && f.is_in(version)) {
@@ -178,8 +190,17 @@ impl SchemaWalker<'_> {
         match kind {
             Kind::Fixed(bytes) => self.skip(*bytes),
             Kind::String => {
+                let start = self.position;
                 let bytes = if self.flexible { self.compact_length()? } else { self.int16_length()? };
-                self.skip(bytes)
+                self.skip(bytes)?;
+                if let Some(replacements) = &mut self.replacements {
+                    replacements.string(
+                        start..self.position,
+                        &self.bytes[self.position - bytes..self.position],
+                        self.flexible,
+                    );
+                }
+                Ok(())
             }
             Kind::Bytes => {
                 let bytes = if self.flexible { self.compact_length()? } else { self.int32_length()? };
@@ -215,6 +236,7 @@ impl SchemaWalker<'_> {
         for _ in 0..count {
             self.count(1)?;
             let tag = self.uvarint()?;
+            let size_position = self.position;
             let bytes = self.uvarint()? as usize;
             let known = fields.iter().find(|f| f.tag == Some(tag) && f.is_in(self.version));
             let begin = self.position;
@@ -224,6 +246,9 @@ impl SchemaWalker<'_> {
                     self.field(field)?;
                     if self.position - begin != bytes {
                         return Err(SchemaError::Length { position: begin, found: bytes as i64 });
+                    }
+                    if let Some(replacements) = &mut self.replacements {
+                        replacements.tagged_field(size_position..begin, bytes);
                     }
                 }
             }
@@ -325,6 +350,19 @@ mod tests {
                 "version {version}, {body:?}"
             );
         }
+    }
+
+    #[test]
+    fn lengths_grow_with_replaced_strings() {
+        const TAGGED: Schema = Schema {
+            flexible_from: 1,
+            fields: &[field("data", Kind::Bytes), field("a", Kind::String), field("b", Kind::String).tagged(0)],
+        };
+        let replace = |version, parts: &[&[u8]]| replace_invalid_utf8(&TAGGED, version, &parts.concat());
+        assert_eq!(replace(0, &[b"\0\0\0\x01\xff\0\x02\xf6n"]).unwrap(), b"\0\0\0\x01\xff\0\x04\xef\xbf\xbdn"[..]);
+        let expected = [b"\0\x04\xef\xbf\xbd\x01\0\x98\x01\x97\x01", "\u{fffd}".repeat(50).as_bytes()].concat();
+        assert_eq!(replace(1, &[b"\0\x02\xff\x01\0\x33\x33", &[0xff; 50]]).unwrap(), expected);
+        assert_eq!(replace(0, &[b"\0\0\0\0\x30\0", &[0xff; 0x3000]]), None, "the length would overflow");
     }
 
     #[test]

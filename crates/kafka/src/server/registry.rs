@@ -196,7 +196,7 @@ pub(crate) fn dispatch(
 ///
 /// # Errors
 /// As [`dispatch`].
-pub(crate) fn read<R: Request>(
+pub(crate) fn read<R: Handler>(
     server: &ServerState,
     header: RequestHeader,
     api: &SupportedApi,
@@ -206,7 +206,7 @@ pub(crate) fn read<R: Request>(
     if !(api.version_min..=api.version_max_inclusive).contains(&header.version) {
         return Err(CloseReason(format!("{} is not supported", described(header))));
     }
-    decode(header, checked_body(header, api, frame)?)
+    decode(header, &checked_body(header, api, frame)?)
 }
 
 fn start<H: Handler>(
@@ -223,7 +223,7 @@ fn start<H: Handler>(
     if header.version > H::VERSIONS.max {
         (body, context.added_fields) = schema::split_added_fields(H::SCHEMA, header.version, H::VERSIONS.max, body);
     }
-    let (server, request) = (server.clone(), decode::<H>(header, body)?);
+    let (server, request) = (server.clone(), decode::<H>(header, &body)?);
     Ok(Box::pin(async move {
         let change = audit.as_ref().and_then(|hook| (hook.begin)(&request, &context)).map(Box::new);
         let mut response = H::handle(server, &mut context, request).await;
@@ -235,8 +235,10 @@ fn start<H: Handler>(
     }))
 }
 
-fn decode<R: Request>(header: RequestHeader, mut body: Bytes) -> Result<R, CloseReason> {
-    R::decode(&mut body, header.version.min(R::VERSIONS.max))
+fn decode<R: Handler>(header: RequestHeader, body: &Bytes) -> Result<R, CloseReason> {
+    let version = header.version.min(R::VERSIONS.max);
+    R::decode(&mut body.clone(), version)
+        .or_else(|error| R::decode(&mut schema::replace_invalid_utf8(R::SCHEMA, version, body).ok_or(error)?, version))
         .map_err(|error| CloseReason(format!("{}: {error}", described(header))))
 }
 
@@ -330,8 +332,8 @@ mod tests {
     }
 
     /// The schema accepts exactly what kafka-protocol encodes and rejects a truncated body. Corrupt requests that it
-    /// accepts never make the decoder panic.
-    fn check<R: Request>(sample: impl Fn(i16) -> R) {
+    /// accepts never make the decoder panic, and never fail because of invalid UTF-8.
+    fn check<R: Handler>(sample: impl Fn(i16) -> R) {
         let api = TABLE.iter().find(|api| api.key as i16 == R::KEY).expect("an API of the table");
         assert!((api.key as usize) < crate::protocol::api::API_COUNT);
         let seed = rand::random();
@@ -359,7 +361,11 @@ mod tests {
                     }
                 }
                 if schema::check(api.schema, version, &corrupt).is_ok() {
-                    let decoded = catch_unwind(|| R::decode(&mut Bytes::from(corrupt.clone()), version).is_ok());
+                    let header = RequestHeader { api_key: R::KEY, version, correlation_id: 0 };
+                    let decoded = catch_unwind(|| decode::<R>(header, &corrupt.clone().into()).err());
+                    if let Ok(Some(CloseReason(reason))) = &decoded {
+                        assert!(!reason.contains("utf-8"), "seed {seed}: {corrupt:?}: {reason}");
+                    }
                     assert!(
                         decoded.is_ok(),
                         "{:?} version {version}, seed {seed}: {corrupt:?} makes the decoder panic",
@@ -664,7 +670,7 @@ mod tests {
         ProduceRequest::default().with_topic_data(vec![topic]).encode(&mut body, 9).unwrap();
         let body = body.freeze();
         let header = RequestHeader { api_key: 0, version: 9, correlation_id: 0 };
-        let request: ProduceRequest = decode(header, body.clone()).unwrap();
+        let request: ProduceRequest = decode(header, &body).unwrap();
         let records = request.topic_data[0].partition_data[0].records.as_ref().unwrap();
         assert!(body.as_ptr_range().contains(&records.as_ptr()), "the records were copied");
     }
