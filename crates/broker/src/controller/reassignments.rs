@@ -104,7 +104,8 @@ impl Controller {
                 }
                 if nodes.len() != topology.replica_count() {
                     return Err(BrokerError::InvalidReplicationFactor(format!(
-                        "expected {} replicas, found {}: the replication factor is the cluster's; change it with `duolog cluster alter`",
+                        "expected {} replicas, found {}: every topic has the cluster's replication factor, even if it was created with a \
+                         lower one; declare that factor in the client, or change it with `duolog cluster alter`",
                         topology.replica_count(),
                         nodes.len()
                     )));
