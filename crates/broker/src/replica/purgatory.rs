@@ -35,7 +35,20 @@ struct Polls {
     /// Polls that each get every message.
     readers: Vec<Poll>,
     /// Polls that share messages, by group; the most recently woken is last.
-    members: HashMap<GroupId, VecDeque<Poll>>,
+    members: HashMap<GroupId, VecDeque<Member>>,
+}
+
+struct Member {
+    poll: Poll,
+    may_decline: bool,
+}
+
+/// How a poll competes for messages.
+#[derive(Clone, Copy)]
+pub(crate) struct Membership<'a> {
+    pub(crate) group: &'a GroupId,
+    /// Whether it may leave messages and wait for more. The next member is then woken too.
+    pub(crate) may_decline: bool,
 }
 
 /// A poll's registration; removed on drop.
@@ -47,11 +60,11 @@ pub(crate) struct Registration {
 }
 
 impl FetchPurgatory {
-    /// Notifies `poll` whenever one of the partitions changes. With a `group`, each change notifies one of its members.
+    /// Notifies `poll` whenever one of the partitions changes. In a group, each change notifies one of the members.
     pub(crate) fn register(
         &self,
         partitions: Vec<TopicPartition>,
-        group: Option<GroupId>,
+        membership: Option<Membership<'_>>,
         poll: &Arc<Notify>,
     ) -> Registration {
         let mut waiting = self.0.lock();
@@ -59,13 +72,17 @@ impl FetchPurgatory {
         waiting.next_id += 1;
         for partition in &partitions {
             let polls = waiting.polls.entry(*partition).or_default();
-            match &group {
-                Some(group) => polls.members.entry(group.clone()).or_default().push_back((id, poll.clone())),
+            match membership {
+                Some(Membership { group, may_decline }) => polls
+                    .members
+                    .entry(group.clone())
+                    .or_default()
+                    .push_back(Member { poll: (id, poll.clone()), may_decline }),
                 None => polls.readers.push((id, poll.clone())),
             }
         }
         drop(waiting);
-        Registration { waiting: self.0.clone(), id, partitions, group }
+        Registration { waiting: self.0.clone(), id, partitions, group: membership.map(|of| of.group.clone()) }
     }
 
     /// Wakes the polls of partitions with new records.
@@ -111,8 +128,13 @@ fn notify((_, poll): &Poll) {
     poll.notify_one();
 }
 
-fn wake_next(members: &mut VecDeque<Poll>) {
-    members.front().into_iter().for_each(notify);
+fn wake_next(members: &mut VecDeque<Member>) {
+    for member in &*members {
+        notify(&member.poll);
+        if !member.may_decline {
+            break;
+        }
+    }
     members.rotate_left(1.min(members.len()));
 }
 
@@ -126,7 +148,7 @@ impl Polls {
 
     fn wake_all(&self, partition: TopicPartition, changed: &mut Changed) {
         self.wake_readers(partition, changed);
-        self.members.values().flatten().for_each(notify);
+        self.members.values().flatten().for_each(|member| notify(&member.poll));
     }
 
     fn remove(&mut self, id: u64, group: Option<&GroupId>) {
@@ -134,7 +156,7 @@ impl Polls {
             return self.readers.retain(|(known, _)| *known != id);
         };
         if let Some(members) = self.members.get_mut(group) {
-            members.retain(|(known, _)| *known != id);
+            members.retain(|member| member.poll.0 != id);
             // It may have been woken without reading.
             wake_next(members);
             if members.is_empty() {
@@ -222,9 +244,19 @@ mod tests {
         let group = |name: &str| GroupId(name.to_owned());
         let mut members: Vec<Option<Registration>> = polls[..3]
             .iter()
-            .map(|poll| Some(purgatory.register(vec![partition(0)], Some(group("g")), poll)))
+            .map(|poll| {
+                Some(purgatory.register(
+                    vec![partition(0)],
+                    Some(Membership { group: &group("g"), may_decline: false }),
+                    poll,
+                ))
+            })
             .collect();
-        let _other = purgatory.register(vec![partition(0)], Some(group("h")), &polls[3]);
+        let _other = purgatory.register(
+            vec![partition(0)],
+            Some(Membership { group: &group("h"), may_decline: false }),
+            &polls[3],
+        );
         let woken = || polls.iter().map(|poll| is_woken(poll)).collect::<Vec<bool>>();
         purgatory.wake(&[partition(0)]);
         assert_eq!(woken(), [true, false, false, true]);

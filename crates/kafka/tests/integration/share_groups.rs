@@ -1,10 +1,11 @@
 //! The APIs of share groups in every version, and their dead letters.
 
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use duolog_record::{BatchBuilder, RecordHeader};
-use duolog_simulator::scenario;
+use duolog_simulator::{assert_elapsed, pass, scenario};
 use duolog_types::TimestampMs;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{
@@ -78,6 +79,42 @@ async fn session_acknowledges_and_acquires_until_its_connection_closes() {
         assert_eq!(acquired(&server.client().await.call(version, other).await), [(0, 0, 3)]);
         server.stop().await;
     }
+}
+
+#[scenario]
+async fn fetch_waits_for_min_bytes_without_holding_records() {
+    const SECOND: Duration = Duration::from_secs(1);
+    let (node, server, mut client) = start(&[]).await;
+    let three_batches = 3 * three_records().len() as i32;
+    let request = |epoch| fetch(&node, epoch, &[]).with_min_bytes(three_batches).with_max_wait_ms(10_000);
+    let produce_later = || {
+        pass(SECOND);
+        node.produce("t", 0, three_records());
+        Instant::now()
+    };
+    client.send(1, &request(0)).await;
+    produce_later();
+    let produced_at = produce_later();
+    assert_eq!(acquired(&client.receive_as::<ShareFetchRequest>(1).await.1), [(0, 8, 1)]);
+    assert_elapsed(produced_at, Duration::ZERO);
+
+    // The waiting member does not delay one that takes any record.
+    let (mut other, sent_at) = (server.client().await, Instant::now());
+    client.send(1, &request(1)).await;
+    pass(SECOND);
+    other.send(1, &request(0).with_member_id(Some(text("other"))).with_min_bytes(1)).await;
+    let produced_at = produce_later();
+    assert_eq!(acquired(&other.receive_as::<ShareFetchRequest>(1).await.1), [(9, 11, 1)]);
+    assert_elapsed(produced_at, Duration::ZERO);
+    produce_later();
+    assert_eq!(acquired(&client.receive_as::<ShareFetchRequest>(1).await.1), [(12, 14, 1)]);
+    assert_elapsed(sent_at, 10 * SECOND);
+
+    // A full response does not wait.
+    let produced_at = produce_later();
+    assert_eq!(acquired(&client.call(1, request(2).with_max_records(3)).await), [(15, 17, 1)]);
+    assert_elapsed(produced_at, Duration::ZERO);
+    server.stop().await;
 }
 
 #[scenario]

@@ -83,8 +83,10 @@ pub struct ShareRequest {
 pub struct ShareFetch {
     /// Partitions to remove from the session.
     pub forgotten: Vec<SharePartition>,
-    /// Longest wait for the first record.
+    /// Longest wait for records.
     pub wait_max: Duration,
+    /// Nothing is acquired until this many bytes are available, the response would be full, or the wait ends.
+    pub bytes_min: usize,
     /// Byte limit of the response; the first batch is always returned.
     pub bytes_max: usize,
     /// Record limit of the response; see [`AcquireMode`]. With 0, nothing is acquired.

@@ -1,6 +1,7 @@
 //! A request of a share session: acknowledgements, and a long poll for records.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -63,6 +64,8 @@ impl PopService {
                 is_renewal: request.is_renewal,
                 mode: fetch.map_or(AcquireMode::RecordLimit, |fetch| fetch.mode),
                 records_left: fetch.map_or(0, |fetch| fetch.records_max),
+                bytes_min: fetch.map(|fetch| fetch.bytes_min.min(fetch.bytes_max)).filter(|bytes| *bytes > 1),
+                missing_bytes: None,
                 bytes_left: fetch.map_or(0, |fetch| fetch.bytes_max),
                 memory: fetch.filter(|fetch| fetch.records_max > 0).map(|fetch| ReadMemory::new(&fetch.client)),
                 has_memory: false,
@@ -101,6 +104,8 @@ struct Item {
     is_fetched: bool,
     /// Whether the request has seen a start offset. A long poll must not recreate the state of a group that was deleted meanwhile.
     had_start: bool,
+    /// The offsets that were last counted for `bytes_min`, and their bytes.
+    counted: Option<(Range<Offset>, usize)>,
     /// Empty once they have a result.
     acknowledgements: Vec<AcknowledgementBatch>,
     /// The update with the acknowledgements.
@@ -120,6 +125,7 @@ fn items(named: Vec<(SharePartition, Vec<AcknowledgementBatch>)>, fetched: Vec<S
         is_named: batches.is_some(),
         is_fetched,
         had_start: false,
+        counted: None,
         acknowledgements: batches.unwrap_or_default(),
         acknowledged: None,
         latest: None,
@@ -167,6 +173,11 @@ struct Call<'a> {
     is_renewal: bool,
     mode: AcquireMode,
     records_left: usize,
+    /// `None` if any record is enough.
+    bytes_min: Option<usize>,
+    /// What the visited partitions lack of `bytes_min`. While it is set, a visit counts instead of acquiring, so no lock runs
+    /// during the wait.
+    missing_bytes: Option<usize>,
     bytes_left: usize,
     /// `None` if the request acquires nothing.
     memory: Option<ReadMemory>,
@@ -186,6 +197,8 @@ impl Call<'_> {
     async fn poll(&mut self, items: &mut [Item], wait_max: Duration) {
         let (name, started_at) = (poll_name(&self.session.key.0), Instant::now());
         let mut poll = LongPoll::new(wait_max, Some(&name));
+        poll.may_decline = self.bytes_min.is_some();
+        self.missing_bytes = self.bytes_min;
         loop {
             if let Some(memory) = &mut self.memory {
                 // Acknowledgements never wait, because their locks could expire.
@@ -213,12 +226,15 @@ impl Call<'_> {
             let has_moved = items
                 .iter()
                 .any(|item| matches!(item.response.fetched, Err(BrokerError::NotLeader { leader: Some(_), .. })));
-            if !self.unsent.deliveries.is_empty()
+            let ends = !self.unsent.deliveries.is_empty()
                 || poll.has_expired()
                 || has_moved
                 || readers.is_empty()
-                || (has_error && started_at.elapsed() >= PARK_MAX)
-            {
+                || (has_error && started_at.elapsed() >= PARK_MAX);
+            if self.missing_bytes.take().is_some_and(|bytes| bytes == 0 || ends) {
+                continue;
+            }
+            if ends {
                 return;
             }
             let pause_max = if std::mem::take(&mut self.has_skipped) {
@@ -227,6 +243,7 @@ impl Call<'_> {
                 has_error.then_some(POLL_INTERVAL)
             };
             poll.wait(&readers, pause_max).await;
+            self.missing_bytes = self.bytes_min;
             if !self.service.share_sessions.is_open(&self.session) {
                 return;
             }
@@ -278,8 +295,18 @@ impl Call<'_> {
             let early_ms = if replica.group().injected_bugs().share_locks() { self.config.lock_ms / 4 * 3 } else { 0 };
             queue.pop.expire_locks(&self.config, TimestampMs(now.0 + i64::from(early_ms)));
             let has_acknowledged = self.acknowledge(item, &mut queue, now);
-            let acquired =
-                if may_acquire { self.acquire(reader, &mut queue, end, now) } else { Ok(ShareRecords::default()) };
+            let acquired = if may_acquire && self.missing_bytes.is_none() {
+                self.acquire(reader, &mut queue, end, now)
+            } else {
+                Ok(ShareRecords::default())
+            };
+            if may_acquire
+                && let Some(missing @ 1..) = self.missing_bytes
+                && let Some(first) = queue.pop.first_available(end, &self.config, now)
+            {
+                let bytes = self.available_bytes(item, reader, first..end);
+                self.missing_bytes = Some(bytes.map_or(0, |bytes| missing.saturating_sub(bytes)));
+            }
             let has_records = acquired.as_ref().is_ok_and(|records| !records.acquired.is_empty());
             item.response.fetched = acquired;
             let commit = publish(self.service, &led.term, &mut queue, now);
@@ -307,6 +334,22 @@ impl Call<'_> {
         drop(queue);
         self.unsent.deliveries.extend(delivery.map(|id| (reader.partition, led, id)));
         Ok(())
+    }
+
+    /// Counts the bytes from the first available record on, including those of acquired records, as Kafka does. `None` if
+    /// the request should not wait: the records fill the response, or their size is unknown.
+    fn available_bytes(&self, item: &mut Item, reader: &PartitionReader, offsets: Range<Offset>) -> Option<usize> {
+        if offsets.end.0.abs_diff(offsets.start.0)
+            >= (self.records_left as u64).min(self.config.record_locks_max.into())
+        {
+            return None;
+        }
+        let bytes = match item.counted.take().filter(|(counted, _)| counted.start == offsets.start) {
+            Some((counted, bytes)) => bytes + reader.size_bytes(counted.end..offsets.end)?,
+            None => reader.size_bytes(offsets.clone())?,
+        };
+        item.counted = Some((offsets, bytes));
+        Some(bytes)
     }
 
     /// A start offset is final, so it follows a config that was just set through another node.

@@ -24,7 +24,7 @@ use crate::metadata::image::{PartitionLocation, Topic, TopicRef};
 use crate::monitoring::activity::Volume;
 use crate::partition::PartitionService;
 use crate::replica::leader_log::LeaderLog;
-use crate::replica::purgatory::Registration;
+use crate::replica::purgatory::{Membership, Registration};
 use crate::replica::read::{self, BatchRef};
 use crate::replica::term::LeaderTerm;
 use crate::replica::{PARK_MAX, Replica, Waiter, disk_read};
@@ -271,6 +271,28 @@ impl PartitionReader {
         })
     }
 
+    /// The size of the batches with these offsets, without reading them. `None` if some are only in the bucket, or if a read would fail.
+    pub(crate) fn size_bytes(&self, mut offsets: Range<Offset>) -> Option<usize> {
+        let limits = ReadLimits {
+            bytes_max: usize::MAX,
+            batches_max: PAGE_ROWS,
+            needed_end: offsets.end,
+            at_least_one: true,
+            applied_only: false,
+            access: Access::Lookup,
+        };
+        let mut bytes = 0;
+        while !offsets.is_empty() {
+            let (Page::Located(batches), end) = self.next_batches(offsets.clone(), limits, PAGE_ROWS, false).ok()?
+            else {
+                return None;
+            };
+            bytes += batches.iter().map(BatchRef::size_bytes).sum::<usize>();
+            offsets.start = if end > offsets.start { end } else { offsets.end };
+        }
+        Some(bytes)
+    }
+
     pub(super) fn record_failure(&self, offset: Offset, error: &BrokerError) {
         if let BrokerError::Storage(cause) = error
             && self.replica.read_failures.record(self.partition, &cause.to_string(), Instant::now())
@@ -513,6 +535,8 @@ pub(crate) struct LongPoll<'a> {
     /// The runs that the last read lacked, and how long after the start they are still awaited.
     misses: (Vec<Miss>, Duration),
     group: Option<&'a GroupId>,
+    /// See [`Membership::may_decline`].
+    pub(crate) may_decline: bool,
     /// `None` until the first wait, which most requests never reach.
     registered: Option<(Arc<Notify>, Vec<Registration>)>,
 }
@@ -521,7 +545,14 @@ impl<'a> LongPoll<'a> {
     /// Starts a poll. The polls of one `group` compete for messages.
     pub(crate) fn new(wait_max: Duration, group: Option<&'a GroupId>) -> Self {
         let started_at = Instant::now();
-        Self { started_at, deadline: started_at + wait_max, misses: Default::default(), group, registered: None }
+        Self {
+            started_at,
+            deadline: started_at + wait_max,
+            misses: Default::default(),
+            group,
+            may_decline: false,
+            registered: None,
+        }
     }
 
     /// Ends the poll after `wait_max` from now at the latest.
@@ -611,9 +642,10 @@ impl<'a> LongPoll<'a> {
             by_broker_group.entry(replica.id()).or_insert_with(|| (replica, Vec::new())).1.push(*partition);
         }
         let wakeup = Arc::new(Notify::new());
+        let membership = self.group.map(|group| Membership { group, may_decline: self.may_decline });
         let registrations = by_broker_group
             .into_values()
-            .map(|(replica, partitions)| replica.purgatory().register(partitions, self.group.cloned(), &wakeup))
+            .map(|(replica, partitions)| replica.purgatory().register(partitions, membership, &wakeup))
             .collect();
         self.registered = Some((wakeup, registrations));
     }

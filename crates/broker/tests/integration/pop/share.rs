@@ -54,6 +54,7 @@ impl<'a> Member<'a> {
             fetch: Some(ShareFetch {
                 forgotten: Vec::new(),
                 wait_max,
+                bytes_min: 1,
                 bytes_max: 1 << 20,
                 records_max,
                 mode: AcquireMode::RecordLimit,

@@ -86,6 +86,7 @@ fn translate(
     let fetch = ShareFetch {
         forgotten: forgotten.collect(),
         wait_max: duration(request.max_wait_ms.min(WAIT_MS_MAX)),
+        bytes_min: usize::try_from(request.min_bytes).unwrap_or(0),
         bytes_max: usize::try_from(request.max_bytes.min(bytes_max)).unwrap_or(0),
         records_max: usize::try_from(request.max_records).unwrap_or(0),
         mode: acquire_mode(mode)?,
