@@ -12,12 +12,14 @@ LIMIT_S = 400
 
 
 def start_for_kafka_clients():
-    """The broker applies retention every 2 s and keeps committed offsets for a minute."""
+    """The broker applies retention every 2 s and keeps committed offsets for a minute. Session time-outs may be 100 ms to an hour."""
     if options.peer:
         return brokers.kafka("log.retention.check.interval.ms=2000", "log.initial.task.delay.ms=1000", "offsets.retention.minutes=1",
-                             "offsets.retention.check.interval.ms=3000")
+                             "offsets.retention.check.interval.ms=3000", "group.min.session.timeout.ms=100",
+                             "group.max.session.timeout.ms=3600000")
     return brokers.Duolog(broker_retention_check_interval_ms=2000, broker_offsets_retention_ms=60_000,
-                          broker_offsets_retention_check_interval_ms=3000)
+                          broker_offsets_retention_check_interval_ms=3000, broker_group_min_session_timeout_ms=100,
+                          broker_group_max_session_timeout_ms=3_600_000)
 
 
 def command_of(case):
