@@ -96,7 +96,7 @@ Environment variables override the keys in the file: see docs/reference/config.m
     /// Saved addresses and credentials of clusters: create, use, list, show, set, delete.
     #[command(subcommand)]
     Profile(ProfileCommand),
-    /// Certificates for TLS: ca, node, user.
+    /// Certificates for TLS: ca, node, user, check.
     #[command(subcommand)]
     Cert(CertCommand),
     /// Backups in the bucket: create, list, status, verify, delete, schedule, restore.

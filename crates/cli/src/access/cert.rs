@@ -1,10 +1,10 @@
-//! `duolog cert`: a certificate authority in a directory, for clusters that have none.
+//! `duolog cert`: a certificate authority in a directory, for clusters that have none, and the check of existing certificates.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use duolog_security::tls::{Authority, NODE_NAME, PemPair};
+use duolog_security::tls::{Authority, CertificateCheck, NODE_NAME, PemPair, PrincipalRules};
 use duolog_types::check_user_name;
 use serde_json::json;
 
@@ -14,7 +14,7 @@ use crate::terminal::exit::Exit;
 /// The name of the CA's files.
 const CA: &str = "ca";
 
-/// Creates certificates.
+/// Creates and checks certificates.
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
     /// Creates the CA: ca.crt, which nodes and clients trust, and ca.key, which stays with you.
@@ -49,6 +49,27 @@ pub enum CertCommand {
   duolog cert user admin
   duolog cluster status --tls-ca certs/ca.crt --tls-cert certs/admin.crt --tls-key certs/admin.key")]
     User(IssueArgs),
+    /// Shows the user of each client certificate, or why a node would reject it. It needs no key and no cluster.
+    #[command(after_help = "Examples:
+  duolog cert check certs/admin.crt
+  duolog cert check shop.crt billing.crt --ca company-ca.crt --rules DEFAULT")]
+    Check(CheckArgs),
+}
+
+/// Arguments of `cert check`.
+#[derive(Debug, Args)]
+pub struct CheckArgs {
+    /// PEM files, each with a client's certificate followed by any intermediate certificates.
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+    /// PEM file with the trusted CAs, as in tls.client_ca_path.
+    #[arg(long, value_name = "FILE", default_value = "certs/ca.crt")]
+    ca: PathBuf,
+    /// The value of tls.principal_mapping_rules. Without it, the common name is the user.
+    #[arg(long)]
+    rules: Option<PrincipalRules>,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Arguments of a certificate that the CA signs.
@@ -70,7 +91,7 @@ impl CertCommand {
     /// Runs the command.
     ///
     /// # Errors
-    /// The CA is missing or exists already, a name is invalid, or a file cannot be written.
+    /// The CA is missing or exists already, a name is invalid, or a file cannot be read or written.
     pub fn run(self) -> anyhow::Result<Exit> {
         match self {
             Self::Ca { dir, days, output } => {
@@ -102,7 +123,32 @@ impl CertCommand {
             Self::User(issue) => {
                 write(&issue.authority()?.issue_user(&issue.name, issue.days)?, &issue.dir, &issue.name, issue.output)
             }
+            Self::Check(check) => check.run(),
         }
+    }
+}
+
+impl CheckArgs {
+    fn run(self) -> anyhow::Result<Exit> {
+        let (mut results, mut lines, mut exit) = (Vec::new(), Vec::new(), Exit::Success);
+        for file in &self.files {
+            let CertificateCheck { subject, user } = CertificateCheck::run(file, &self.ca, self.rules.as_ref())?;
+            let file = file.display().to_string();
+            match &user {
+                Ok(user) => lines.push(format!("{file}: accepted as User:{user}")),
+                Err(problem) => {
+                    lines.push(format!("{file}: rejected: {problem}"));
+                    exit = Exit::Degraded;
+                }
+            }
+            lines
+                .extend(subject.iter().map(|subject| format!("  subject: {}", subject.replace(char::is_control, "?"))));
+            results.push(
+                json!({"file": file, "subject": subject, "user": user.as_ref().ok(), "problem": user.as_ref().err()}),
+            );
+        }
+        self.output.print(&json!(results), &lines.join("\n"))?;
+        Ok(exit)
     }
 }
 

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 pub enum Exit {
     /// Success, or healthy: 0.
     Success,
-    /// `cluster health`: available with reduced fault tolerance. `cluster can-stop`: no. `verify`: a problem was found. 1.
+    /// `cluster health`: available with reduced fault tolerance. `cluster can-stop`: no. `verify`, `cert check`: a problem was found. 1.
     Degraded,
     /// `cluster health`: part of the cluster is unavailable: 2.
     Unavailable,

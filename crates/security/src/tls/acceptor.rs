@@ -13,17 +13,20 @@ use tokio_rustls::rustls::server::{self, ParsedCertificate, WebPkiClientVerifier
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
-use super::reason::{Reason, is_certificate_error};
+use super::reason::Reason;
 use super::reload::Reloading;
+use super::user::{PrincipalRules, user_name};
 use super::{CertificateFiles, Expiry, HTTP2, NodeFiles, READ_BYTES, ServerStream, TlsError, pem, provider, setup};
 
 /// How a port uses TLS.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct AcceptorOptions {
     /// Whether to offer HTTP/2.
     pub http2: bool,
     /// Whether clients must present a user certificate.
     pub user_certificates: bool,
+    /// The rules that name the user of a certificate. Without them, its common name is the user.
+    pub principal_rules: Option<Arc<PrincipalRules>>,
     /// Whether nodes connect here. They request the node name and must present a node certificate.
     pub nodes: bool,
     /// Whether a client that requests the node name may omit the node certificate. It is then an ordinary client.
@@ -37,6 +40,7 @@ pub struct AcceptorOptions {
 pub struct Acceptor {
     configs: Arc<Reloading<Configs>>,
     user_certificates: bool,
+    principal_rules: Option<Arc<PrincipalRules>>,
     optional_node_certificate: bool,
 }
 
@@ -57,8 +61,9 @@ impl Acceptor {
         paths.extend([files.ca.clone(), files.client_ca.clone()]);
         let (files, user_certificates) = (files.clone(), options.user_certificates);
         let optional_node_certificate = options.optional_node_certificate && !user_certificates;
+        let principal_rules = options.principal_rules.clone();
         let configs = Reloading::new(paths, move || configs(&files, &options))?;
-        Ok(Self { configs, user_certificates, optional_node_certificate })
+        Ok(Self { configs, user_certificates, principal_rules, optional_node_certificate })
     }
 
     /// Creates an acceptor with a new self-signed certificate, for clients that skip verification. `http2` is as in
@@ -74,7 +79,7 @@ impl Acceptor {
         let configs = Reloading::new(Vec::new(), move || {
             Ok(Configs { clients: clients.clone(), nodes: None, expiries: Vec::new() })
         })?;
-        Ok(Self { configs, user_certificates: false, optional_node_certificate: false })
+        Ok(Self { configs, user_certificates: false, principal_rules: None, optional_node_certificate: false })
     }
 
     /// Whether clients must present a user certificate.
@@ -105,13 +110,15 @@ impl Acceptor {
         };
         let node = configs.nodes.as_ref().filter(|(name, _)| is_requested(name));
         let config = node.map_or(&configs.clients, |(_, config)| config).clone();
-        let stream = start.into_stream(config).await.map_err(classify)?;
+        let stream = start.into_stream(config).await.map_err(|error| classify(error, node.is_none()))?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let principal = match (node, certificate) {
             (Some((name, _)), Some(certificate)) if has_name(certificate, name) => Some(Principal::Node),
             (Some(_), None) if self.optional_node_certificate => None,
             (Some((name, _)), _) => return Err(denied(format!("the certificate is not valid for {}", name.to_str()))),
-            (None, Some(certificate)) => Some(user(certificate)?),
+            (None, Some(certificate)) => {
+                Some(Principal::User(user_name(certificate, self.principal_rules.as_deref()).map_err(denied)?.into()))
+            }
             (None, None) => None,
         };
         Ok((stream, principal))
@@ -166,7 +173,7 @@ pub(super) fn node_key(files: &NodeFiles) -> Result<CertifiedKey, TlsError> {
     Ok(key)
 }
 
-fn verifier(roots: Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+pub(super) fn verifier(roots: Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     WebPkiClientVerifier::builder_with_provider(roots, provider()).build().map_err(setup)
 }
 
@@ -191,27 +198,16 @@ pub(super) fn has_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) 
     ParsedCertificate::try_from(certificate).is_ok_and(|parsed| verify_server_name(&parsed, name).is_ok())
 }
 
-/// The user of a verified certificate: its only common name.
-fn user(certificate: &CertificateDer<'_>) -> io::Result<Principal> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).map_err(|error| denied(error.to_string()))?;
-    let names: Vec<_> = parsed.subject().iter_common_name().map(|name| name.as_str()).collect();
-    match names[..] {
-        [Ok(name)] => {
-            duolog_types::check_user_name(name).map_err(|error| denied(error.to_string()))?;
-            Ok(Principal::User(name.into()))
-        }
-        _ => {
-            Err(denied(format!("the certificate of {:?} needs exactly one common name", parsed.subject().to_string())))
-        }
-    }
-}
-
 fn denied(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, why)
 }
 
 /// Marks the handshake errors that concern the peer's certificate.
-fn classify(error: io::Error) -> io::Error {
+fn classify(error: io::Error, is_user: bool) -> io::Error {
     let error = Reason::wrap(error);
-    if is_certificate_error(&error) { denied(error.to_string()) } else { error }
+    match Reason::of_certificate(&error) {
+        Some(reason) if is_user => denied(reason.with_remedy()),
+        Some(reason) => denied(reason.to_string()),
+        None => error,
+    }
 }

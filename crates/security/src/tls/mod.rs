@@ -2,16 +2,18 @@
 //!
 //! A *node certificate* is signed by the cluster's CA and is valid for the *node name*, a DNS name that all nodes share. Nodes
 //! request that name from each other, so they do not depend on host names or addresses. Any other certificate identifies
-//! the user that its common name states.
+//! a user: by its common name, or by [`PrincipalRules`].
 
 mod acceptor;
 mod authority;
+mod check;
 mod connector;
 mod pem;
 mod reason;
 mod reload;
 #[cfg(test)]
 mod tests;
+mod user;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,8 +24,10 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 pub use acceptor::{Acceptor, AcceptorOptions};
 pub use authority::{Authority, PemPair};
+pub use check::CertificateCheck;
 pub use connector::{ClientFiles, Connector};
 pub use reason::is_certificate_error;
+pub use user::PrincipalRules;
 
 /// The client's end of a TLS connection.
 pub type ClientStream<S> = tokio_rustls::client::TlsStream<BufReader<S>>;

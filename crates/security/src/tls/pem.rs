@@ -47,7 +47,7 @@ pub(super) fn expiry(path: &Path, is_ca: bool) -> Option<Expiry> {
     Some(Expiry { path: path.to_owned(), is_ca, not_after_seconds })
 }
 
-fn certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(super) fn certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let reject = |why: String| TlsError::File { what, path: path.to_owned(), why };
     let read = CertificateDer::pem_file_iter(path).map_err(|error| reject(reason(&error)))?;
     let chain: Vec<_> = read.collect::<Result<_, _>>().map_err(|error| reject(reason(&error)))?;

@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::security::check_rules;
 use super::{Node, NodeConfig};
 
 const NAME_BYTES_MAX: usize = 32;
@@ -74,10 +75,13 @@ pub struct Listener {
     #[serde(default)]
     pub key_path: Option<PathBuf>,
     /// In each `[[listeners]]`: `credentials` (SASL, a signature or an `Authorization` header), `certificate` (mutual TLS;
-    /// the common name is the user) or `none` (the user is `ANONYMOUS`). If unset, `auth.authentication_enabled` chooses
+    /// the subject names the user) or `none` (the user is `ANONYMOUS`). If unset, `auth.authentication_enabled` chooses
     /// between the first and the last.
     #[serde(default)]
     pub authentication: Option<Authentication>,
+    /// In each `[[listeners]]`: rules that it uses instead of `tls.principal_mapping_rules`.
+    #[serde(default)]
+    pub principal_mapping_rules: Option<String>,
     /// In each `[[listeners]]`: whether every connection starts with a PROXY protocol header, version 1 or 2. The stated
     /// client address is trusted, so only the load balancer must reach the port.
     #[serde(default)]
@@ -106,6 +110,7 @@ pub struct ResolvedListener {
     pub tls: bool,
     pub certificate: Option<CertificateFiles>,
     pub authentication: Authentication,
+    pub principal_mapping_rules: Option<String>,
     pub proxy_protocol: bool,
     pub advertise_client_address: bool,
 }
@@ -187,6 +192,7 @@ impl NodeConfig {
             tls,
             certificate: None,
             authentication,
+            principal_mapping_rules: self.tls.principal_mapping_rules.clone(),
             proxy_protocol,
             advertise_client_address,
         }
@@ -202,6 +208,7 @@ impl NodeConfig {
             tls: named.tls.unwrap_or(base.tls),
             certificate: paths.map(|(chain, key)| CertificateFiles { chain, key }),
             authentication: named.authentication.unwrap_or(base.authentication),
+            principal_mapping_rules: named.principal_mapping_rules.clone().or(base.principal_mapping_rules),
             proxy_protocol: named.proxy_protocol,
             advertise_client_address: named.advertise_client_address,
             ..base
@@ -256,6 +263,7 @@ impl NodeConfig {
         if let Some(advertised) = named.advertised.as_deref().filter(|text| host_and_port(text).is_none()) {
             return Err(format!("advertised = {advertised:?}: expected HOST:PORT at which clients reach this node"));
         }
+        check_rules(named.principal_mapping_rules.as_deref())?;
         let ResolvedListener { tls, authentication, .. } = self.resolve(index, named);
         let is_rocketmq = *protocol == Protocol::Rocketmq;
         let is_repeated =
@@ -363,11 +371,24 @@ mod tests {
             ("advertised = '0.0.0.0:1'", "expected HOST:PORT"),
             ("advertise_client_address = true", "only on a RocketMQ listener"),
             ("key_path = 'k'", "both or neither"),
+            ("principal_mapping_rules = 'CN'", "listeners[0].principal_mapping_rules: rule 1"),
             (OUTSIDE, "listeners[1].name"),
         ] {
             let error = parse(&format!("{GOOD}{SECURE}{OUTSIDE}{extra}")).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn listener_overrides_the_mapping_rules() {
+        let rules_of = |common: &str, own: &str| {
+            let secure = SECURE.replace("[auth]", &format!("principal_mapping_rules = '{common}'\n[auth]"));
+            let config = parse(&format!("{GOOD}{secure}{OUTSIDE}{own}"));
+            config.map(|config| config.client_listeners().pop().unwrap().principal_mapping_rules.unwrap())
+        };
+        assert_eq!(rules_of("DEFAULT", "").unwrap(), "DEFAULT");
+        assert_eq!(rules_of("DEFAULT", "principal_mapping_rules = 'RULE:a/b/'").unwrap(), "RULE:a/b/");
+        assert!(rules_of("CN", "").unwrap_err().contains("tls.principal_mapping_rules: rule 1"));
     }
 
     #[test]

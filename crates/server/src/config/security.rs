@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use duolog_security::login::{Authenticator, TokenOptions};
 use duolog_security::sasl::Mechanism;
 use duolog_security::secrets::{KEY_CHARACTERS_MIN, SecretsKey};
-use duolog_security::tls::{CertificateFiles, NODE_NAME, NodeFiles};
+use duolog_security::tls::{CertificateFiles, NODE_NAME, NodeFiles, PrincipalRules};
 use duolog_types::{Password, Secret, check_access_key, check_user_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,9 @@ pub struct Tls {
     pub ca_path: Option<PathBuf>,
     /// PEM file with the CAs that sign user certificates. If unset, `tls.ca_path` is used.
     pub client_ca_path: Option<PathBuf>,
+    /// Rules that turn the subject of a user certificate into the user name (Kafka's `ssl.principal.mapping.rules`). `DEFAULT`
+    /// keeps the whole subject, as Kafka does. If unset, the common name is the user. Should be the same on every node.
+    pub principal_mapping_rules: Option<String>,
     /// A DNS name that every node certificate has among its alternative names, and no other certificate of the CA. Its
     /// holders have every permission. Must be the same on every node.
     pub node_name: String,
@@ -35,6 +38,7 @@ impl Default for Tls {
             key_path: None,
             ca_path: None,
             client_ca_path: None,
+            principal_mapping_rules: None,
             node_name: NODE_NAME.to_owned(),
         }
     }
@@ -54,8 +58,14 @@ impl Tls {
         if self.files().is_none() && paths.iter().any(|path| path.is_some()) {
             return Err("[tls]: expected all of tls.certificate_path, tls.key_path and tls.ca_path; `duolog cert` creates the files".to_owned());
         }
-        Ok(())
+        check_rules(self.principal_mapping_rules.as_deref()).map_err(|problem| format!("tls.{problem}"))
     }
+}
+
+/// An error starts with the name of the key.
+pub(super) fn check_rules(rules: Option<&str>) -> Result<(), String> {
+    let parsed = rules.map(str::parse::<PrincipalRules>).transpose();
+    parsed.map(drop).map_err(|problem| format!("principal_mapping_rules: {problem}"))
 }
 
 /// Authentication and authorization on every port.

@@ -156,9 +156,11 @@ pub fn listener_config(config: &NodeConfig, listener: &ResolvedListener) -> Resu
     let is_remoting = listener.endpoint.protocol == Protocol::Remoting;
     // An operator's node certificate works on the HTTP port when the users cannot be loaded.
     let is_http = listener.endpoint.protocol == Protocol::Http;
+    let rules = listener.principal_mapping_rules.as_deref().map(str::parse).transpose().map_err(TlsError::Setup)?;
     let options = AcceptorOptions {
         http2: is_rocketmq,
         user_certificates: listener.authentication == Authentication::Certificate,
+        principal_rules: rules.map(Arc::new),
         nodes: is_http && listener.is_default(),
         optional_node_certificate: is_http,
         certificate: listener.certificate.clone(),

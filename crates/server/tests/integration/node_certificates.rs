@@ -1,4 +1,4 @@
-//! Mutual TLS on the inter-node port.
+//! Mutual TLS on the inter-node port, and users that are named by their subjects.
 
 use std::net::TcpStream;
 
@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tonic::Code;
 
-use crate::common::{Cluster, Layout, Node, wait_for};
+use crate::common::{Cluster, Layout, Node, duolog, wait_for};
 use crate::login::http_on;
 
 const LAYOUT: Layout = Layout { nodes: 3, broker_groups: 2, tables: "" };
@@ -127,5 +127,49 @@ fn tls_mismatch_is_explained() {
         let reason = format!("{} does not use TLS, or its certificate", cluster.node(other).grpc_address());
         let is_warning = |line: &str| line.contains("TLS mismatch") && line.contains(&reason);
         wait_for("the log names the mismatch", || cluster.node(1).output().lines().any(is_warning));
+    }
+}
+
+#[test]
+fn subject_is_the_user_of_acls_quotas_and_super_users() {
+    const RULES: &str = r"RULE:CN=.+/$0,OU=a\/b,O=A\\, B/";
+    const USER: &str = r"CN=ann,OU=a/b,O=A\, B";
+    let (own, mut cluster) = (Certificates::new(), Cluster::down(Layout { nodes: 1, ..LAYOUT }));
+    let port = cluster.node(0).spare_port();
+    cluster.node(0).configure(&format!(
+        "{}principal_mapping_rules = '{RULES}'\n{ACLS}[[listeners]]\nname = 'users'\nprotocol = 'http'\n\
+         address = '127.0.0.1:{port}'\nauthentication = 'certificate'\n",
+        own.table()
+    ));
+    cluster.node_mut(0).start();
+    let (node, CertificateFiles { chain, key }) = (cluster.node(0), &own.node.certificate);
+    let [ca, chain, key, ann] = [&own.node.ca, chain, key, &own.user.chain].map(|path| path.to_str().unwrap());
+    let run = |command: &str| {
+        let connection = [USER, "-b", &node.http_address(), "--tls-ca", ca, "--tls-cert", chain, "--tls-key", key];
+        let output = duolog(&Vec::from_iter(command.split(' ').chain(connection)));
+        assert!(output.status.success(), "{output:?}");
+    };
+    let get = |certificate: &CertificateFiles, path: &str| {
+        let tls = ClientFiles { ca: Some(ca.into()), certificate: Some(certificate.clone()), node_name: None };
+        http_on(port, Some(&tls), "", &format!("GET /api/v1/{path}"), "")
+    };
+    wait_for("the user is denied", || get(&own.user, "acls").0 == 403);
+    run("acl create --operation describe --cluster --user");
+    wait_for("the ACL applies", || get(&own.user, "acls").0 == 200);
+    run("quota set --produce 1000 --for-user");
+    assert_eq!(get(&own.user, "quotas").0, 403);
+    run("user create --type super");
+    wait_for(
+        "the super user sees its quota",
+        || matches!(get(&own.user, "quotas"), (200, quotas) if quotas.contains(&format!("{USER:?}"))),
+    );
+
+    let remedy = "issue it again with basicConstraints=CA:FALSE";
+    assert_eq!(get(&CertificateFiles { chain: ca.into(), key: own.node.ca.with_extension("key") }, "acls").0, 0);
+    wait_for("the log has the remedy", || node.output().contains(remedy));
+    for (file, code, expected) in [(ann, 0, USER), (ca, 1, remedy)] {
+        let output = duolog(&["cert", "check", file, "--ca", ca, "--rules", RULES]);
+        assert_eq!(output.status.code(), Some(code));
+        assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{output:?}");
     }
 }
