@@ -231,7 +231,7 @@ pub struct MirrorPartitionStatus {
     pub source_end: Option<i64>,
     /// The offsets that are not copied yet, with those from the source's first open transaction on.
     pub lag: Option<i64>,
-    /// The time since it had all committed records, or since its leader began to copy.
+    /// The age of the newest state of the source that it is known to have. It restarts with a new leader.
     pub lag_ms: Option<u64>,
     /// The offsets that the source deleted before they were copied.
     pub skipped: i64,

@@ -23,7 +23,7 @@ const PROBLEMS: &str = "duolog_link_problems";
 const PAUSED: &str = "duolog_link_paused";
 const GAUGES: [(&str, &str); 8] = [
     (LAG_OFFSETS, "Offsets of the source that are not copied yet, as of the last contact."),
-    (LAG_SECONDS, "Time since the mirror last had all committed records."),
+    (LAG_SECONDS, "Age of the newest state of the source that the mirror is known to have."),
     (STOPPED, "Mirror partitions that the source no longer continues."),
     (FAILING, "Mirror partitions whose last attempt failed."),
     (SKIPPED, "Offsets that the source deleted before they were copied."),

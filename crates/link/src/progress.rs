@@ -13,7 +13,7 @@ pub(crate) type GroupProgress = BTreeMap<TopicPartition, Progress>;
 pub(crate) struct Progress {
     /// The source's log start and high watermark at the last contact.
     pub(crate) source: Option<(Offset, Offset)>,
-    /// When the last fetch was sent that left no committed record to copy. At first, when this leader began to copy.
+    /// The mirror has all that the source had at this time. At first, it is when this leader began to copy.
     pub(crate) caught_up_at: Instant,
     /// See [`duolog_state::rows::MirrorRow::skipped`].
     pub(crate) skipped: i64,

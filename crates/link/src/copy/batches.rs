@@ -20,12 +20,14 @@ pub(super) struct Continuation {
     /// The log end after them.
     pub(super) end: Offset,
     pub(super) row: MirrorRow,
+    /// Whether the source lacks the records of some offsets.
+    pub(super) is_compacted: bool,
 }
 
 impl Continuation {
     /// Continues a log that ends at `end`. The error is the reason why the batches cannot do that.
     pub(super) fn new(end: Offset, row: MirrorRow, fetched: Vec<FetchedBatch>) -> Result<Self, String> {
-        let mut next = Self { batches: Vec::with_capacity(fetched.len()), end, row };
+        let mut next = Self { batches: Vec::with_capacity(fetched.len()), end, row, is_compacted: false };
         let (mut read_end, mut timestamp) = (end, TimestampMs(-1));
         for batch in fetched {
             let has_records = matches!(&batch, FetchedBatch::Records(batch) if batch.view().record_count() != 0);
@@ -34,6 +36,7 @@ impl Continuation {
             if end_offset <= read_end {
                 continue;
             }
+            next.is_compacted |= i64::from(batch.view().record_count()) < end_offset.0 - read_end.0;
             next.note_epoch(read_end, batch.view().leader_epoch());
             timestamp = batch.view().max_timestamp();
             if has_records {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use duolog_broker::{MirrorPosition, MirrorTopic};
 use duolog_kafka_client::{ClientError, ClusterInfo, EpochEnd, Position};
 use duolog_state::rows::MirrorRow;
-use duolog_types::{LeaderEpoch, Offset, TopicPartition};
+use duolog_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition, millis};
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
@@ -20,6 +20,10 @@ use crate::progress::{Problem, Progress};
 /// The pause after a first failure. It doubles up to the maximum.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// A shorter `delete.retention.ms` counts as this one. Otherwise no first copy of such a topic would end.
+const TOMBSTONE_MS_MIN: i64 = 5 * 60_000;
+/// How often [`MirrorRow::complete_at`] is stored in the lifetime of a tombstone.
+const STEPS_PER_TOMBSTONE: i64 = 8;
 
 /// What a partition needs next. A round takes it through the steps in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,6 +54,10 @@ pub(super) struct Partition {
     pub(super) has_failed: bool,
     /// When it last got a batch. A fetch lists the longest waiting first, because the response may have no room for all.
     pub(super) served_at: Instant,
+    /// A high watermark of the source that it has not reached yet, and when that was requested.
+    goal: Option<(i64, Instant)>,
+    /// When the last goal that it has reached was requested.
+    complete_at: Option<Instant>,
     pub(super) progress: Progress,
 }
 
@@ -68,6 +76,8 @@ impl Partition {
             backoff: RETRY_INTERVAL,
             has_failed: false,
             served_at: now,
+            goal: None,
+            complete_at: None,
             progress,
         }
     }
@@ -89,15 +99,47 @@ impl Partition {
     }
 
     /// Its row for a fetch from [`Self::position`].
-    pub(super) fn next_row(&self) -> MirrorRow {
+    pub(super) fn next_row(&self, now: TimestampMs) -> MirrorRow {
         let start = self.source_start;
         match &self.stored.row {
-            None => MirrorRow { start, ..MirrorRow::default() },
-            Some(row) if start > self.needed() => {
-                MirrorRow { start, epochs: Vec::new(), skipped: row.skipped + (start.0 - self.needed().0) }
-            }
-            Some(row) => MirrorRow { epochs: Vec::from_iter(row.last_epoch(self.stored.end)), ..*row },
+            None => MirrorRow { start, complete_at: now, ..MirrorRow::default() },
+            Some(row) if start > self.needed() => MirrorRow {
+                start,
+                epochs: Vec::new(),
+                skipped: row.skipped + (start.0 - self.needed().0),
+                complete_at: now,
+            },
+            Some(row) => MirrorRow {
+                epochs: Vec::from_iter(row.last_epoch(self.stored.end)),
+                complete_at: self.next_complete_at(now).unwrap_or(row.complete_at),
+                ..*row
+            },
         }
+    }
+
+    /// How long the source keeps a tombstone; `None` if the topic is not compacted.
+    fn tombstone_ms(&self) -> Option<i64> {
+        Some(self.topic.config.compaction()?.delete_retention_ms.max(TOMBSTONE_MS_MIN))
+    }
+
+    /// The next step of [`MirrorRow::complete_at`], if one is due.
+    pub(super) fn next_complete_at(&self, now: TimestampMs) -> Option<TimestampMs> {
+        let step_ms = self.tombstone_ms()? / STEPS_PER_TOMBSTONE;
+        let complete_at = TimestampMs(now.0 - millis(self.complete_at?.elapsed()));
+        (complete_at.0 - self.stored.row.as_ref()?.complete_at.0 > step_ms).then_some(complete_at)
+    }
+
+    /// Checks that records which the source has compacted away cannot include the tombstone of a copied key.
+    pub(super) fn check_tombstones(&self, row: &MirrorRow, now: TimestampMs) -> Result<(), Problem> {
+        if self.tombstone_ms().is_none_or(|ms| now.0 - row.complete_at.0 <= ms) {
+            return Ok(());
+        }
+        Err(Problem::Stopped(format!(
+            "the link was overtaken: it is further behind than delete.retention.ms, so the source's compaction may have removed \
+             tombstones, and the mirror would keep their keys. To copy anew, run `duolog topic delete {}`. To continue, add the \
+             topic to `duolog link alter {} --skip-deleted`, and check it with `duolog link verify`",
+            self.name, self.topic.mirror.link
+        )))
     }
 
     /// The source's leader epoch of the last copied batch.
@@ -200,7 +242,15 @@ impl Partition {
         }
     }
 
-    pub(super) fn succeed(&mut self) {
+    /// Ends a round whose fetch, sent at `sent_at`, has returned this high watermark.
+    pub(super) fn succeed(&mut self, high_watermark: i64, sent_at: Instant) {
+        let position = self.position().offset;
+        for (offset, at) in self.goal.take().into_iter().chain([(high_watermark, sent_at)]) {
+            match offset <= position {
+                true => (self.complete_at, self.progress.caught_up_at) = (Some(at), at),
+                false => _ = self.goal.get_or_insert((offset, at)),
+            }
+        }
         self.backoff = RETRY_INTERVAL;
         self.progress.problem = None;
     }

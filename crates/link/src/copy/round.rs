@@ -155,12 +155,12 @@ impl Round<'_> {
 
     /// Appends the batches of a response, and follows its log starts.
     async fn store(&self, mut all: Vec<(&mut Partition, Fetched)>, sent_at: Instant) {
-        let mut changed = Vec::new();
+        let (mut changed, now) = (Vec::new(), self.links.broker.clock().now());
         for (partition, fetched) in &mut all {
             inject_bugs(self.links.broker.mirrors().injected_bugs(), &mut fetched.batches);
-            match continuation(partition, fetched) {
+            match self.continuation(partition, fetched, now) {
                 Ok(next) => changed.extend(next.map(|next| (&mut **partition, next))),
-                Err(cause) => partition.fail(partition.diverged(cause)),
+                Err(problem) => partition.fail(problem),
             }
         }
         self.append(changed).await;
@@ -168,14 +168,34 @@ impl Round<'_> {
         for (partition, fetched) in all {
             partition.progress.source = Some((Offset(fetched.log_start), Offset(fetched.high_watermark)));
             if !partition.has_failed {
-                partition.succeed();
+                partition.succeed(fetched.high_watermark, sent_at);
                 log_starts.push((partition.id, partition.stored.end.min(Offset(fetched.log_start))));
-                if partition.position().offset >= fetched.last_stable {
-                    partition.progress.caught_up_at = sent_at;
-                }
             }
         }
         self.term.advance_log_starts(log_starts).await;
+    }
+
+    /// Takes the batches of a response. `None` if there is nothing to store.
+    fn continuation(
+        &self,
+        partition: &Partition,
+        fetched: &mut Fetched,
+        now: TimestampMs,
+    ) -> Result<Option<Continuation>, Problem> {
+        let (position, stored) = (Offset(partition.position().offset), &partition.stored);
+        // The first batch may begin below the log start. So only an empty source shows where the gap before it ends.
+        let is_at_end = fetched.high_watermark == position.0;
+        let has_news = || stored.end < position || stored.row.is_none() || partition.next_complete_at(now).is_some();
+        if fetched.batches.is_empty() && !(is_at_end && has_news()) {
+            return Ok(None);
+        }
+        let (batches, diverged) = (std::mem::take(&mut fetched.batches), |cause| partition.diverged(cause));
+        let mut next = Continuation::new(stored.end, partition.next_row(now), batches).map_err(diverged)?;
+        next.fill_gap(position, TimestampMs(-1)).map_err(diverged)?;
+        if next.is_compacted && !self.source.skips_deleted(&partition.topic.name) {
+            partition.check_tombstones(&next.row, now)?;
+        }
+        Ok(Some(next))
     }
 
     async fn append(&self, mut changed: Vec<(&mut Partition, Continuation)>) {
@@ -207,19 +227,6 @@ impl Round<'_> {
             partition.served_at = now;
         }
     }
-}
-
-/// Takes the batches of a response. `None` if there is nothing to store.
-fn continuation(partition: &Partition, fetched: &mut Fetched) -> Result<Option<Continuation>, String> {
-    let (position, stored) = (Offset(partition.position().offset), &partition.stored);
-    // The first batch may begin below the log start. So only an empty source shows where the gap before it ends.
-    let starts_empty = fetched.high_watermark == position.0 && (stored.end < position || stored.row.is_none());
-    if fetched.batches.is_empty() && !starts_empty {
-        return Ok(None);
-    }
-    let mut next = Continuation::new(stored.end, partition.next_row(), std::mem::take(&mut fetched.batches))?;
-    next.fill_gap(position, TimestampMs(-1))?;
-    Ok(Some(next))
 }
 
 fn due(partitions: &mut [Partition], step: Step) -> Vec<&mut Partition> {

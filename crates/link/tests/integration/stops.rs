@@ -1,7 +1,9 @@
 //! Sources that no longer continue their mirrors, and the remedies. Each mirror begins with the records "a" and "b".
 
+use std::time::Duration;
+
 use duolog_admin_api::{AlterLink, MirrorState};
-use duolog_simulator::scenario;
+use duolog_simulator::{pass, scenario};
 use duolog_test_broker::until;
 
 use crate::fixture::{Pair, assert_contains, settle};
@@ -101,4 +103,35 @@ fn another_cluster_at_the_address_is_not_read() {
     pair.replace_source(&disk, |source| assert_eq!(source.write("t", 0, "c"), 2));
     pair.catch_up("t", 0);
     assert_eq!(pair.target.read("t", 0), "0:a 1:b 2:c");
+}
+
+#[scenario]
+fn compaction_stops_a_mirror_only_if_tombstones_may_have_expired() {
+    const TOMBSTONE_TIME: Duration = Duration::from_secs(300);
+    let pair = Pair::start();
+    pair.source.delete_topic("t");
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("segment.ms", "1"),
+        ("delete.retention.ms", "300000"),
+    ];
+    pair.source.create_topic("t", 1, &configs);
+    let pair = pair.mirroring("a");
+    let compact_during_pause = |values: &str, pause| {
+        pair.while_paused(|| {
+            pair.source.write("t", 0, values);
+            until("the source is compacted", || !pair.source.read("t", 0).contains("-old"));
+            pass(pause);
+        });
+    };
+    // An idle mirror is not behind.
+    pass(TOMBSTONE_TIME);
+    compact_during_pause("b-old b", Duration::ZERO);
+    pair.catch_up("t", 0);
+    compact_during_pause("c-old c", TOMBSTONE_TIME);
+    assert_contains(&pair.until_state("t", MirrorState::Stopped).problem.unwrap(), "tombstones");
+    pair.alter(AlterLink { skip_deleted: Some("t".to_owned()), ..AlterLink::default() });
+    pair.catch_up("t", 0);
+    assert_eq!(pair.target.read("t", 0), "0:a 2:b 4:c");
 }

@@ -1,7 +1,7 @@
 //! The rows of cluster links (ADR 0087).
 
 use duolog_types::link::{Link, Promotion};
-use duolog_types::{LeaderEpoch, Offset};
+use duolog_types::{LeaderEpoch, Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::versioned;
@@ -15,6 +15,8 @@ pub struct MirrorRow {
     pub epochs: Vec<(Offset, LeaderEpoch)>,
     /// The offsets that the source deleted before they were copied.
     pub skipped: i64,
+    /// When the copy began, or a later time whose records the mirror has. It advances in steps, and only in a compacted topic.
+    pub complete_at: TimestampMs,
 }
 
 impl MirrorRow {
