@@ -9,6 +9,7 @@
 
 mod catalog;
 mod groups;
+mod links;
 mod records;
 mod script;
 
@@ -18,8 +19,8 @@ use std::{fs, slice};
 
 use bytes::{Buf, BufMut, Bytes};
 use duolog_state::command::{
-    CatalogCommand, DeferredCommand, GroupCommand, LightAction, PartitionCommand, TierCommand, TransactionAction,
-    TransactionCommand,
+    CatalogCommand, DeferredCommand, GroupCommand, LightAction, LinkCommand, PartitionCommand, TierCommand,
+    TransactionAction, TransactionCommand,
 };
 use duolog_state::conformance::SampleLog;
 use duolog_state::{AppliedEntry, Command, EntryKind, Machine, MemoryTables, TableId, TableReader, keys, state_hash};
@@ -67,6 +68,7 @@ fn script_has_every_command() {
         ("Groups(", variants::<GroupCommand>()),
         ("Deferred(", variants::<DeferredCommand>()),
         ("Transactions(", variants::<TransactionCommand>()),
+        ("Link(", variants::<LinkCommand>()),
         ("Tier(", variants::<TierCommand>()),
         ("), action: ", variants::<TransactionAction>()),
         ("}, action: ", variants::<LightAction>()),
@@ -132,6 +134,7 @@ fn script(level: FeatureLevel) -> Vec<AppliedEntry> {
         records::tiering,
         records::deletions,
         catalog::configs,
+        links::mirror,
     ] {
         part(&mut script);
     }

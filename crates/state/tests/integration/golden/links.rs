@@ -1,0 +1,78 @@
+//! The script's cluster link, from its creation to its deletion.
+
+use duolog_record::entry::BatchMeta;
+use duolog_record::gap_batches;
+use duolog_state::Command;
+use duolog_state::command::{CatalogCommand, LinkCommand, PartitionCommand};
+use duolog_state::rows::MirrorRow;
+use duolog_types::link::{Link, LinkLogin, LinkTls, Mirror, Promotion};
+use duolog_types::{
+    BrokerGroupId, Durability, EncryptedSecret, FeatureLevel, LeaderEpoch, Offset, TimestampMs, TopicConfig, TopicId,
+    TopicPartition,
+};
+
+use super::script::Script;
+
+pub fn mirror(script: &mut Script) {
+    if script.level < FeatureLevel::SECOND {
+        return;
+    }
+    let (id, source_id) = (TopicId([0xb1; 16]), Some(TopicId([0xb2; 16])));
+    let partition = TopicPartition { topic: id, partition: 0 };
+    let config = TopicConfig::default().with_mirror(Some(Mirror { link: "old".into(), source_id, is_fenced: false }));
+    let change = |command| Command::Catalog(CatalogCommand::Link(command));
+    let upsert = |catalog_version, config| PartitionCommand::UpsertTopic {
+        topic_id: id,
+        catalog_version,
+        partitions: vec![0],
+        config,
+    };
+    script.command(change(LinkCommand::Put(Box::new(link()))));
+    script.command(Command::Catalog(CatalogCommand::CreateTopic {
+        name: "mirror".into(),
+        id,
+        partitions: vec![BrokerGroupId(1)],
+        config: config.clone(),
+        timestamp: TimestampMs(13),
+    }));
+    let row = MirrorRow {
+        start: Offset(7),
+        epochs: vec![(Offset(8), LeaderEpoch(4))],
+        skipped: 5,
+        complete_at: TimestampMs(6),
+    };
+    script.all(Command::Partitions, [upsert(1, config), PartitionCommand::PutMirrorRow { partition, row }]);
+    let meta = BatchMeta {
+        partition,
+        base_offset: Offset(0),
+        durability: Durability::SYNC_SYNC,
+        flags: 0,
+        log_append_time: None,
+    };
+    script
+        .batches(|entry| gap_batches(Offset(0)..Offset(9), TimestampMs(14)).for_each(|batch| entry.push(meta, &batch)));
+    let promotion = Promotion { source_id, ends: vec![Offset(9)], at: TimestampMs(15) };
+    script
+        .all(change, [LinkCommand::Fence(id), LinkCommand::Promote(id, promotion), LinkCommand::Delete("old".into())]);
+    script.command(Command::Partitions(upsert(2, TopicConfig::default())));
+}
+
+fn link() -> Link {
+    Link {
+        name: "old".into(),
+        bootstrap: vec!["kafka:9092".into()],
+        source_cluster_id: "source".into(),
+        tls: Some(LinkTls { ca: Some("ca".into()), certificate: Some(("chain".into(), EncryptedSecret(vec![1]))) }),
+        login: Some(LinkLogin { mechanism: "PLAIN".into(), user: "ann".into(), password: EncryptedSecret(vec![2]) }),
+        topics: "a".into(),
+        exclude_topics: "b".into(),
+        groups: "c".into(),
+        exclude_groups: "d".into(),
+        skip_deleted: "e".into(),
+        copies_acls: true,
+        throttle_bytes_per_second: 300,
+        sync_interval_ms: 400,
+        is_paused: false,
+        version: 0,
+    }
+}
