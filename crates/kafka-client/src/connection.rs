@@ -68,7 +68,7 @@ pub(super) async fn check_no_login_is_required(
     let request = SaslHandshakeRequest::default().with_mechanism(text("SCRAM-SHA-256"));
     match connection.exchange("SaslHandshake", SASL_VERSION, &request, limit).await {
         Ok(response) if response.error_code != ResponseError::IllegalSaslState.code() => {
-            let reason = format!("the node requires a login; set {0}username and {0}password", dialer.option_prefix);
+            let reason = format!("the node requires a login; set {0}username and its password", dialer.option_prefix);
             Err(ClientError::Login { address: address.clone(), reason })
         }
         _ => Ok(()),

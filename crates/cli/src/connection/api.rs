@@ -197,7 +197,7 @@ fn body_of(address: &Address, Response { status, body }: Response) -> Result<Str
         Error { code, message: format!("{address} responded with status {status}: {start:?}") }
     });
     if error.code == ErrorCode::Unauthenticated {
-        error.message = format!("cannot log in to {address}: {}; check --username and --password", error.message);
+        error.message = format!("cannot log in to {address}: {}; check --username and its password", error.message);
     }
     Err(error)
 }

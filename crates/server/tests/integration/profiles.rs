@@ -55,7 +55,7 @@ fn profile_keeps_its_credentials_and_survives_the_loss_of_its_node() {
     // A discovered address belongs to the profile. Another name of the same node does not.
     user.expect(&format!("consume t -e -b http://{http}/"), 0, "");
     for port in [cluster.node(1).ports.http, cluster.node(1).ports.kafka] {
-        let text = user.expect(&format!("cluster health -b localhost:{port}"), 1, "--username and --password");
+        let text = user.expect(&format!("cluster health -b localhost:{port}"), 1, "--username and its password");
         assert!(!text.contains("unavailable"), "{text}");
     }
     let wrong = [("DUOLOG_CLIENT_PASSWORD", "wrong")];

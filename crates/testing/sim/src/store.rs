@@ -278,7 +278,6 @@ impl TableWriter for SimTables {
 struct SimReader {
     tables: MemoryTables,
     bug: Option<InjectedBug>,
-    link_role: Option<LinkRole>,
 }
 
 impl SimReader {
