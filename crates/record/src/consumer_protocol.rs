@@ -75,11 +75,11 @@ pub fn encode_assignment(topics: &BTreeMap<impl AsRef<str>, Vec<u32>>) -> Bytes 
     bytes.into()
 }
 
-fn put_count(bytes: &mut Vec<u8>, count: usize) {
+pub(crate) fn put_count(bytes: &mut Vec<u8>, count: usize) {
     bytes.put_i32(i32::try_from(count).expect("topics and partitions are limited"));
 }
 
-fn put_string(bytes: &mut Vec<u8>, text: &str) {
+pub(crate) fn put_string(bytes: &mut Vec<u8>, text: &str) {
     // Topic names have at most 249 bytes, so a truncated name matches no topic.
     let length = i16::try_from(text.len()).unwrap_or(i16::MAX);
     bytes.put_i16(length);
@@ -87,7 +87,7 @@ fn put_string(bytes: &mut Vec<u8>, text: &str) {
 }
 
 /// The unread bytes. Null bytes read as empty. As in Kafka, a null array or topic is malformed.
-struct Reader<'a>(&'a [u8]);
+pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
     fn version(&mut self) -> Option<i16> {
@@ -108,7 +108,7 @@ impl<'a> Reader<'a> {
     }
 
     /// `Some(None)` is null.
-    fn string(&mut self) -> Option<Option<&'a str>> {
+    pub(crate) fn string(&mut self) -> Option<Option<&'a str>> {
         let Ok(length) = usize::try_from(self.0.try_get_i16().ok()?) else { return Some(None) };
         str::from_utf8(self.0.split_off(..length)?).ok().map(Some)
     }

@@ -29,6 +29,7 @@ pub mod group;
 pub mod light;
 mod lookup;
 mod merge;
+pub mod offsets_topic;
 pub mod patch;
 mod record;
 mod validate;
