@@ -21,7 +21,7 @@ pub struct TopicList {
 pub struct Topic {
     pub name: String,
     pub id: String,
-    /// Whether the broker created it for dead letters or traces.
+    /// Whether the broker created it for dead letters, traces or committed offsets.
     pub internal: bool,
     /// Whether its deletion is rejected, because it has `duolog.deletion.protection=true`.
     pub protected: bool,

@@ -14,9 +14,11 @@ pub const PRODUCER_BATCHES_REMEMBERED: usize = 5;
 pub const PRODUCER_ID_BLOCK: i64 = 1_000;
 /// Coordinator slots that consumer groups hash to.
 pub const COORDINATOR_SLOTS: u32 = 64;
-/// The names of Kafka's internal topics. No topic may have one, because tools would take it for Kafka's.
+/// The topic that shows committed offsets to lag monitors (ADR 0088).
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The names of Kafka's internal topics. No client's topic may have one, because tools would take it for Kafka's.
 pub const RESERVED_TOPIC_NAMES: [&str; 4] =
-    ["__cluster_metadata", "__consumer_offsets", "__share_group_state", "__transaction_state"];
+    ["__cluster_metadata", OFFSETS_TOPIC, "__share_group_state", "__transaction_state"];
 /// RocketMQ's prefix of a dead-letter topic; the consumer group's name follows.
 pub const DEAD_LETTER_TOPIC_PREFIX: &str = "%DLQ%";
 /// RocketMQ's prefix of a retry topic; the consumer group's name follows.

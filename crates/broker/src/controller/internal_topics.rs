@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use duolog_types::{BrokerGroupId, QueueSettings};
+use duolog_state::reader;
+use duolog_types::limits::OFFSETS_TOPIC;
+use duolog_types::{BrokerGroupId, FeatureLevel, QueueSettings};
 use tokio::time::{Instant, sleep};
 
 use crate::clock::deadline;
@@ -16,6 +18,43 @@ use crate::metadata::image::{Topic, TopicRef};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Backoff while another node is creating the topic.
 const PAUSE: Duration = Duration::from_millis(20);
+/// These bound what a new leader and a new monitor read, whatever the cluster defaults are.
+const OFFSETS_TOPIC_CONFIGS: [(&str, &str); 6] = [
+    ("cleanup.policy", "compact"),
+    ("delete.retention.ms", "86400000"),
+    ("min.cleanable.dirty.ratio", "0.5"),
+    ("min.compaction.lag.ms", "0"),
+    ("segment.bytes", "1048576"),
+    ("segment.ms", "600000"),
+];
+
+impl Controller {
+    /// Creates `__consumer_offsets` unless it exists. It stays empty until a client fetches from it.
+    ///
+    /// # Errors
+    /// `InvalidRequest` below feature level 2, where a node of an older build may lead; `RequestTimedOut`.
+    pub async fn ensure_offsets_topic(&self, timeout: Duration) -> ItemResult<()> {
+        if self.metadata.catalog().by_name(OFFSETS_TOPIC).is_ok() {
+            return Ok(());
+        }
+        if self.replicas.cluster.feature_level(BrokerGroupId::SYSTEM) < FeatureLevel::SECOND {
+            let reason = format!("topic {OFFSETS_TOPIC} needs feature level 2: run `duolog cluster upgrade`");
+            return Err(BrokerError::InvalidRequest(reason));
+        }
+        let configs = OFFSETS_TOPIC_CONFIGS.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).into();
+        let topic = NewTopic { name: OFFSETS_TOPIC.to_owned(), configs, ..NewTopic::default() };
+        match self.create_topic_at_coordinators(topic, timeout).await {
+            Ok(_) | Err(BrokerError::TopicExists(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether a replica on this node stores a consumer group. Kafka has `__consumer_offsets` from then on.
+    #[must_use]
+    pub fn has_consumer_groups(&self) -> bool {
+        self.replicas.all().any(|replica| reader::has_groups(&*replica.tables()).unwrap_or(false))
+    }
+}
 
 /// Returns a partition of the topic in this broker group. Creates the topic with `configs`, or opens a queue, if
 /// needed.

@@ -61,6 +61,7 @@ impl TopicChange for Growth {
             let Self { request, spread } = self;
             let catalog = controller.metadata.catalog();
             let topic = controller.metadata.retriable_if_loading(&catalog, catalog.by_name(&request.topic))?;
+            topic.check_resizable()?;
             // The rejection implies that the partitions exist, so wait for them.
             if usize::try_from(request.count) == Ok(topic.row.partitions.len()) {
                 wait_hosted(controller, topic.id, topic.row.version, deadline).await?;

@@ -96,6 +96,7 @@ async fn converge(
     let unknown = || BrokerError::UnknownTopic(name.to_owned());
     let version = loop {
         let topic = metadata.catalog().by_id(id).cloned().ok_or_else(unknown)?;
+        topic.check_resizable()?;
         let Some((command, is_last)) = next(&topic)? else { break topic.row.version };
         controller.admit_mutations(match &command {
             CatalogCommand::AddPartitions { added, .. } => added.len(),

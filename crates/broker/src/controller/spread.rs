@@ -50,7 +50,10 @@ pub(super) fn within_share(partitions: Vec<BrokerGroupId>, share: usize) -> Vec<
 
 fn counts(metadata: &MetadataCache) -> Counts {
     let mut counts: Counts = metadata.available_groups().into_iter().map(|group| (group, 0)).collect();
-    for (group, count) in metadata.catalog().topics().flat_map(|topic| topic.partition_counts()) {
+    let catalog = metadata.catalog();
+    // The offsets topic has many partitions and little traffic.
+    let topics = catalog.topics().filter(|topic| !topic.is_offsets_topic());
+    for (group, count) in topics.flat_map(|topic| topic.partition_counts()) {
         counts.entry(group).and_modify(|sum| *sum += count as usize);
     }
     counts

@@ -99,9 +99,9 @@ fn check_manual(topic: &NewTopic) -> ItemResult<()> {
     }
 }
 
-fn check(controller: &Controller, topic: NewTopic) -> ItemResult<Checked> {
+fn check(controller: &Controller, topic: NewTopic, hosts: &Hosts) -> ItemResult<Checked> {
     check_name(&topic.name, topic.configs.iter().any(|(key, _)| key == "message.type"))?;
-    if limits::RESERVED_TOPIC_NAMES.contains(&topic.name.as_str()) {
+    if limits::RESERVED_TOPIC_NAMES.contains(&topic.name.as_str()) && !matches!(hosts, Hosts::Coordinators) {
         return Err(BrokerError::InvalidTopicName(format!(
             "topic name {:?} is reserved for an internal topic of Kafka: choose another name",
             topic.name
@@ -236,6 +236,15 @@ impl Controller {
         self.create_one(Creation { topic, hosts: Hosts::All, mirror: None }, timeout)
     }
 
+    /// As [`Self::create_topics`], for an internal topic with a partition per coordinator slot.
+    pub(super) fn create_topic_at_coordinators(
+        &self,
+        topic: NewTopic,
+        timeout: Duration,
+    ) -> BoxFuture<'_, ItemResult<CreatedTopic>> {
+        self.create_one(Creation { topic, hosts: Hosts::Coordinators, mirror: None }, timeout)
+    }
+
     fn create_one(&self, creation: Creation, timeout: Duration) -> BoxFuture<'_, ItemResult<CreatedTopic>> {
         Box::pin(async move {
             let scope = Scope { controller: self, deadline: deadline(timeout), validate_only: false };
@@ -289,6 +298,8 @@ enum Hosts {
     /// Each gets an equal share, even if a deleted topic of this name had other groups. The share of a group without a quorum is omitted.
     All,
     Only(BrokerGroupId),
+    /// That of each coordinator slot.
+    Coordinators,
 }
 
 impl TopicChange for Creation {
@@ -299,7 +310,7 @@ impl TopicChange for Creation {
         let Scope { controller, deadline, validate_only } = scope;
         Box::pin(async move {
             controller.metadata.wait_data_groups(deadline).await?;
-            let topic = check(controller, self.topic.clone())?;
+            let topic = check(controller, self.topic.clone(), &self.hosts)?;
             let catalog = controller.metadata.catalog();
             if let Ok(found) = catalog.find(&TopicRef::Name(topic.name.clone())) {
                 wait_hosted(controller, found.id, found.row.version, deadline).await?;
@@ -321,6 +332,7 @@ impl TopicChange for Creation {
                     Spread::default().extend(&controller.metadata, &topic.name, &mut partitions, count, &former);
                 }
                 Hosts::Only(group) => partitions.resize(count, *group),
+                Hosts::Coordinators => partitions.clone_from(&catalog.coordinator_slots),
             }
             let created = CreatedTopic {
                 id,
@@ -402,6 +414,9 @@ impl TopicChange for Alteration {
             let config = config.inheriting(&catalog.topic_defaults.config).map_err(configs::invalid)?;
             require_other_check_topic(&self.name, &config)?;
             require_level(controller, &config)?;
+            if topic.is_offsets_topic() && (config.deletes() || !config.compacts()) {
+                return Err(BrokerError::InvalidConfig(format!("topic {} needs cleanup.policy=compact", self.name)));
+            }
             if config.is_tiered() && !topic.row.config.is_tiered() {
                 require_bucket(controller)?;
             }

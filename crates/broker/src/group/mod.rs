@@ -19,6 +19,7 @@ pub(crate) mod offset_copy;
 mod offset_expiry;
 pub(crate) mod offset_fetch;
 mod offset_truncation;
+pub(crate) mod offsets_feed;
 mod reset_cache;
 pub(crate) mod resets;
 mod share;

@@ -172,10 +172,10 @@ impl MetadataCache {
         Ok(self.retriable_if_loading(&catalog, catalog.find(topic))?.head())
     }
 
-    /// The names of all topics, ascending.
+    /// The names of all topics except Kafka's `__consumer_offsets`, ascending.
     pub fn topic_names(&self) -> Vec<String> {
         let catalog = self.catalog();
-        catalog.topics().map(|topic| topic.row.name.clone()).collect()
+        catalog.topics().filter(|topic| !topic.is_offsets_topic()).map(|topic| topic.row.name.clone()).collect()
     }
 
     /// Every topic config that can have a cluster default, with its current default.

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use duolog_record::group::GroupId;
 use duolog_state::rows::{CatalogGroup, CatalogTopic, CatalogUser, TopicDefaultsRow, TopicRow};
 use duolog_state::{StateError, TableReader, reader};
+use duolog_types::limits::OFFSETS_TOPIC;
 use duolog_types::link::{Link, Mirror};
 use duolog_types::{
     Acl, BrokerGroupId, ClientQuotas, Durability, FlushPolicy, GroupHash, MessageType, PartitionAccess, QueueSettings,
-    TimestampType, TopicId, TopicPartition,
+    TimestampType, TopicId, TopicPartition, TopicPermission,
 };
 use rpds::RedBlackTreeMapSync;
 
@@ -119,7 +120,25 @@ impl Topic {
     }
 
     pub(crate) fn forbids(&self, action: &str, partition: u32) -> BrokerError {
+        if self.is_offsets_topic() {
+            return BrokerError::InvalidTopicName(format!(
+                "topic {OFFSETS_TOPIC} is internal: only the broker writes it, and only Kafka consumers read it"
+            ));
+        }
         BrokerError::switched_off(&format!("{action} partition {partition} of"), &self.name)
+    }
+
+    pub(crate) fn is_offsets_topic(&self) -> bool {
+        self.row.name == OFFSETS_TOPIC
+    }
+
+    /// Checks that partitions may be added or closed.
+    pub(crate) fn check_resizable(&self) -> Result<(), BrokerError> {
+        if self.is_offsets_topic() {
+            let reason = format!("topic {OFFSETS_TOPIC} has one partition per coordinator slot, which cannot change");
+            return Err(BrokerError::InvalidPartitions(reason));
+        }
+        Ok(())
     }
 
     pub(crate) fn head(&self) -> TopicHead {
@@ -188,6 +207,10 @@ impl Topic {
 
 /// The access to each partition; empty if none is restricted.
 fn restrictions(row: &CatalogTopic, queues: &BTreeMap<BrokerGroupId, Vec<u32>>) -> Vec<PartitionAccess> {
+    if row.name == OFFSETS_TOPIC {
+        let [kafka, rocketmq] = [true, false].map(|may_read| TopicPermission { may_read, may_write: false });
+        return vec![PartitionAccess { is_open: true, kafka, rocketmq }; row.partitions.len()];
+    }
     let mut access = Vec::new();
     for (group, partitions) in queues {
         let count = u32::try_from(partitions.len()).unwrap_or(u32::MAX);

@@ -114,10 +114,14 @@ impl MetadataCache {
             return Err(GroupError::InvalidGroupId.into());
         }
         let catalog = &self.catalog();
-        let broadcasting = consumers::broadcasting(catalog, &GroupId(group_id.to_owned()));
-        let name = broadcasting.as_ref().map_or(group_id, |group| &group.0);
-        coordinator_of(catalog, name)
+        coordinator_of(catalog, group_slot(catalog, group_id))
     }
+}
+
+/// The coordinator slot of a consumer group, once the catalog is initialized.
+pub(crate) fn group_slot(catalog: &MetadataImage, group_id: &str) -> Option<usize> {
+    let broadcasting = consumers::broadcasting(catalog, &GroupId(group_id.to_owned()));
+    slot_of(broadcasting.as_ref().map_or(group_id, |group| &group.0), catalog.coordinator_slots.len())
 }
 
 /// The broker group that coordinates a transactional id, once the catalog is initialized.
@@ -125,11 +129,10 @@ pub(crate) fn transaction_coordinator(catalog: &MetadataImage, id: &Transactiona
     if id.0.len() > GROUP_ID_BYTES_MAX {
         return Err(BrokerError::InvalidRequest(format!("a transactional id has at most {GROUP_ID_BYTES_MAX} bytes")));
     }
-    coordinator_of(catalog, &id.0)
+    coordinator_of(catalog, slot_of(&id.0, catalog.coordinator_slots.len()))
 }
 
-fn coordinator_of(catalog: &MetadataImage, name: &str) -> ItemResult<BrokerGroupId> {
-    let slot = slot_of(name, catalog.coordinator_slots.len());
+fn coordinator_of(catalog: &MetadataImage, slot: Option<usize>) -> ItemResult<BrokerGroupId> {
     let group = slot.and_then(|slot| catalog.coordinator_slots.get(slot));
     group.copied().ok_or(BrokerError::CoordinatorNotAvailable)
 }

@@ -24,6 +24,7 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
     term.spawn("group-coordinator", |term| {
         group::driver::run(term, replicas.clone(), metadata.clone(), config, share::reset::push, receivers.groups)
     });
+    term.spawn("offsets-feed", |term| group::offsets_feed::run(services.partitions.clone(), term));
     term.spawn("transaction-coordinator", |term| {
         transaction::driver::run(transactions.clone(), term, receivers.transactions)
     });

@@ -53,14 +53,23 @@ impl Call for AppendBatch {
     }
 
     async fn serve(self, service: &PartitionService) -> CallResult<Self> {
-        // An unsettled location has the strictest durability.
-        let location = PartitionLocation { is_settled: false, ..service.metadata.locate_by_id(self.partition)? };
-        let replica = service.replicas.get(location.group)?;
-        let batch = validate_batch(service, &replica, self.batch, &ValidationRules::default())?;
-        // A light message queue belongs to no topic, so its consumers would get the messages twice.
-        let light_flags = light_flags::of_message(&location, &batch, false)?;
-        let part = Part { batch, deferred: None, split_position: None, batch_steps: None, light_flags };
-        let response = submit_batch(&location, &replica, part, Acks::All { timeout: ATTEMPT_TIMEOUT }, None)?;
-        Ok(wait(&replica, response, deadline(ATTEMPT_TIMEOUT)).await?.base_offset)
+        append_locally(service, self.partition, self.batch).await
     }
+}
+
+/// As [`append`], but only if this node leads the partition.
+pub(crate) async fn append_locally(
+    service: &PartitionService,
+    partition: TopicPartition,
+    batch: Bytes,
+) -> ItemResult<Offset> {
+    // An unsettled location has the strictest durability.
+    let location = PartitionLocation { is_settled: false, ..service.metadata.locate_by_id(partition)? };
+    let replica = service.replicas.get(location.group)?;
+    let batch = validate_batch(service, &replica, batch, &ValidationRules::default())?;
+    // A light message queue belongs to no topic, so its consumers would get the messages twice.
+    let light_flags = light_flags::of_message(&location, &batch, false)?;
+    let part = Part { batch, deferred: None, split_position: None, batch_steps: None, light_flags };
+    let response = submit_batch(&location, &replica, part, Acks::All { timeout: ATTEMPT_TIMEOUT }, None)?;
+    Ok(wait(&replica, response, deadline(ATTEMPT_TIMEOUT)).await?.base_offset)
 }

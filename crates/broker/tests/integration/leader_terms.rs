@@ -9,6 +9,7 @@ use crate::pop::node::{consumer, request, values};
 const LEADER_TASKS: &[&str] = &[
     "reconciler",
     "group-coordinator",
+    "offsets-feed",
     "transaction-coordinator",
     "hanging-transactions",
     "queue-locks",

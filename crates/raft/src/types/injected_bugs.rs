@@ -114,6 +114,12 @@ injected_bugs! {
     unchecked_objects,
     /// The record locks of share groups expire after a quarter of their time.
     share_locks,
+    /// A new leader does not compare `__consumer_offsets` with the rows.
+    stale_feed,
+    /// Deleted and expired offsets get no tombstones in `__consumer_offsets`.
+    lost_tombstones,
+    /// A new leader repeats old records of `__consumer_offsets`.
+    repeated_feed,
     /// Backups and collections do not wait for those of other nodes. This alone must do no harm.
     bucket_turns,
 }

@@ -57,6 +57,15 @@ pub fn groups_with_offsets(tables: &dyn TableReader) -> Result<Vec<GroupId>, Sta
     Ok(groups)
 }
 
+/// Whether any consumer group or committed offset is stored.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn has_groups(tables: &dyn TableReader) -> Result<bool, StateError> {
+    let has_rows = |table| tables.scan(table, &[], None, 1).map(|rows| !rows.is_empty());
+    Ok(has_rows(TableId::Offsets)? || has_rows(TableId::Groups)? || has_rows(TableId::ConsumerGroups)?)
+}
+
 /// Whether a group has committed anything.
 ///
 /// # Errors

@@ -33,7 +33,8 @@ pub use deferred::{Timer, deferred, deferred_of_topic, reference_behind, referen
 pub(crate) use epochs::last_epoch;
 pub use epochs::{CurrentEpoch, EpochEnd, epoch_end_offset, epoch_of, leader_epochs};
 pub use groups::{
-    committed_offset, committed_offsets, group, groups, groups_with_offsets, has_members, has_offsets, stored_group,
+    committed_offset, committed_offsets, group, groups, groups_with_offsets, has_groups, has_members, has_offsets,
+    stored_group,
 };
 pub use light::{
     light_commits, light_message, light_messages, light_queue, light_queues, light_queues_of_group, lite_cursor,

@@ -288,6 +288,11 @@ fn read_partition(
     offsets @ EndOffsets { term, last_stable_offset, high_watermark, log_end, is_follower }: EndOffsets,
     limits: ReadLimits,
 ) -> ItemResult<PartitionRead> {
+    if reader.topic.is_offsets_topic()
+        && let Some(term) = reader.replica.term()
+    {
+        term.offsets_feed.note_fetch(reader.topic.id);
+    }
     let offset = request.fetch_offset;
     // The client's log diverges if the epoch of its last record ended before that record in this log (KIP-595).
     let diverging = match request.last_fetched_epoch {

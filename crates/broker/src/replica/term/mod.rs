@@ -10,6 +10,7 @@
 mod acked;
 pub(crate) mod groups;
 pub(crate) mod locks;
+mod offsets_feed;
 pub(crate) mod published;
 pub(crate) mod queues;
 pub(crate) mod retention_timer;
@@ -31,6 +32,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use self::groups::{GroupRequest, Groups};
 use self::locks::LockRequest;
+use self::offsets_feed::OffsetsFeed;
 use self::queues::{QueueUpdate, Queues, ShareTimers};
 use self::tiering::{LocalRetention, Uploads};
 use self::timers::Timers;
@@ -45,6 +47,7 @@ pub(crate) struct LeaderTerm {
     /// The replica holds the term too, until the term stops.
     pub(crate) replica: Arc<Replica>,
     pub(crate) groups: Groups,
+    pub(crate) offsets_feed: OffsetsFeed,
     pub(crate) transactions: Transactions,
     pub(crate) locks: mpsc::Sender<LockRequest>,
     pub(crate) queues: Queues,
@@ -80,6 +83,7 @@ impl LeaderTerm {
             tasks: replica.group().tasks().scope(),
             replica,
             groups,
+            offsets_feed: OffsetsFeed::default(),
             transactions,
             locks,
             queues,
@@ -115,7 +119,13 @@ impl LeaderTerm {
             match event {
                 StateEvent::TimerSet { kind, time } => self.timers.timer_set(*kind, *time),
                 StateEvent::DeferredStored { deferred, .. } => self.timers.deferred_stored(*deferred),
-                StateEvent::OffsetsChanged { group, .. } => self.groups.note_committing(group),
+                StateEvent::OffsetsChanged { group, .. } => {
+                    self.groups.note_committing(group);
+                    self.offsets_feed.note_change(group);
+                }
+                StateEvent::GroupChanged { group } | StateEvent::GroupDeleted { group } => {
+                    self.offsets_feed.note_change(group);
+                }
                 StateEvent::OffsetsExpired { count, .. } => _ = counters.expired_offsets.inc_by(*count as u64),
                 StateEvent::ProducersExpired { count, .. } => _ = counters.expired_producers.inc_by(*count as u64),
                 _ => {}

@@ -5,7 +5,7 @@ use duolog_admin_api::{
 };
 use duolog_broker::api::{NewPartitions, NewTopic, PartitionView, TopicRef, TopicView};
 use duolog_broker::{Controller, MutationQuota, Ranges};
-use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, ROCKETMQ_NAME_CHARACTERS, TRACE_TOPIC};
+use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, OFFSETS_TOPIC, ROCKETMQ_NAME_CHARACTERS, TRACE_TOPIC};
 use duolog_types::{AclOperation, Action, MessageType, PartitionAccess, QuotaKind, TopicConfig};
 
 use super::configs::{durability_of, with_durability};
@@ -57,7 +57,8 @@ fn summary(view: &TopicView, ranges: &Ranges) -> Topic {
     Topic {
         name: view.name.clone(),
         id: view.id.to_string(),
-        internal: view.name == TRACE_TOPIC || view.name.starts_with(DEAD_LETTER_TOPIC_PREFIX),
+        internal: [OFFSETS_TOPIC, TRACE_TOPIC].contains(&view.name.as_str())
+            || view.name.starts_with(DEAD_LETTER_TOPIC_PREFIX),
         protected: view.config.is_protected(),
         lite: view.config.message_type() == MessageType::Lite,
         tiered: view.config.is_tiered(),
