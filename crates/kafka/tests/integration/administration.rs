@@ -479,7 +479,7 @@ async fn names_of_kafkas_internal_topics_are_reserved() {
     let (server, mut client) = TestServer::with_client(node).await;
     let reserved = [ResponseError::UnknownTopicOrPartition, ResponseError::InvalidTopicException].map(code);
     for (topic, expected) in [
-        ("__consumer_offsets", reserved),
+        ("__consumer_offsets", [0, reserved[1]]),
         ("__transaction_state", reserved),
         ("__share_group_state", reserved),
         ("__cluster_metadata", reserved),

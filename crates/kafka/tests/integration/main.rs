@@ -14,6 +14,7 @@ mod in_sync;
 mod login;
 mod moves;
 mod neighbours;
+mod offsets_topic;
 mod quotas;
 mod routing;
 mod share_groups;

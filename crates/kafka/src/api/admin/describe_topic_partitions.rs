@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{ItemResult, PartitionView, TopicRef, TopicView};
+use duolog_types::limits::OFFSETS_TOPIC;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use kafka_protocol::messages::describe_topic_partitions_response::{
@@ -123,6 +124,7 @@ fn topic(
     match found {
         Ok(topic) => response
             .with_topic_id(uuid(topic.id))
+            .with_is_internal(name == OFFSETS_TOPIC)
             .with_partitions(topic.partitions.iter().skip(skipped).take(shown).map(partition).collect())
             .with_topic_authorized_operations(server.authorized_operations(context, AclResourceType::Topic, name)),
         Err(error) => response

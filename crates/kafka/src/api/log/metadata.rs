@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use duolog_broker::api::{ItemResult, NewTopic, TopicRef, TopicView};
 use duolog_broker::{BrokerError, MutationQuota};
+use duolog_types::limits::OFFSETS_TOPIC;
 use duolog_types::{
     AclOperation, AclResourceType, Action, DEFAULT_LISTENER, HTTP_ADDRESSES_TAG, NodeId, Protocol, QuotaKind, limits,
 };
@@ -31,6 +32,8 @@ const CREATED_PER_REQUEST_MAX: usize = 100;
 const SUSPICION_LAG: Duration = Duration::from_millis(5);
 /// A connection that asks again within this time does not wait for [`SUSPICION_LAG`]. That keeps tools fast that ask in a loop.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a request waits for the creation of `__consumer_offsets`.
+const OFFSETS_TOPIC_WAIT: Duration = Duration::from_secs(2);
 
 /// A requested topic and its lookup result.
 type TopicLookup = (TopicRef, ItemResult<TopicView>);
@@ -56,6 +59,7 @@ impl Handler for MetadataRequest {
         let may_create =
             (version < 4 || request.allow_auto_topic_creation) && server.broker.settings().auto_create_topics;
         let requested = requested(version, request.topics);
+        create_offsets_topic(&server, context, requested.as_deref()).await;
         wait_for_successors(&server, context, requested.as_deref()).await;
         let topics = match requested {
             None => {
@@ -80,6 +84,27 @@ impl Handler for MetadataRequest {
             true => response.with_unknown_tagged_field(HTTP_ADDRESSES_TAG, http_addresses(&server, context).into()),
             false => response,
         }
+    }
+}
+
+/// Creates `__consumer_offsets` for a client that may read it. A listing of all topics does so only if there are consumer groups.
+/// It tries once, so that listings do not wait for a catalog without a quorum.
+async fn create_offsets_topic(server: &ServerState, context: &RequestContext, requested: Option<&[TopicRef]>) {
+    let controller = server.broker.controller();
+    let may_read = || server.is_allowed(context, Action::on_topic(AclOperation::Read, OFFSETS_TOPIC)) == Ok(true);
+    let is_offsets_topic = |topic: &TopicRef| matches!(topic, TopicRef::Name(name) if name == OFFSETS_TOPIC);
+    let create = || controller.ensure_offsets_topic(OFFSETS_TOPIC_WAIT);
+    match requested {
+        Some(topics) if topics.iter().any(is_offsets_topic) && may_read() => {
+            // Metadata has no error messages. After a timeout, the topic is unknown and the client retries.
+            if let Err(error @ BrokerError::InvalidRequest(_)) = create().await {
+                server.offsets_topic_warning.call_once(|| tracing::warn!(%error, "failed to create an internal topic"));
+            }
+        }
+        None if !server.offsets_topic_attempt.initialized() && may_read() && controller.has_consumer_groups() => {
+            server.offsets_topic_attempt.get_or_init(|| async { drop(create().await) }).await;
+        }
+        Some(_) | None => {}
     }
 }
 
@@ -250,6 +275,7 @@ fn topic(
                 true => server.authorized_operations(context, AclResourceType::Topic, &topic.name),
                 false => OPERATIONS_NOT_REQUESTED,
             })
+            .with_is_internal(topic.name == OFFSETS_TOPIC)
             .with_name(Some(topic_name(topic.name)))
             .with_topic_id(uuid(topic.id))
             .with_partitions(topic.partitions.iter().map(partition).collect()),

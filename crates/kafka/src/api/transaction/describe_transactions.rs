@@ -1,6 +1,6 @@
 //! DescribeTransactions (65), version 0: the state of transactional ids. KIP-664.
 //!
-//! Kafka shows a transaction's consumer groups as partitions of `__consumer_offsets`. That topic does not exist here.
+//! Kafka shows a transaction's consumer groups as partitions of `__consumer_offsets`. Here, that topic takes no part in transactions.
 
 use duolog_broker::api::TransactionView;
 use duolog_types::{AclOperation, AclResourceType, Action};

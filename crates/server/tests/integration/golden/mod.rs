@@ -12,14 +12,16 @@ mod contents;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use duolog_types::FeatureLevel;
+use duolog_types::limits::OFFSETS_TOPIC;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use tempfile::TempDir;
 
-use crate::common::{Cluster, Layout, duolog};
+use crate::common::{Cluster, Layout, duolog, wait_for};
 use contents::{produce, query, read, run};
 
 /// Nothing expires within 300 years.
@@ -52,6 +54,25 @@ fn backup_is_restored_with_its_contents() {
         assert_level(&cluster, level);
         contents::check(&mut cluster);
     }
+}
+
+#[test]
+fn offsets_topic_needs_the_upgrade_and_then_shows_restored_offsets() {
+    let (_, files) = levels().next().unwrap();
+    let bucket = files.path().join("bucket");
+    let cluster = Cluster::restore(LAYOUT, &bucket, &backup_ids(&bucket)[1]);
+    let exists = || cluster.node(0).client().metadata(OFFSETS_TOPIC).unwrap().topics[0].error_code == 0;
+    assert!(!exists());
+    wait_for("the log names the remedy", || {
+        cluster.node(0).output().contains("__consumer_offsets needs feature level 2")
+    });
+    run(&cluster, "cluster upgrade --yes");
+    wait_for("the topic exists", exists);
+    wait_for("it has records", || {
+        // A read of an empty topic to its end may fetch nothing.
+        cluster.node(0).client().fetch(OFFSETS_TOPIC, 0, Duration::ZERO).unwrap();
+        !read(&cluster, OFFSETS_TOPIC, "%o").is_empty()
+    });
 }
 
 fn check_directory(level: u8, files: &Path, name: &str) {
