@@ -120,6 +120,12 @@ pub enum InjectedBug {
     LostChecks,
     /// A decided id is forgotten at once, so a late prepare publishes its record again.
     ForgottenIds,
+    /// A new leader does not compare `__consumer_offsets` with the rows.
+    StaleFeed,
+    /// Deleted and expired offsets get no tombstones in `__consumer_offsets`.
+    LostTombstones,
+    /// A new leader repeats old records of `__consumer_offsets`.
+    RepeatedFeed,
     /// The well-behaved client has the owner of its neighbours, as if a node had no shares per owner.
     SharedOwner,
     /// A link takes some batches of its source for gaps.
@@ -156,6 +162,7 @@ impl InjectedBug {
     pub fn extra(self) -> Option<Extra> {
         match self {
             Self::EarlyLiteCursors | Self::LostLiteMessages => Some(Extra::LiteTopics),
+            Self::StaleFeed | Self::LostTombstones | Self::RepeatedFeed => Some(Extra::OffsetsTopic),
             Self::EarlyUnlock | Self::LateShareCursors | Self::LostShareDeliveries | Self::ForgottenAttempts => {
                 Some(Extra::ShareGroup)
             }
@@ -227,6 +234,9 @@ impl InjectedBug {
             skipped_miss: bug == Some(Self::SkippedMiss),
             unchecked_objects: bug == Some(Self::UncheckedObjects),
             share_locks: bug == Some(Self::EarlyUnlock),
+            stale_feed: bug == Some(Self::StaleFeed),
+            lost_tombstones: bug == Some(Self::LostTombstones),
+            repeated_feed: bug == Some(Self::RepeatedFeed),
             uneven_cut: bug == Some(Self::UnevenCut),
             unfenced_rebuild: bug == Some(Self::UnfencedRebuild),
             worst_survivor: bug == Some(Self::WorstSurvivor),

@@ -87,8 +87,9 @@ pub enum Extra {
     LiteTopics,
     ShareGroup,
     CheckBack,
+    OffsetsTopic,
 }
 
 impl Extra {
-    pub const ALL: [Self; 3] = [Self::LiteTopics, Self::ShareGroup, Self::CheckBack];
+    pub const ALL: [Self; 4] = [Self::LiteTopics, Self::ShareGroup, Self::CheckBack, Self::OffsetsTopic];
 }

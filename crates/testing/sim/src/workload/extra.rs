@@ -1,4 +1,4 @@
-//! Helpers for the workloads of which a seed has only one: lite topics, a share group and check-back.
+//! Helpers for the workloads of which a seed has only one.
 
 use std::time::Duration;
 

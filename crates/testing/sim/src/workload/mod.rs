@@ -221,6 +221,7 @@ async fn run_extra(clients: Clients, mut random: Random) {
         Extra::LiteTopics => lite::run(&clients, random).await,
         Extra::ShareGroup => shares::run(&clients, random).await,
         Extra::CheckBack => check_back::run(&clients, random).await,
+        Extra::OffsetsTopic => topics::offsets_topic::run(&clients, random).await,
     }
     clients.has_extra_clients.set(false);
 }

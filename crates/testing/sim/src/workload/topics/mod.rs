@@ -4,5 +4,6 @@ pub mod cluster_link;
 pub mod compaction;
 pub mod configs;
 pub mod deletions;
+pub mod offsets_topic;
 pub mod retention;
 pub mod short_lived;
