@@ -1,16 +1,28 @@
 """The part ecosystem: the tools of docs/operations/tools.md run in turn against three nodes."""
 import os
+from functools import partial
 
 import kafdrop
 import kafka_exporter
+import lag_monitors
 import schema_registry
 from harness import brokers, options
 from harness.results import record, run_tests
 from tool import Test
 
-TESTS = {"apicurio": schema_registry.run, "kafdrop": kafdrop.run, "kafka_exporter": kafka_exporter.run}
+TESTS = {
+    "apicurio": schema_registry.run,
+    "kafdrop": kafdrop.run,
+    "kafka_exporter": kafka_exporter.run,
+    "burrow": lag_monitors.burrow,
+    "kminion_topic": partial(lag_monitors.kminion, "offsetsTopic"),
+    "kminion_admin": partial(lag_monitors.kminion, "adminApi"),
+    "kminion_probe": lag_monitors.kminion_probe,
+    "formatters": lag_monitors.formatters,
+}
 # The part does not install these tools. Each variable has the absolute path of one.
-VARIABLES = {"kafdrop": "KAFDROP_JAR", "kafka_exporter": "KAFKA_EXPORTER"}
+VARIABLES = {"kafdrop": "KAFDROP_JAR", "kafka_exporter": "KAFKA_EXPORTER", "burrow": "BURROW"}
+VARIABLES |= {name: "KMINION" for name in TESTS if name.startswith("kminion")}
 
 
 def run(name):
