@@ -72,8 +72,7 @@ async fn promote(api: &Api, link: &LinkArgs, mut request: PromoteTopics) -> anyh
     let (path, mut results, mut progress) = (format!("{}/promote", link.path()), Vec::new(), ProgressLines::default());
     crate::note!("promoting {}\n", count(request.topics.len() as u64, "topic"));
     loop {
-        let incomplete =
-            || format!("the promotion is incomplete (`duolog link status {}` shows each topic)", link.name);
+        let incomplete = || format!("the promotion failed (`duolog link status {}` shows each topic)", link.name);
         let Promotions { topics } = api.post(&path, &request).await.with_context(incomplete)?;
         let (behind, done): (Vec<_>, Vec<_>) = topics.into_iter().partition(|result| result.catching_up);
         if !link.output.is_json() {

@@ -1,7 +1,7 @@
 //! `duolog link status`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use duolog_admin_api::{LinkStatus, LinkView, MirrorPartitionStatus, MirrorState, MirrorTopicStatus};
@@ -52,8 +52,10 @@ fn state_of(status: &LinkStatus, selected: &[String]) -> MirrorState {
 
 /// Polls until the link has caught up, or cannot without an operator.
 async fn catch_up(api: &Api, link: &LinkArgs, selected: &[String]) -> anyhow::Result<LinkStatus> {
-    let (mut targets, mut progress) = (Targets::default(), ProgressLines::default());
+    let (mut targets, mut progress) = (BTreeMap::<(String, u32), Target>::new(), ProgressLines::default());
+    let started_at = Instant::now();
     loop {
+        let waited = started_at.elapsed();
         let mut status = link.status(api, &[]).await?;
         // The first pass creates the topics.
         let has_synced = status.sync_age_ms.is_some();
@@ -63,14 +65,17 @@ async fn catch_up(api: &Api, link: &LinkArgs, selected: &[String]) -> anyhow::Re
         let state = if has_synced { state_of(&status, selected) } else { status.state };
         let (mut done, mut total) = (0, 0);
         for topic in &status.topics {
-            done += topic.partitions.iter().filter(|partition| targets.is_reached(&topic.name, partition)).count();
+            for row in &topic.partitions {
+                let target = targets.entry((topic.name.clone(), row.partition)).or_default();
+                done += usize::from(target.is_reached(row, waited));
+            }
             total += topic.partitions.len();
         }
         let has_caught_up = done == total && state != MirrorState::Failing;
         if status.link.paused || (has_synced && (has_caught_up || state == MirrorState::Stopped)) {
             return Ok(status);
         }
-        let lag = or_unknown(status.topics.iter().map(lag_of).sum::<Option<i64>>());
+        let lag = or_unknown(status.topics.iter().map(|topic| topic.lag).sum::<Option<i64>>());
         let problem = problems(&status).first().map(|problem| format!("; {problem}")).unwrap_or_default();
         progress.show(&format!(
             "{}: {done} of {} caught up, lag {lag}{problem}",
@@ -81,23 +86,27 @@ async fn catch_up(api: &Api, link: &LinkArgs, selected: &[String]) -> anyhow::Re
     }
 }
 
-fn lag_of(topic: &MirrorTopicStatus) -> Option<i64> {
-    if topic.state == MirrorState::Promoted { Some(0) } else { topic.lag }
+/// The offset that a partition must reach. The lag of a busy source may never be 0.
+#[derive(Default)]
+struct Target {
+    /// The source's end at the first poll. The link may have read it before the command started.
+    first_end: Option<i64>,
+    /// The first end that the link has read since then.
+    offset: Option<i64>,
 }
 
-/// By topic and partition, the first end that the source has reported. The lag of a busy source may never be 0.
-#[derive(Default)]
-struct Targets(BTreeMap<(String, u32), i64>);
-
-impl Targets {
-    fn is_reached(&mut self, topic: &str, partition: &MirrorPartitionStatus) -> bool {
-        match (partition.state, partition.end, partition.source_end) {
-            (MirrorState::Promoted, ..) => true,
-            (MirrorState::Copying, Some(end), Some(source_end)) => {
-                end >= *self.0.entry((topic.to_owned(), partition.partition)).or_insert(source_end)
-            }
-            _ => false,
+impl Target {
+    fn is_reached(&mut self, partition: &MirrorPartitionStatus, waited: Duration) -> bool {
+        let (MirrorState::Copying, Some(end), Some(source_end)) =
+            (partition.state, partition.end, partition.source_end)
+        else {
+            return partition.state == MirrorState::Promoted;
+        };
+        let is_recent = partition.lag_ms.is_some_and(|ms| Duration::from_millis(ms) < waited);
+        if is_recent || source_end != *self.first_end.get_or_insert(source_end) {
+            self.offset.get_or_insert(source_end);
         }
+        self.offset.is_some_and(|offset| end >= offset)
     }
 }
 
@@ -155,7 +164,7 @@ fn topic_table(topics: &[MirrorTopicStatus]) -> Table {
             topic.name.clone(),
             word(topic.state),
             topic.partitions.len().to_string(),
-            or_unknown(lag_of(topic)),
+            or_unknown(topic.lag),
             or_dash(topic.partitions.iter().filter_map(|partition| partition.lag_ms).max().map(elapsed)),
             topic.partitions.iter().map(|partition| partition.skipped).sum::<i64>().to_string(),
             topic.late_offsets.to_string(),
@@ -205,24 +214,32 @@ fn elapsed(ms: u64) -> String {
 mod tests {
     use super::*;
 
-    #[test]
-    fn wait_ends_although_the_source_keeps_growing() {
-        let mut targets = Targets::default();
-        let polls = [(MirrorState::Failing, 5, 5), (MirrorState::Copying, 5, 20), (MirrorState::Copying, 20, 30)];
-        let reached = polls.map(|(state, end, source_end)| {
-            let (end, source_end) = (Some(end), Some(source_end));
+    /// Polls once per second. Each poll has the mirror's end, the source's end and `lag_ms`.
+    fn reached(polls: [(i64, i64, u64); 3]) -> [bool; 3] {
+        let (mut target, mut waited) = (Target::default(), Duration::ZERO);
+        polls.map(|(end, source_end, lag_ms)| {
             let partition = MirrorPartitionStatus {
                 partition: 0,
-                state,
-                end,
-                source_end,
+                state: MirrorState::Copying,
+                end: Some(end),
+                source_end: Some(source_end),
                 lag: None,
-                lag_ms: None,
+                lag_ms: Some(lag_ms),
                 skipped: 0,
                 problem: None,
             };
-            targets.is_reached("t", &partition)
-        });
-        assert_eq!(reached, [false, false, true]);
+            waited += Duration::from_secs(1);
+            target.is_reached(&partition, waited)
+        })
+    }
+
+    #[test]
+    fn wait_ends_although_the_source_keeps_growing() {
+        assert_eq!(reached([(5, 10, 7_000), (10, 20, 8_000), (20, 30, 9_000)]), [false, false, true]);
+    }
+
+    #[test]
+    fn wait_ignores_a_contact_from_before_its_start() {
+        assert_eq!(reached([(3, 3, 7_000), (3, 3, 8_000), (3, 3, 500)]), [false, false, true]);
     }
 }
