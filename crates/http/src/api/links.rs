@@ -9,6 +9,7 @@ use duolog_admin_api::{
     MirrorState, Problem, PromoteTopics, Promotions, Verified, VerifyPartition,
 };
 use duolog_types::AclOperation::Alter;
+use duolog_types::Action;
 use serde_json::{Value, json};
 
 use crate::NodeHandles;
@@ -23,9 +24,9 @@ const SETTINGS_BYTES_MAX: usize = 512 << 10;
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn add(routes: &mut Routes) {
-    routes.api(Permission::Cluster(Alter), route!(list));
+    routes.api(Permission::InHandler("ALTER on the cluster"), route!(list));
     routes.api(Permission::Cluster(Alter), route!(create));
-    routes.api(Permission::Cluster(Alter), route!(describe));
+    routes.api(Permission::InHandler("ALTER on the cluster"), route!(describe));
     routes.api(Permission::Cluster(Alter), route!(alter));
     routes.api(Permission::Cluster(Alter), route!(delete));
     routes.api(Permission::Cluster(Alter), route!(verify));
@@ -34,7 +35,8 @@ pub(super) fn add(routes: &mut Routes) {
 
 /// Lists the links, without their topics.
 #[utoipa::path(get, path = "/links", responses((status = 200, body = LinkList)))]
-async fn list(node: NodeHandles) -> ApiResult<Json<LinkList>> {
+async fn list(node: NodeHandles, caller: Caller) -> ApiResult<Json<LinkList>> {
+    authorize_poll(&caller)?;
     Ok(Json(LinkList { links: node.links.list().await? }))
 }
 
@@ -54,7 +56,8 @@ async fn create(
 
 /// The progress of a link, its topics and their partitions.
 #[utoipa::path(get, path = "/links/{name}", responses((status = 200, body = LinkStatus)))]
-async fn describe(node: NodeHandles, Path(Name(name)): Path<Name>) -> ApiResult<Json<LinkStatus>> {
+async fn describe(node: NodeHandles, caller: Caller, Path(Name(name)): Path<Name>) -> ApiResult<Json<LinkStatus>> {
+    authorize_poll(&caller)?;
     Ok(Json(node.links.status(name).await?))
 }
 
@@ -137,6 +140,12 @@ pub(super) async fn warnings(node: &NodeHandles) -> Vec<Problem> {
         Some(warning(format!("link {0} {fact}: see `duolog link status {0}`", status.link.name)))
     };
     links.into_iter().filter_map(check).collect()
+}
+
+/// Requires an administrator. Only a denial is audited, because an open console would otherwise fill the audit log.
+fn authorize_poll(caller: &Caller) -> ApiResult<()> {
+    let action = Action::on_cluster(Alter);
+    if caller.may(action) { Ok(()) } else { caller.authorize(action) }
 }
 
 /// The settings that a request names, for the audit log.
