@@ -141,6 +141,7 @@ fn link_is_managed_from_assessment_to_deletion_and_leaks_no_secret() {
             "{argument} is not audited"
         );
     }
+    assert!(!log.contains("GET /api/v1/links"), "polls fill the audit log");
     assert!(holds(&data, "BEGIN CERTIFICATE"), "the search misses the stored link");
     assert!(!sites.secrets.iter().any(|secret| holds(&data, secret)), "a data file has a secret");
 }
@@ -148,7 +149,7 @@ fn link_is_managed_from_assessment_to_deletion_and_leaks_no_secret() {
 fn reject_mistakes(sites: &Sites, create: &str) {
     let closed = format!("127.0.0.1:{}", sites.source.node(0).spare_port());
     sites.check(&create.replace(&sites.source_address(), &closed), 1, &closed);
-    sites.check(&create.replace("-file password", "-file wrong"), 1, "password");
+    sites.check(&create.replace("-file password", "-file wrong"), 1, "invalid credentials");
     sites.check(&create.replace("-file password", &format!("-file {MARK}")), 1, "--source-password-file");
     sites.check("link create old", 64, "--source");
     sites.check("user create ann --new-password p", 0, "ann");
@@ -178,6 +179,7 @@ fn copy(sites: &Sites, create: &str) {
     sites.check("link status old --wait", 1, "throttle 1.0 MiB/s");
     sites.at_source("produce orders");
     sites.check("link resume old", 0, "resumed");
+    assert_eq!(sites.json("link status old --wait")["topics"][0]["partitions"][0]["end"], 6);
 }
 
 fn promote(sites: &Sites) {
