@@ -42,6 +42,7 @@ PARTS = {
     "check-back": Part("check-back/driver.py", (*JAVA, "micromamba"), needs_duolog=True),
     "follower-fetching": Part("followers/driver.py", (*JAVA, "go"), needs_duolog=True),
     "stateful": Part("stateful/driver.py", JAVA),
+    "link": Part("link/driver.py", (*JAVA, *NODE, "go", "kcat", "openssl"), needs_duolog=True),
     "ecosystem": Part("ecosystem/driver.py", (*JAVA, "micromamba"), needs_duolog=True),
     "security": Part("security/driver.py", (*JAVA, *NODE, "go", "openssl")),
     "security-differential": Part("security/lockstep.py", (*JAVA, "openssl"), needs_duolog=True),
