@@ -12,7 +12,7 @@ from itertools import pairwise, takewhile
 from pathlib import Path
 
 import pages
-from harness import KAFKA_SH, ROOT, install, options
+from harness import KAFKA_SH, ROOT, brokers, install, options
 from harness.results import Failure, record, recording_failure
 
 REPOSITORY = ROOT.parents[1]
@@ -73,6 +73,9 @@ def prerequisites(script):
     variables = {"PATH": os.pathsep.join([os.path.abspath("bin"), str(Path(sys.executable).parent), os.environ["PATH"]])}
     if "kafka-" in script:
         install.peer(KAFKA_SH)
+    if "SOURCE_KAFKA" in script:
+        brokers.start_peer(brokers.SOURCE_KAFKA)
+        variables["SOURCE_KAFKA"] = brokers.address(brokers.SOURCE_KAFKA)
     if "run_lite_sample" in script:
         variables["CLASSPATH"] = f"{install.jars('clients')}/*"
     if "POSTGRESQL_URL" in script:
@@ -97,6 +100,7 @@ def run_steps(page, steps):
             raise Failure("the cluster did not start; see the log. The default ports of `duolog dev` must be free")
     finally:
         duolog("dev", "stop", "--data-dir", home / ".local/share/duolog/dev")
+        brokers.run_peer_script(brokers.SOURCE_KAFKA, "stop")
         with suppress(ProcessLookupError):
             os.killpg(shell.pid, signal.SIGKILL)
         subprocess.run(["rm", "-rf", *home.glob(".local/share/duolog/dev/node-*/data")], check=True)

@@ -94,6 +94,21 @@ create_orders() {
     message_id=$(python3 "$REPOSITORY/chaos-tests/conformance/docs/clients.py" send)
 }
 
+# A second cluster of one node.
+start_primary() {
+  duolog dev --nodes 1 --base-port 9592 --data-dir primary > primary.out &
+  eventually test -s primary.out
+}
+
+# fill_source BOOTSTRAP: two topics with 50 records each. The group `billing` has read 20 of `orders`.
+fill_source() {
+  local topic
+  for topic in orders customers; do
+    kafka-topics.sh --bootstrap-server "$1" --create --topic $topic --partitions 1 && seq 50 | kcat -P -b "$1" -t $topic || return
+  done
+  kafka-console-consumer.sh --bootstrap-server "$1" --topic orders --group billing --from-beginning --max-messages 20
+}
+
 # Sets `backup_id`.
 create_backup() { duolog backup create && backup_id=$(duolog backup list | grep -oE '[0-9]{8}-[0-9]{6}-[0-9a-f]+' | sort | tail -1); }
 

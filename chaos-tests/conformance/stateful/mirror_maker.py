@@ -1,4 +1,4 @@
-"""Follows docs/operations/migration.md, with its configurations: MirrorMaker 2 copies two topics and a group from a real Kafka, and back."""
+"""Follows docs/operations/mirror-maker.md, with its configurations: MirrorMaker 2 copies two topics and a group from a real Kafka, and back."""
 import re
 from pathlib import Path
 
@@ -11,7 +11,7 @@ from harness.brokers import SOURCE_KAFKA, address
 from harness.kafka_client import REQUEST_LIMIT_S, KafkaClient
 from harness.results import Failure
 
-GUIDE = Path(__file__).parents[3] / "docs/operations/migration.md"
+GUIDE = Path(__file__).parents[3] / "docs/operations/mirror-maker.md"
 ORDERS, CUSTOMERS, GROUP = "orders", "customers", "billing"
 PARTITIONS = 3
 # Per partition, before MirrorMaker starts. The first ones are deleted, so that offsets differ between the clusters.
