@@ -194,6 +194,7 @@ impl Connection {
     }
 
     /// Sends a request and reads its response. The connection must not be reused after an error or a cancellation.
+    /// `limit` applies to each silence of the node.
     pub async fn exchange<R: Request>(
         &mut self,
         api: &'static str,
@@ -208,14 +209,16 @@ impl Connection {
         })?;
         let id = self.next_correlation_id;
         self.next_correlation_id = id.wrapping_add(1);
-        let result = tokio::time::timeout(limit, self.round_trip::<R>(id, version, &frame)).await;
+        let result = self.round_trip::<R>(id, version, &frame, limit).await;
         self.used_at = Instant::now();
         let address = || self.address.clone();
         match result {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(Failure::Http)) => Err(ClientError::HttpPort { address: address() }),
-            Ok(Err(Failure::Other(reason))) => Err(ClientError::Disconnected { address: address(), api, reason }),
-            Err(_) => Err(ClientError::TimedOut { address: address(), api, limit_ms: limit.as_millis() }),
+            Ok(response) => Ok(response),
+            Err(Failure::Http) => Err(ClientError::HttpPort { address: address() }),
+            Err(Failure::Other(reason)) => Err(ClientError::Disconnected { address: address(), api, reason }),
+            Err(Failure::TimedOut) => {
+                Err(ClientError::TimedOut { address: address(), api, limit_ms: limit.as_millis() })
+            }
         }
     }
 
@@ -234,11 +237,20 @@ impl Connection {
         Ok(frame)
     }
 
-    async fn round_trip<R: Request>(&mut self, id: i32, version: i16, frame: &[u8]) -> Result<R::Response, Failure> {
+    async fn round_trip<R: Request>(
+        &mut self,
+        id: i32,
+        version: i16,
+        frame: &[u8],
+        limit: Duration,
+    ) -> Result<R::Response, Failure> {
         let io = |error: std::io::Error| Failure::Other(format!("connection closed ({error})"));
-        self.stream.write_all(frame).await.map_err(io)?;
-        self.stream.flush().await.map_err(io)?;
-        let length = self.stream.read_u32().await.map_err(io)?;
+        let begin = async {
+            self.stream.write_all(frame).await?;
+            self.stream.flush().await?;
+            self.stream.read_u32().await
+        };
+        let length = tokio::time::timeout(limit, begin).await.map_err(|_| Failure::TimedOut)?.map_err(io)?;
         if length.to_be_bytes() == *b"HTTP" {
             return Err(Failure::Http);
         }
@@ -252,7 +264,9 @@ impl Connection {
         response.try_reserve_exact(length).map_err(|error| Failure::Other(error.to_string()))?;
         let mut body = (&mut self.stream).take(length as u64);
         while response.len() < length {
-            if body.read_buf(&mut response).await.map_err(io)? == 0 {
+            // On a slow network, a large response takes longer than the limit.
+            let read = tokio::time::timeout(limit, body.read_buf(&mut response)).await;
+            if read.map_err(|_| Failure::TimedOut)?.map_err(io)? == 0 {
                 return Err(Failure::Other(format!("connection closed after {} of {length} bytes", response.len())));
             }
         }
@@ -263,6 +277,7 @@ impl Connection {
 /// What arrived instead of a Kafka response.
 enum Failure {
     Http,
+    TimedOut,
     Other(String),
 }
 

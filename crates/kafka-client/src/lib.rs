@@ -153,6 +153,13 @@ impl Client {
         *preferred = next.or(nodes.first()).cloned();
     }
 
+    /// Starts again from the bootstrap addresses, on new connections.
+    pub fn forget_nodes(&self) {
+        self.nodes.lock().clear();
+        self.connections.lock().clear();
+        *self.preferred.lock() = None;
+    }
+
     /// The timeout of an operation.
     #[must_use]
     pub fn timeout(&self) -> Duration {

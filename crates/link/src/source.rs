@@ -77,6 +77,7 @@ impl Source {
         let cluster = self.client.cluster(topics).await?;
         let Link { name, source_cluster_id: expected, .. } = &*self.link;
         if !expected.is_empty() && cluster.id != *expected {
+            self.client.forget_nodes();
             return Err(LinkError::Conflict(format!(
                 "the source's address leads to cluster {}, expected cluster {expected}: correct it with `duolog link alter {name} \
                  --source`, or create another link",
