@@ -31,6 +31,7 @@ impl PartitionService {
     ) -> ItemResult<Offset> {
         let reader = self.reader(&topic, partition)?;
         let high_watermark = reader.check_leader().await?.high_watermark;
+        reader.topic.check_no_mirror()?;
         let (name, config) = (&reader.topic.row.name, &reader.topic.row.config);
         if config.compacts() && !config.deletes() {
             return Err(BrokerError::PolicyViolation(format!(
@@ -52,6 +53,7 @@ impl PartitionService {
     pub async fn purge_deleted_queues(&self, topic: &str, group: BrokerGroupId, timeout: Duration) -> ItemResult<()> {
         self.metadata.catch_up_catalog(crate::clock::deadline(timeout)).await?;
         let topic = self.metadata.topic_named(topic)?;
+        topic.check_no_mirror()?;
         for partitions in topic.hosted_by(group).unwrap_or_default().chunks(PURGED_AT_ONCE) {
             let mut purges = Vec::new();
             for &partition in partitions {
