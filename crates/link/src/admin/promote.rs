@@ -19,7 +19,7 @@ use crate::copy::status::{collect, total_lag};
 use crate::error::LinkError;
 use crate::links::Links;
 use crate::source::Source;
-use crate::sync::{copied_ends, offsets, topics};
+use crate::sync::{acls, copied_ends, offsets, topics};
 
 /// How long the source's ends must stand still. The link fetches several times meanwhile.
 const QUIET_TIME: Duration = Duration::from_secs(3);
@@ -132,8 +132,7 @@ impl<'a> Job<'a> {
     }
 
     async fn fence_without_loss(&mut self, source: &Source) -> Result<(), LinkError> {
-        // The last changes of configs and partition counts.
-        topics::sync(&self.links.broker, source).await?;
+        self.copy_settings(source).await?;
         let before = self.source_ends(source).await?;
         let read_at = Instant::now();
         sleep(QUIET_TIME).await;
@@ -146,14 +145,22 @@ impl<'a> Job<'a> {
                 Err(Refusal::Final(reason)) => self.result(index).error = Some(reason),
                 Err(Refusal::CatchingUp) => {
                     let result = self.result(index);
+                    // The mirror's leader may not have seen these ends yet.
+                    let unseen = ends
+                        .iter()
+                        .flatten()
+                        .zip(partitions)
+                        .filter_map(|(end, status)| Some(end - status.source_end?));
+                    result.lag = result.lag.map(|lag| unseen.fold(lag, i64::saturating_add));
                     (result.error, result.catching_up) =
                         (Some("the link has not reached the source's end yet".to_owned()), true);
                 }
             }
         }
+        // All are stored again, so that none counts as older than a rebuild of its partition.
         // A pass misses a group whose coordinator moves while the source's nodes are listed.
-        offsets::sync(&self.links.broker, source, &complete).await?;
-        let mut copied = offsets::sync(&self.links.broker, source, &complete).await?;
+        offsets::sync(&self.links.broker, source, &complete, Duration::ZERO).await?;
+        let mut copied = offsets::sync(&self.links.broker, source, &complete, TIMEOUT).await?;
         let after = self.source_ends(source).await?;
         for (index, (before, after)) in before.into_iter().zip(after).enumerate() {
             let result = self.result(index);
@@ -172,9 +179,19 @@ impl<'a> Job<'a> {
         Ok(())
     }
 
+    /// Copies the last changes of configs, partition counts and ACLs.
+    async fn copy_settings(&self, source: &Source) -> Result<(), LinkError> {
+        let mut problems = topics::sync(&self.links.broker, source, Some(&self.names())).await?;
+        problems.extend(acls::sync(&self.links.broker, source).await?);
+        problems.first().map_or(Ok(()), |problem| Err(LinkError::Conflict(format!("nothing was promoted: {problem}"))))
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.topics.iter().map(|topic| topic.name.clone()).collect()
+    }
+
     async fn source_ends(&self, source: &Source) -> Result<Vec<SourceEnds>, LinkError> {
-        let names: Vec<String> = self.topics.iter().map(|topic| topic.name.clone()).collect();
-        let mut all = source.client.bounds(&names).await?;
+        let mut all = source.client.bounds(&self.names()).await?;
         let ends = |topic: &MirrorTopic| {
             let bounds = all.remove(&topic.name).ok_or("the source has not described the topic")?;
             let bounds = bounds.map_err(|error| format!("source: {error}. {FAIL_OVER}"))?;

@@ -29,10 +29,16 @@ pub(crate) async fn sync(broker: &Broker, source: &Source) -> Result<Vec<String>
         mirrors.into_iter().filter(|topic| !topic.mirror.is_fenced).map(|topic| topic.name).collect();
     acls.retain(|acl| !local.contains(acl) && is_copied(acl, &mirrors, |group| source.selects_group(group)));
     let (mut problems, mut denials, mut grants) = (Problems::default(), Vec::new(), Vec::new());
+    // A denial for a kind of principal that Duolog lacks, such as a group, may limit any grant.
+    let lacks_denial = acls.iter().any(|acl| acl.permission == AclPermission::Deny && acl.check().is_err());
     for acl in acls {
         match (acl.check(), acl.permission) {
             (Err(error), _) => problems.add(&acl.to_string(), format!("not copied: {error}")),
             (Ok(()), AclPermission::Deny) => denials.push(acl),
+            (Ok(()), AclPermission::Allow) if lacks_denial => {
+                problems
+                    .add(&acl.to_string(), "not copied while a denial cannot be copied: replace that at the source");
+            }
             (Ok(()), AclPermission::Allow) => grants.push(acl),
         }
     }

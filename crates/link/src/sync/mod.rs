@@ -23,6 +23,8 @@ use crate::source::Source;
 
 /// The interval of the check for interrupted promotions.
 const PROMOTION_INTERVAL: Duration = Duration::from_secs(2);
+/// An unchanged offset is stored this often per retention period, so that it does not expire.
+const REFRESHES_PER_RETENTION: u32 = 8;
 
 /// Runs until it is cancelled.
 pub(crate) async fn run(links: Links, link: Arc<Link>) {
@@ -65,7 +67,7 @@ async fn run_passes(links: &Links, link: &Arc<Link>) {
 
 /// Fails if the source's topics cannot be listed. The later steps do not depend on each other.
 async fn pass(links: &Links, source: &Source, report: &mut SyncReport) -> Result<(), LinkError> {
-    report.problems = topics::sync(&links.broker, source).await?;
+    report.problems = topics::sync(&links.broker, source, None).await?;
     let mut results = vec![copy_offsets(links, source).await.map(|copied| {
         report.groups = copied.groups;
         copied.failures
@@ -89,7 +91,8 @@ async fn copy_offsets(links: &Links, source: &Source) -> Result<offsets::OffsetS
     let statuses = status::collect(links, &source.link.name, &topics).await;
     let ends: Vec<_> =
         topics.into_iter().zip(statuses).map(|(topic, partitions)| (topic, copied_ends(&partitions))).collect();
-    offsets::sync(&links.broker, source, &ends).await
+    offsets::sync(&links.broker, source, &ends, links.broker.settings().offsets_retention / REFRESHES_PER_RETENTION)
+        .await
 }
 
 /// The ends of the partitions that were last found to be a prefix of the source. In any other, an offset may mean another record.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use duolog_broker::api::{CommittedOffset, GroupId, OffsetCopy, StoredGroup};
 use duolog_broker::{Broker, MirrorTopic};
 use duolog_kafka_client::{ClientError, ClusterInfo, GroupOffset, ListedGroup};
+use duolog_types::limits::OFFSETS_TOPIC;
 use duolog_types::{Offset, TimestampMs, TopicId, TopicPartition};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -23,14 +24,12 @@ pub(crate) const GROUPS_PER_BATCH: usize = 200;
 /// How often a group is read while an open transaction or a concurrent pass changes its offsets.
 const ATTEMPTS: usize = 5;
 const BACKOFF: Duration = Duration::from_millis(70);
-/// An unchanged copy is stored this often per retention period, so that it does not expire.
-const REFRESHES_PER_RETENTION: u32 = 8;
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 const ACTIVE_HERE: &str = "has members in this cluster, so the source's offsets are not copied";
 const ACTIVE_AT_SOURCE: &str =
     "still has members at the source; what they consume after the promotion is delivered again here";
 const COMMITTED_HERE: &str = "keeps the offsets that were committed in this cluster; to follow the source again, delete the group here before the promotion";
+const IN_BOTH: &str = "runs at the source, and has also consumed here, so it would skip or repeat records after a promotion: give trial consumers another group id, and delete the group here";
 const UNSTABLE: &str = "an open transaction at the source is committing offsets; wait until it ends";
 const CONTENDED: &str = "the offsets in this cluster changed while they were copied; try again";
 
@@ -45,11 +44,13 @@ pub(crate) struct OffsetSync {
     pub(crate) notes: Vec<String>,
 }
 
-/// Makes one pass. `ends` has the committed end of each partition, or `None` to leave it out.
+/// Makes one pass. `ends` has the committed end of each partition, or `None` to leave it out. An unchanged copy is stored
+/// again at the age `refresh`.
 pub(crate) async fn sync(
     broker: &Broker,
     source: &Source,
     ends: &[(MirrorTopic, Vec<Option<Offset>>)],
+    refresh: Duration,
 ) -> Result<OffsetSync, LinkError> {
     let mut topics = BTreeMap::new();
     for (topic, ends) in ends.iter().filter(|(topic, _)| !topic.mirror.is_fenced) {
@@ -72,6 +73,7 @@ pub(crate) async fn sync(
         broker,
         source,
         topics,
+        refresh,
         followed: BTreeSet::new(),
         failures: Problems::default(),
         notes: Problems::default(),
@@ -109,6 +111,7 @@ struct Pass<'a> {
     broker: &'a Broker,
     source: &'a Source,
     topics: BTreeMap<String, Target>,
+    refresh: Duration,
     followed: BTreeSet<String>,
     failures: Problems,
     notes: Problems,
@@ -176,7 +179,6 @@ impl Pass<'_> {
 
     fn plan(&mut self, group: &ListedGroup, offsets: Vec<GroupOffset>, stored: &StoredGroup, attempt: &mut Attempt) {
         let (name, now) = (&group.name, self.broker.clock().now());
-        let refresh = self.broker.settings().offsets_retention / REFRESHES_PER_RETENTION;
         for offset in offsets {
             let Some((partition, end)) = self.locate(&offset) else { continue };
             let end = if self.broker.mirrors().injected_bugs().uncapped_offsets() { Offset(i64::MAX) } else { end };
@@ -184,7 +186,9 @@ impl Pass<'_> {
             if group.has_members {
                 self.notes.add(name, ACTIVE_AT_SOURCE);
             }
+            let has_moved = stored.is_active || seen.is_some_and(|seen| !seen.is_copied());
             match offset.error {
+                _ if has_moved && group.has_members => self.failures.add(name, IN_BOTH),
                 _ if stored.is_active => self.notes.add(name, ACTIVE_HERE),
                 _ if seen.is_some_and(|seen| !seen.is_copied()) => self.notes.add(name, COMMITTED_HERE),
                 Some(ResponseError::UnstableOffsetCommit) => _ = attempt.unsettled.insert(name.clone(), UNSTABLE),
@@ -192,7 +196,7 @@ impl Pass<'_> {
                 None if offset.offset < 0 => {}
                 None => {
                     self.followed.insert(name.clone());
-                    if let Some((to, metadata)) = next_copy(&offset, end, seen, now, refresh) {
+                    if let Some((to, metadata)) = next_copy(&offset, end, seen, now, self.refresh) {
                         let copy = OffsetCopy { partition, seen: seen.cloned(), offset: to, metadata };
                         attempt.copies.entry(GroupId(name.clone())).or_default().push(copy);
                         attempt.topics.insert(offset.topic);

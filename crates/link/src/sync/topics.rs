@@ -21,9 +21,9 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const NAME_CONFLICT: &str =
     "a topic of this name already exists in this cluster: delete it here, or leave it out with --exclude-topics";
 
-/// Makes one pass, and returns what it could not do.
-pub(crate) async fn sync(broker: &Broker, source: &Source) -> Result<Vec<String>, LinkError> {
-    let cluster = source.cluster(None).await?;
+/// Makes one pass, and returns what it could not do. `only` limits it to some mirrors.
+pub(crate) async fn sync(broker: &Broker, source: &Source, only: Option<&[String]>) -> Result<Vec<String>, LinkError> {
+    let cluster = source.cluster(only).await?;
     // In this order, a topic that is created or promoted meanwhile is no conflict.
     let local = BTreeSet::from_iter(broker.metadata().topic_names());
     let mirrors = broker.mirrors().topics(&source.link.name);
