@@ -112,8 +112,10 @@ impl Copier<'_> {
     fn read_metadata(&mut self) {
         let (now, source) = (Instant::now(), self.source);
         let is_due = self.metadata.as_ref().is_none_or(|&(_, read_at)| {
-            let is_awaited =
-                self.idle.iter().any(|partition| read_at < partition.retry_at && partition.retry_at <= now);
+            // A stop may last for weeks, so it causes no request of its own.
+            let mut retried =
+                self.idle.iter().filter(|partition| !matches!(partition.progress.problem, Some(Problem::Stopped(_))));
+            let is_awaited = retried.any(|partition| read_at < partition.retry_at && partition.retry_at <= now);
             now >= read_at + if is_awaited { RETRY_INTERVAL } else { METADATA_INTERVAL }
         });
         if !is_due || self.is_reading_metadata || self.assigned.is_empty() {

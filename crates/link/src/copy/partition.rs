@@ -50,6 +50,8 @@ pub(super) struct Partition {
     /// Its next round needs metadata from this time or later.
     pub(super) retry_at: Instant,
     backoff: Duration,
+    /// Whether several attempts in a row have not found its topic at the source.
+    is_missing: bool,
     /// Whether its current or last round has failed.
     pub(super) has_failed: bool,
     /// When it last got a batch. A fetch lists the longest waiting first, because the response may have no room for all.
@@ -74,6 +76,7 @@ impl Partition {
             leader_epoch: -1,
             retry_at: now,
             backoff: RETRY_INTERVAL,
+            is_missing: false,
             has_failed: false,
             served_at: now,
             goal: None,
@@ -108,6 +111,7 @@ impl Partition {
                 epochs: Vec::new(),
                 skipped: row.skipped + (start.0 - self.needed().0),
                 complete_at: now,
+                ..*row
             },
             Some(row) => MirrorRow {
                 epochs: Vec::from_iter(row.last_epoch(self.stored.end)),
@@ -149,6 +153,10 @@ impl Partition {
 
     /// Returns the node that leads it at the source.
     pub(super) fn locate(&mut self, cluster: &Result<ClusterInfo, LinkError>) -> Result<i32, Problem> {
+        // Without ids, a later topic of this name would pass for the same one.
+        if self.is_missing && self.topic.mirror.source_id.is_none() {
+            return Err(self.diverged("the topic was deleted at the source"));
+        }
         let topic = match cluster.as_ref().map(|cluster| cluster.topics.get(&self.topic.name)) {
             Err(LinkError::Conflict(reason)) => return Err(Problem::Stopped(reason.clone())),
             Err(error) => return Err(Problem::Failing(error.to_string())),
@@ -198,9 +206,10 @@ impl Partition {
         Ok(())
     }
 
-    /// Checks that the source still has the next record, unless none was copied yet or deleted ones may be skipped.
+    /// Checks that the source still has the next record, unless deleted ones may be skipped. They may during the first copy,
+    /// which begins with the records that expire next.
     pub(super) fn check_start(&mut self, start: Offset, skips_deleted: bool) -> Result<(), Problem> {
-        if start > self.needed() && self.stored.row.is_some() && !skips_deleted {
+        if start > self.needed() && self.stored.row.as_ref().is_some_and(|row| row.has_caught_up) && !skips_deleted {
             return Err(Problem::Stopped(format!(
                 "the link was overtaken: the source deleted offsets {} to {} before they were copied. To continue without them, \
                  add the topic to `duolog link alter {} --skip-deleted`",
@@ -214,10 +223,11 @@ impl Partition {
     }
 
     /// The metadata of one node may be stale, so the first attempts do not stop the mirror. Each asks another node.
-    fn missing(&self, cause: &str) -> Problem {
-        match self.backoff < RETRY_INTERVAL_MAX {
-            true => Problem::Failing("a node of the source does not have the topic".to_owned()),
-            false => self.diverged(cause),
+    fn missing(&mut self, cause: &str) -> Problem {
+        self.is_missing = self.backoff == RETRY_INTERVAL_MAX;
+        match self.is_missing {
+            false => Problem::Failing("a node of the source does not have the topic".to_owned()),
+            true => self.diverged(cause),
         }
     }
 

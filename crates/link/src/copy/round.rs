@@ -22,6 +22,8 @@ const FETCH_WAIT: Duration = Duration::from_millis(500);
 /// The shortest round that fetches less than [`SMALL_BYTES`]. At the tail, it shares a request and a flush among many batches.
 const SMALL_ROUND: Duration = Duration::from_millis(20);
 const SMALL_BYTES: usize = 64 << 10;
+/// Both apply per this many partitions, because each fetch makes the source visit all of them.
+const SMALL_PARTITIONS: usize = 50;
 
 pub(super) struct Round<'a> {
     pub(super) links: &'a Links,
@@ -39,8 +41,9 @@ impl Round<'_> {
         self.load(due(&mut partitions, Step::Load)).await;
         self.check_epochs(due(&mut partitions, Step::CheckEpoch)).await;
         self.check_starts(due(&mut partitions, Step::CheckStart)).await;
-        if self.copy(due(&mut partitions, Step::Fetch)).await < SMALL_BYTES {
-            sleep_until(started_at + SMALL_ROUND).await;
+        let scale = partitions.len().div_ceil(SMALL_PARTITIONS);
+        if self.copy(due(&mut partitions, Step::Fetch)).await < scale * SMALL_BYTES {
+            sleep_until(started_at + FETCH_WAIT.min(scale as u32 * SMALL_ROUND)).await;
         }
         partitions
     }
@@ -141,7 +144,8 @@ impl Round<'_> {
                 }
                 Err((Some(ResponseError::OffsetOutOfRange), _)) => out_of_range.push(partition),
                 Err((Some(ResponseError::InvalidRecord), error)) => partition.fail(Problem::Stopped(format!(
-                    "the source's offset {} is unreadable: {error}. Repair it or delete it at the source",
+                    "the source's offset {} is unreadable: {error}. If the topic has records in the formats before Kafka 0.11, \
+                     exclude it and copy it with MirrorMaker. Otherwise repair the source",
                     partition.position().offset
                 ))),
                 Err((_, error)) => partition.fail(failing(&error)),
@@ -192,6 +196,7 @@ impl Round<'_> {
         let (batches, diverged) = (std::mem::take(&mut fetched.batches), |cause| partition.diverged(cause));
         let mut next = Continuation::new(stored.end, partition.next_row(now), batches).map_err(diverged)?;
         next.fill_gap(position, TimestampMs(-1)).map_err(diverged)?;
+        next.row.has_caught_up |= next.end.0 >= fetched.last_stable;
         if next.is_compacted && !self.source.skips_deleted(&partition.topic.name) {
             partition.check_tombstones(&next.row, now)?;
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use duolog_admin_api::{AlterLink, MirrorState};
 use duolog_simulator::{pass, scenario};
-use duolog_test_broker::until;
+use duolog_test_broker::{TIMEOUT, topic_ref, until};
 
 use crate::fixture::{Pair, assert_contains, settle};
 
@@ -105,9 +105,10 @@ fn another_cluster_at_the_address_is_not_read() {
     assert_eq!(pair.target.read("t", 0), "0:a 1:b 2:c");
 }
 
-#[scenario]
-fn compaction_stops_a_mirror_only_if_tombstones_may_have_expired() {
-    const TOMBSTONE_TIME: Duration = Duration::from_secs(300);
+const TOMBSTONE_TIME: Duration = Duration::from_secs(300);
+
+/// The mirror is idle, and then paused while its source compacts new records.
+fn compact_during_pause(idle: Duration, pause: Duration) -> Pair {
     let pair = Pair::start();
     pair.source.delete_topic("t");
     let configs = [
@@ -118,20 +119,45 @@ fn compaction_stops_a_mirror_only_if_tombstones_may_have_expired() {
     ];
     pair.source.create_topic("t", 1, &configs);
     let pair = pair.mirroring("a");
-    let compact_during_pause = |values: &str, pause| {
-        pair.while_paused(|| {
-            pair.source.write("t", 0, values);
-            until("the source is compacted", || !pair.source.read("t", 0).contains("-old"));
-            pass(pause);
-        });
-    };
-    // An idle mirror is not behind.
-    pass(TOMBSTONE_TIME);
-    compact_during_pause("b-old b", Duration::ZERO);
-    pair.catch_up("t", 0);
-    compact_during_pause("c-old c", TOMBSTONE_TIME);
+    pass(idle);
+    pair.while_paused(|| {
+        pair.source.write("t", 0, "b1 b2");
+        until("the source is compacted", || pair.source.read("t", 0) == "0:a 2:b2");
+        pass(pause);
+    });
+    pair
+}
+
+#[scenario]
+fn an_idle_mirror_has_missed_no_tombstone() {
+    compact_during_pause(TOMBSTONE_TIME, Duration::ZERO).catch_up("t", 0);
+}
+
+#[scenario]
+fn a_mirror_that_may_have_missed_tombstones_continues_only_if_it_may_skip() {
+    let pair = compact_during_pause(Duration::ZERO, TOMBSTONE_TIME);
     assert_contains(&pair.until_state("t", MirrorState::Stopped).problem.unwrap(), "tombstones");
     pair.alter(AlterLink { skip_deleted: Some("t".to_owned()), ..AlterLink::default() });
     pair.catch_up("t", 0);
-    assert_eq!(pair.target.read("t", 0), "0:a 2:b 4:c");
+    assert_eq!(pair.target.read("t", 0), "0:a 2:b2");
+}
+
+#[scenario]
+fn the_first_copy_follows_the_log_start_and_counts_what_it_skips() {
+    let pair = Pair::start();
+    for _ in 0..8 {
+        pair.source.write("t", 0, &"a".repeat(20_000));
+    }
+    pair.create(AlterLink { throttle_bytes_per_second: Some(10_000), ..AlterLink::default() });
+    pair.until_state("t", MirrorState::Copying);
+    pair.source.delete_records("t", 7);
+    pair.catch_up("t", 0);
+    assert!(pair.until_state("t", MirrorState::Copying).skipped > 0);
+}
+
+#[scenario]
+fn a_client_cannot_delete_the_records_of_a_mirror() {
+    let pair = Pair::start().mirroring("a b");
+    let deleted = pair.target.run(pair.target.partitions().delete_records(topic_ref("t"), 0, None, TIMEOUT));
+    assert_contains(&deleted.unwrap_err().to_string(), "read-only mirror");
 }

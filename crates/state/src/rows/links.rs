@@ -15,6 +15,8 @@ pub struct MirrorRow {
     pub epochs: Vec<(Offset, LeaderEpoch)>,
     /// The offsets that the source deleted before they were copied.
     pub skipped: i64,
+    /// Whether the mirror has ever reached the source's end.
+    pub has_caught_up: bool,
     /// When the copy began, or a later time whose records the mirror has. It advances in steps, and only in a compacted topic.
     pub complete_at: TimestampMs,
 }

@@ -39,6 +39,7 @@ pub fn mirror(script: &mut Script) {
         start: Offset(7),
         epochs: vec![(Offset(8), LeaderEpoch(4))],
         skipped: 5,
+        has_caught_up: true,
         complete_at: TimestampMs(6),
     };
     script.all(Command::Partitions, [upsert(1, config), PartitionCommand::PutMirrorRow { partition, row }]);
