@@ -83,7 +83,7 @@ def start_applications(test, side, cluster):
     """Returns the consumers by their group, and a Streams application without local state."""
     properties = {
         "bootstrap.servers": cluster.bootstrap, "application.id": "word-count", "processing.guarantee": "exactly_once_v2", "state.dir": "state",
-        "statestore.cache.max.bytes": 0, "repartition.purge.interval.ms": 2000, "commit.interval.ms": 500, "session.timeout.ms": 10_000,
+        "statestore.cache.max.bytes": 0, "repartition.purge.interval.ms": 2000, "commit.interval.ms": 500, "transaction.timeout.ms": 60_000,
     } | {f"topic.{name}": value for name, value in EAGER_COMPACTION.items()}
     (path := test.directory / f"{side}.properties").write_text("".join(f"{name}={value}\n" for name, value in properties.items()))
     consumers = {name: test.start(f"{name}-{side}", *KAFKA_CLIENTS[name](), "consume", cluster.bootstrap, ORDERS, name) for name in CLIENTS}
