@@ -40,7 +40,7 @@ pub use batch::compression::Compression;
 pub use batch::error::{BatchError, BatchErrorKind};
 pub use batch::framing::{DECOMPRESSED_BYTES_MAX, HEADERS_MAX, ORIGIN_TOPIC_HEADER, SHARE_ORIGIN_TOPIC_HEADER};
 pub use batch::header::{BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, BatchView, TimestampKind};
-pub use batch::mirror::gap_batches;
+pub use batch::mirror::{gap_batches, gap_marker};
 pub use body::BodyCodec;
 pub use builder::{BatchBuilder, BuildError};
 pub use compaction::{KeyedRecord, Retained};

@@ -2,6 +2,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"log"
@@ -23,6 +24,9 @@ func main() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		fmt.Fprintln(file, string(message.Value), message.Partition, message.Offset)
+		// This reader returns transaction markers as messages, also from Kafka. Their keys begin with version 0.
+		if !bytes.HasPrefix(message.Key, []byte{0, 0}) {
+			fmt.Fprintln(file, string(message.Value), message.Partition, message.Offset)
+		}
 	}
 }

@@ -72,7 +72,7 @@ fn fetch(node: &Node, from: i64) -> Vec<(i64, i32)> {
 fn check_readers(node: &Node, partition: TopicPartition) {
     let partitions = node.broker.partitions();
     assert_eq!(fetch(node, 0), [(45, 2), (FAR + 2, 1), (END, 0)]);
-    assert_eq!(fetch(node, FAR + 9), [(END, 0)]);
+    assert_eq!(fetch(node, FAR + 9), [(END, 1)], "a marker replaces a lone empty batch");
 
     let at = |time| OffsetQuery::AtOrAfter(TimestampMs(time));
     let find = |query| node.runtime.block_on(partitions.list_offset(topic(), 0, query, EpochCheck::default()));

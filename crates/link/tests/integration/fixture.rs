@@ -144,6 +144,10 @@ impl Cluster {
             let limits = FetchLimits { bytes_max: 1 << 20, partition_bytes_max: 1 << 20, wait: Duration::ZERO };
             for fetched in run(self.client.fetch_at(leader, &[position], limits)).unwrap().remove(0).unwrap().batches {
                 let (FetchedBatch::Records(batch) | FetchedBatch::Skipped(batch)) = fetched;
+                // A marker without a producer stands for a gap.
+                if batch.view().is_control() && batch.view().producer_id().0 < 0 {
+                    offset = batch.end_offset().0;
+                }
                 for record in
                     batch.records(1 << 20).unwrap().map(Result::unwrap).filter(|record| record.offset.0 >= offset)
                 {

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use duolog_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::batch::header::{HeaderFields, LENGTH_OVERHEAD_BYTES, TRANSACTIONAL_BIT};
-use crate::{BATCH_HEADER_BYTES, BatchError, RecordBatch};
+use crate::{BATCH_HEADER_BYTES, BatchBuilder, BatchError, BatchView, RecordBatch};
 
 /// Maximum offsets of one of [`gap_batches`].
 const GAP_OFFSETS_MAX: i64 = i32::MAX as i64;
@@ -63,6 +63,19 @@ pub fn gap_batches(offsets: Range<Offset>, timestamp: TimestampMs) -> impl Itera
         let last_offset_delta = end.saturating_sub(base).min(GAP_OFFSETS_MAX) as i32 - 1;
         empty_batch(&empty_header(Offset(base), last_offset_delta, timestamp))
     })
+}
+
+/// For one of [`gap_batches`], a commit marker without a producer at its last offset. `None` for any other batch.
+#[must_use]
+pub fn gap_marker(batch: &[u8]) -> Option<RecordBatch> {
+    let gap = BatchView::parse(batch).ok().filter(|view| view.record_count() == 0 && !view.is_transactional())?;
+    let last_offset = Offset(gap.base_offset().0 + i64::from(gap.last_offset_delta()));
+    let mut builder =
+        BatchBuilder::new().base_offset(last_offset).leader_epoch(gap.leader_epoch()).transactional().control();
+    // Version 0 and the type COMMIT; version 0 and coordinator epoch 0.
+    let (key, value) = ([0_u8, 0, 0, 1], [0_u8; 6]);
+    builder.push(gap.max_timestamp(), Some(&key), Some(&value)).expect("one small record");
+    Some(builder.build().expect("one small record"))
 }
 
 fn empty_header(base_offset: Offset, last_offset_delta: i32, max_timestamp: TimestampMs) -> HeaderFields {

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_record::{BATCH_HEADER_BYTES, BatchView};
+use duolog_record::{BATCH_HEADER_BYTES, BatchView, gap_marker};
 use duolog_resources::Client;
 use duolog_state::rows::AbortedTransaction;
 use duolog_types::{IsolationLevel, LeaderEpoch, NodeId, Offset};
@@ -341,6 +341,12 @@ fn read_partition(
         }
     };
     omit_empty_batches(&mut records);
+    // Not every client keeps its position after a response with only an empty batch. Kafka's log has a marker there.
+    if let (Origin::Consumer(_), [only]) = (origin, &mut records[..])
+        && let Some(marker) = gap_marker(only)
+    {
+        *only = marker.into_bytes();
+    }
     let size_bytes = volume.bytes as usize;
     let ready_bytes = if is_truncated { size_bytes.max(limits.bytes_max) } else { size_bytes };
     Ok(PartitionRead { response: Ok(Fetched { records, ..fetched }), volume, ready_bytes, is_final: false, miss: None })
