@@ -19,6 +19,7 @@ use crate::security::{Dialer, Login, Security, Stream};
 /// A response that declares a larger size is invalid.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 const API_VERSIONS_VERSION: i16 = 0;
+const REQUIRES_TLS: &str = "the port requires TLS";
 const SASL_VERSION: i16 = 1;
 /// Brokers and NAT gateways drop connections that are idle for some minutes.
 const IDLE_MAX: Duration = Duration::from_secs(180);
@@ -121,7 +122,12 @@ impl Connection {
                 address: address.clone(),
                 reason: format!("{reason}; check {0}tls-cert and {0}tls-key", dialer.option_prefix),
             },
-            ClientError::Disconnected { reason, .. } => failed(format!("{reason}; is this an HTTP or a Kafka port?")),
+            ClientError::Disconnected { reason, .. } if reason == REQUIRES_TLS => {
+                failed(format!("{reason}; set {0}tls or {0}tls-ca", dialer.option_prefix))
+            }
+            ClientError::Disconnected { reason, .. } => {
+                failed(format!("{reason}; it may require TLS, or be neither an HTTP nor a Kafka port"))
+            }
             other => other,
         })?;
         connection.offered =
@@ -253,6 +259,10 @@ impl Connection {
         let length = tokio::time::timeout(limit, begin).await.map_err(|_| Failure::TimedOut)?.map_err(io)?;
         if length.to_be_bytes() == *b"HTTP" {
             return Err(Failure::Http);
+        }
+        // The header of a TLS alert.
+        if let [0x15, 3, ..] = length.to_be_bytes() {
+            return Err(Failure::Other(REQUIRES_TLS.to_owned()));
         }
         let length = length as usize;
         if length > RESPONSE_BYTES_MAX {
