@@ -8,7 +8,6 @@ pub(crate) mod compression;
 pub(crate) mod error;
 pub(crate) mod framing;
 pub(crate) mod header;
-pub(crate) mod mirror;
 pub(crate) mod varint;
 
 use bytes::Bytes;
