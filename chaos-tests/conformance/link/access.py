@@ -44,7 +44,7 @@ def logins(test):
         (SASL, ["--source-tls-ca", CA], "--source-username"),
         (SASL, login("app", ca=WRONG / "ca.crt"), "--source-tls-ca"),
         (SASL, login("app", passwords=WRONG), "password"),
-        (SASL, login("app", "SCRAM-SHA-512", passwords=WRONG), "password"),
+        (SASL, login("app", "SCRAM-SHA-512", passwords=WRONG), "invalid credentials"),
         (CERTIFICATES, ["--source-tls-ca", CA], "--source-tls-cert"),
     ]:
         expect_text(remedy, test.create_link(*arguments, source=source, exit_code=None).stderr)
