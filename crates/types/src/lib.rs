@@ -27,6 +27,7 @@ mod nearest;
 mod partitioner;
 mod quota;
 mod share_config;
+pub mod split;
 mod time;
 mod topic_config;
 pub mod topology;

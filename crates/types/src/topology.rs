@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::endpoint::Endpoint;
 use crate::hash::fnv1a;
+use crate::split::Splits;
 use crate::{BrokerGroupId, FeatureLevel, NodeId};
 
 /// The replication factors that a cluster can have. The first is the default.
@@ -237,9 +238,21 @@ pub struct Topology {
     pub balancer: BalancerSettings,
     /// The cluster's level. Every member supports it.
     pub feature_level: FeatureLevel,
+    /// They are a row of their own, which only the commands of a split change. Those raise `version` too.
+    #[serde(skip)]
+    pub splits: Splits,
 }
 
 impl Topology {
+    /// The parent and the child of the split in progress. It ends when a quorum of the child has committed an entry.
+    #[must_use]
+    pub fn running_split(&self) -> Option<(BrokerGroupId, BrokerGroupId)> {
+        let is_founding = |child| self.groups.get(child).is_some_and(|placement| !placement.founders.is_empty());
+        let founding = self.splits.children.last_key_value().filter(|(child, _)| is_founding(*child));
+        let intended = self.splits.intent.as_ref().map(|intent| (intent.parent, intent.child));
+        intended.or(founding.map(|(child, point)| (point.parent, *child)))
+    }
+
     /// The groups that hold partitions, ascending.
     pub fn data_groups(&self) -> impl Iterator<Item = BrokerGroupId> + '_ {
         self.groups.keys().copied().filter(|group| !group.is_system())
