@@ -35,6 +35,11 @@ pub enum StateEvent {
         /// The partition.
         partition: TopicPartition,
     },
+    /// A split has moved a partition from here to the child.
+    PartitionMoved {
+        /// The partition.
+        partition: TopicPartition,
+    },
     /// A topic was created here, or its configs or partitions changed.
     TopicUpserted {
         /// The topic.

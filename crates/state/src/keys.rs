@@ -1,7 +1,7 @@
 //! Table keys. Numbers are big endian, so keys sort numerically.
 //!
 //! ```text
-//! meta            "applied" | "membership" | "run" | "bucket_epoch" | "feature_level" | "rebuilds"
+//! meta            "applied" | "membership" | "run" | "bucket_epoch" | "feature_level" | "rebuilds" | "last_split"
 //! catalog         'c'                       cluster
 //!                 'v'                       catalog version
 //!                 'p'                       next producer id
@@ -18,12 +18,14 @@
 //!                 'u' user name             user
 //!                 'a' lengths, ACL          ACL; see `access.rs`
 //!                 'x'                       topology
+//!                 's'                       splits
 //!                 'b'                       bucket epoch and backups
 //!                 'l' name                  link
 //!                 'o' link, 0, topic name   promotion
 //! topics          't' topic id[16]          hosted topic
 //!                 'p' tp[20]                hosted partition
 //!                 'm' tp[20]                origin of a mirror partition
+//!                 's' tp[20]                partition that a split has moved
 //! consume_queue   tp[20] base offset u64    batch
 //! time_index      tp[20] timestamp u64*     first batch with that running maximum
 //! leader_epochs   tp[20] term u64           first offset
@@ -87,6 +89,10 @@ pub const BUCKET_EPOCH: &[u8] = b"bucket_epoch";
 pub const FEATURE_LEVEL: &[u8] = b"feature_level";
 /// Key of the rebuilds of the broker group.
 pub const REBUILDS: &[u8] = b"rebuilds";
+/// Meta: the last split of a data group.
+pub const LAST_SPLIT: &[u8] = b"last_split";
+/// Catalog: the splits.
+pub const SPLITS: &[u8] = b"s";
 /// Catalog: the cluster.
 pub const CLUSTER: &[u8] = b"c";
 /// Catalog: the topology.
@@ -155,6 +161,12 @@ pub fn topic(id: TopicId) -> Vec<u8> {
 #[must_use]
 pub fn topic_partition(tp: TopicPartition) -> Vec<u8> {
     tagged(b'p', &partition(tp))
+}
+
+/// Topics: a partition that a split has moved.
+#[must_use]
+pub fn moved(tp: TopicPartition) -> Vec<u8> {
+    tagged(b's', &partition(tp))
 }
 
 /// The prefix of all rows of a partition.

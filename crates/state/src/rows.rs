@@ -6,6 +6,7 @@ use std::ops::Range;
 use duolog_record::BatchFilter;
 use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerMember};
 use duolog_record::group::{CommittedOffset, GroupMetadata};
+use duolog_types::split::{SplitIntent, Splits};
 use duolog_types::topology::Topology;
 use duolog_types::{
     Acl, BrokerGroupId, ClientQuotas, Durability, FeatureLevel, GroupConfig, GroupHash, LogIndex, Offset,
@@ -69,6 +70,19 @@ pub struct Rebuild {
 /// The rebuilds of the broker group, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RebuildsRow(pub Vec<Rebuild>);
+
+/// A split that its parent has applied.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SplitRow {
+    /// The split.
+    pub intent: SplitIntent,
+    /// Its entry.
+    pub index: LogIndex,
+}
+
+/// The tombstone of a partition that a split has moved to this child.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovedRow(pub BrokerGroupId);
 
 /// The cluster, as defined by the first `InitCluster`, with the data groups that were added since.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -508,6 +522,9 @@ versioned!(
     Applied,
     MembershipRow,
     RebuildsRow,
+    Splits,
+    SplitRow,
+    MovedRow,
     ClusterRow,
     Counter,
     UsedNumbers,

@@ -6,7 +6,7 @@ use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, GroupConfig, ProducerId, TimestampMs, TopicConfig, TopicId, limits};
 
 use super::context::Context;
-use super::{access, links, partition_numbers};
+use super::{access, links, partition_numbers, split};
 use crate::command::{CatalogCommand, Response};
 use crate::event::{CatalogChange, StateEvent};
 use crate::rows::{
@@ -48,6 +48,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
         CatalogCommand::AddAcls(acls) => access::add_acls(context, acls),
         CatalogCommand::DeleteAcls(acls) => access::delete_acls(context, &acls),
         CatalogCommand::Link(command) => links::apply(context, command),
+        CatalogCommand::Split(command) => split::catalog::apply(context, command),
         CatalogCommand::PutTopology(topology) => put_topology(context, &topology),
         CatalogCommand::PutBucketStateV1(state) => put_bucket_state(context, &(*state).into()),
         CatalogCommand::PutBucketState(state) => put_bucket_state(context, &state),
@@ -93,9 +94,13 @@ fn init_cluster(context: &mut Context<'_>, mut row: ClusterRow) -> Result<Respon
 }
 
 fn put_topology(context: &mut Context<'_>, topology: &Topology) -> Result<Response, StateError> {
-    let found = reader::topology(&context.tables)?.version;
+    let before = reader::topology(&context.tables)?;
+    let found = before.version;
     if topology.version != found + 1 {
         return Ok(Response::VersionConflict { found, expected: topology.version.saturating_sub(1) });
+    }
+    if let Err(reason) = split::catalog::check_topology(&before, topology) {
+        return Ok(Response::Invalid(reason));
     }
     context.raise_level(topology.feature_level)?;
     context.put(TableId::Catalog, keys::TOPOLOGY.to_vec(), topology);

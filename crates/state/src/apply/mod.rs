@@ -25,11 +25,13 @@ mod pop;
 mod producers;
 mod rebuild;
 mod recent;
+mod split;
 mod tiering;
 mod transactions;
 
 use std::ops::{Range, RangeInclusive};
 
+use duolog_types::split::SplitIntent;
 use duolog_types::{FeatureLevel, LogIndex};
 
 use crate::codec;
@@ -128,6 +130,19 @@ impl<T: TableWriter> Machine<T> {
         self.caches.recent.take(range)
     }
 
+    /// The split that an entry performs if it is applied next. `None` for a repeated split and for every other entry.
+    ///
+    /// # Errors
+    /// If the tables fail.
+    pub fn pending_split(&self, entry: &AppliedEntry) -> Result<Option<SplitIntent>, StateError> {
+        if entry.kind != EntryKind::Command || !Command::is_split(&entry.body) {
+            return Ok(None);
+        }
+        // Apply reports an undecodable entry.
+        let Ok(Command::Split(intent)) = Command::decode(&entry.body) else { return Ok(None) };
+        Ok(split::superseding(&self.tables, &intent)?.is_none().then_some(*intent))
+    }
+
     /// Applies entries in order and writes all their changes atomically.
     ///
     /// # Errors
@@ -212,7 +227,8 @@ fn apply_entry(
             Ok(Response::Ok)
         }
         EntryKind::Batches => batches::apply(context, validator, entry),
-        EntryKind::Command => match codec::decode(&entry.body).map_err(bad)? {
+        EntryKind::Command => match Command::decode(&entry.body).map_err(bad)? {
+            command if split::names_moved(context, &command)? => Ok(Response::Moved),
             Command::Catalog(command) => catalog::apply(context, command),
             Command::Partitions(command) => partitions::apply(context, entry.index, command),
             Command::Groups(command) => groups::apply(context, command),
@@ -224,6 +240,8 @@ fn apply_entry(
             Command::Tier(command) => tiering::apply(context, command),
             Command::RaiseLevel(level) => context.raise_level(level).map(|()| Response::Ok),
             Command::Rebuild(at) => rebuild::apply(context, entry.term, at),
+            Command::Split(intent) => split::in_parent(context, entry.index, *intent),
+            Command::BecomeChild(intent) => split::in_child(context, entry.index, &intent),
             Command::CatalogBatch(commands) => {
                 let responses = commands.into_iter().map(|command| catalog::apply(context, command));
                 responses.collect::<Result<_, _>>().map(Response::Each)

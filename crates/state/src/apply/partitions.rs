@@ -57,11 +57,16 @@ fn upsert_topic(
         None => BTreeSet::new(),
     };
     for &partition in requested {
-        if partitions.insert(partition) {
-            let partition = TopicPartition { topic: topic_id, partition };
+        let partition = TopicPartition { topic: topic_id, partition };
+        if !partitions.contains(&partition.partition) && reader::moved_to(&context.tables, partition)?.is_none() {
+            partitions.insert(partition.partition);
             let row = PartitionRow { created_at, ..PartitionRow::default() };
             context.put(TableId::Topics, keys::topic_partition(partition), &row);
         }
+    }
+    // A split has moved all of them.
+    if partitions.is_empty() && !requested.is_empty() {
+        return Ok(Response::Unchanged);
     }
     let partitions: Vec<u32> = partitions.into_iter().collect();
     let row = TopicRow::Live { catalog_version, partitions: partitions.clone(), config };

@@ -9,7 +9,7 @@ use duolog_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::LinkCommand;
+use super::{LinkCommand, SplitCommand};
 use crate::rows::BucketStateV1;
 
 /// A catalog change. Each successful one increments the catalog version, except those for producer ids, which no node
@@ -142,6 +142,8 @@ pub enum CatalogCommand {
     PutBucketStateWithDraft(Box<(BucketState, DraftRef)>),
     /// Changes a cluster link.
     Link(LinkCommand),
+    /// A step of a split, or the switch of automatic splits.
+    Split(SplitCommand),
 }
 
 impl CatalogCommand {

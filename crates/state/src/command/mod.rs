@@ -11,11 +11,13 @@ mod links;
 mod locks;
 mod partitions;
 mod pop;
+mod split;
 mod tiering;
 mod transactions;
 
 use bytes::Bytes;
-use duolog_types::{FeatureLevel, Offset, ProducerId, TimestampMs, TopicId};
+use duolog_types::split::SplitIntent;
+use duolog_types::{FeatureLevel, LogIndex, Offset, ProducerId, TimestampMs, TopicId};
 use serde::de::value::U32Deserializer;
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +32,7 @@ pub use links::LinkCommand;
 pub use locks::LockChange;
 pub use partitions::{LightAction, LightChange, PartitionCommand};
 pub use pop::PopUpdate;
+pub use split::SplitCommand;
 pub use tiering::TierCommand;
 pub use transactions::{TransactionAction, TransactionCommand, TransactionResult, TransactionUpdate};
 
@@ -62,6 +65,10 @@ pub enum Command {
     RaiseLevel(FeatureLevel),
     /// The first command of a broker group that is rebuilt from a survivor, with that node's clock. Since level 2.
     Rebuild(TimestampMs),
+    /// To the parent of a split, which gives up the child's partitions. A repeated one changes nothing. Since level 2.
+    Split(Box<SplitIntent>),
+    /// The first command of a split's child, which keeps only its partitions. Since level 2.
+    BecomeChild(Box<SplitIntent>),
 }
 versioned!(Command);
 
@@ -81,6 +88,8 @@ enum Kind {
     Tier,
     RaiseLevel,
     Rebuild,
+    Split,
+    BecomeChild,
 }
 
 impl Command {
@@ -110,6 +119,8 @@ impl Command {
                     | Kind::CatalogBatch
                     | Kind::PartitionsBatch
                     | Kind::Tier
+                    | Kind::Split
+                    | Kind::BecomeChild
             )
         ) || body.len() > 64 << 10
     }
@@ -118,6 +129,12 @@ impl Command {
     #[must_use]
     pub fn is_pop(body: &[u8]) -> bool {
         Self::kind(body) == Some(Kind::Pop)
+    }
+
+    /// Whether an encoded command is [`Command::Split`].
+    #[must_use]
+    pub fn is_split(body: &[u8]) -> bool {
+        Self::kind(body) == Some(Kind::Split)
     }
 
     fn kind(body: &[u8]) -> Option<Kind> {
@@ -213,6 +230,13 @@ pub enum Response {
     Each(Vec<Response>),
     /// The topic is protected from deletion.
     TopicProtected,
+    /// The broker group has split.
+    Split {
+        /// The first entry with this split.
+        index: LogIndex,
+    },
+    /// The command changed nothing, because a split has moved one of its partitions.
+    Moved,
 }
 
 /// Describes a response that the proposer did not expect.
@@ -227,6 +251,7 @@ impl std::fmt::Display for Response {
             Self::NoSuchTopic => "the topic or partition does not exist",
             Self::TopicDeleted => "the topic was deleted",
             Self::VersionConflict { .. } => "a concurrent change came first",
+            Self::Moved => "a split has moved the partition",
             Self::NoSuchUser => "the user does not exist",
             _ => "the result of another kind of command",
         })
@@ -247,7 +272,7 @@ pub enum BatchesOutcome {
 
 #[cfg(test)]
 mod tests {
-    use duolog_types::{LogIndex, Term, TopicPartition};
+    use duolog_types::{Term, TopicPartition};
 
     use super::*;
 

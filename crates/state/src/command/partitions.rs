@@ -16,7 +16,7 @@ pub enum PartitionCommand {
         topic_id: TopicId,
         /// The topic's version in the catalog.
         catalog_version: u64,
-        /// The partitions that this group hosts. None is ever removed.
+        /// The partitions that this group hosts. Only a split removes one, and for good.
         partitions: Vec<u32>,
         /// The topic's explicit configs.
         config: TopicConfig,

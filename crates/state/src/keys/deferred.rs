@@ -28,7 +28,7 @@ pub enum TimerKind {
 }
 
 impl TimerKind {
-    fn tag(self) -> u8 {
+    pub(crate) fn tag(self) -> u8 {
         match self {
             Self::Delivery => b'd',
             Self::CheckBack => b'h',

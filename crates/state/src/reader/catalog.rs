@@ -174,7 +174,8 @@ pub fn users(tables: &dyn TableReader) -> Result<Vec<(String, CatalogUser)>, Sta
 /// # Errors
 /// See [`super::applied`].
 pub fn topology(tables: &dyn TableReader) -> Result<Topology, StateError> {
-    Ok(get(tables, TableId::Catalog, keys::TOPOLOGY)?.unwrap_or_default())
+    let topology: Topology = get(tables, TableId::Catalog, keys::TOPOLOGY)?.unwrap_or_default();
+    Ok(Topology { splits: get(tables, TableId::Catalog, keys::SPLITS)?.unwrap_or_default(), ..topology })
 }
 
 /// The bucket epoch and the backups; the default until the cluster uses its bucket.

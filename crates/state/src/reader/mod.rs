@@ -17,6 +17,7 @@ mod partitions;
 mod pop;
 mod producers;
 mod range;
+mod split;
 mod tiering;
 mod times;
 mod transactions;
@@ -54,6 +55,7 @@ pub use partitions::{
 pub use pop::{PopState, pop_cursor, pop_groups, pop_state, share_queues, share_state};
 pub use producers::{producer, producers};
 pub use range::verified_range;
+pub use split::{last_split, moved_to};
 pub use tiering::{
     TierSizes, bucket_epoch, find_run, find_run_by_time, first_run, last_run, local_retention_end, local_start,
     remote_end, run_partition_point, runs_from, tier_sizes, tiered_objects,

@@ -14,13 +14,15 @@ use duolog_record::{BatchBuilder, Compression, RecordBatch, RecordHeader};
 use duolog_state::Command;
 use duolog_state::command::{
     CatalogCommand, CheckBack, CheckOutcome, DeferredCommand, GroupCommand, LightAction, LightChange, PartitionCommand,
-    Rewrite,
+    Rewrite, SplitCommand,
 };
 use duolog_state::rows::LightQueueRow;
 use duolog_state::run::RunBarrier;
+use duolog_types::split::{SplitIntent, SplitReason};
+use duolog_types::topology::{Placement, ReplicaId};
 use duolog_types::{
-    Durability, FeatureLevel, LeaderEpoch, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicId,
-    TopicPartition,
+    BrokerGroupId, Durability, FeatureLevel, LeaderEpoch, LogIndex, Offset, ProducerEpoch, ProducerId, Term,
+    TimestampMs, TopicId, TopicPartition,
 };
 
 use crate::batch::{BARRIER, COMMAND, ENTRY, FIX_CRC, PRODUCED};
@@ -207,5 +209,22 @@ fn commands() -> Vec<Command> {
         Command::CatalogBatch(vec![CatalogCommand::DeleteTopic { id: partition.topic }]),
         Command::PartitionsBatch(vec![PartitionCommand::DeleteTopic { topic_id: partition.topic, catalog_version: 2 }]),
     ];
-    groups.chain(deferred.map(Command::Deferred)).chain([Command::Rewrite(rewrite)]).chain(batches).collect()
+    let intent = Box::new(SplitIntent {
+        parent: BrokerGroupId(1),
+        child: BrokerGroupId(2),
+        placement: Placement { epoch: 0, replicas: vec![ReplicaId(3)], moving: None, founders: Default::default() },
+        partitions: vec![partition],
+        reason: SplitReason::Nodes,
+    });
+    let splits = [
+        Command::Split(intent.clone()),
+        Command::BecomeChild(intent.clone()),
+        Command::Catalog(CatalogCommand::Split(SplitCommand::Begin { intent, expected_version: 4 })),
+    ];
+    groups
+        .chain(deferred.map(Command::Deferred))
+        .chain([Command::Rewrite(rewrite)])
+        .chain(batches)
+        .chain(splits)
+        .collect()
 }

@@ -153,6 +153,7 @@ pub fn topology(script: &mut Script) {
         departed: [("first".into(), Departure::Removed), ("second".into(), Departure::Superseded)].into(),
         groups: (0..).map(BrokerGroupId).zip(placements).collect(),
         next_replica_number: 7,
+        splits: Default::default(),
         balancer: BalancerSettings { is_paused: true, throttle_bytes_per_second: 8, replace_after_ms: 9 },
     }))));
 }

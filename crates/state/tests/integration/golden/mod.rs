@@ -12,6 +12,7 @@ mod groups;
 mod links;
 mod records;
 mod script;
+mod split;
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -19,8 +20,8 @@ use std::{fs, slice};
 
 use bytes::{Buf, BufMut, Bytes};
 use duolog_state::command::{
-    CatalogCommand, DeferredCommand, GroupCommand, LightAction, LinkCommand, PartitionCommand, TierCommand,
-    TransactionAction, TransactionCommand,
+    CatalogCommand, DeferredCommand, GroupCommand, LightAction, LinkCommand, PartitionCommand, SplitCommand,
+    TierCommand, TransactionAction, TransactionCommand,
 };
 use duolog_state::conformance::SampleLog;
 use duolog_state::{AppliedEntry, Command, EntryKind, Machine, MemoryTables, TableId, TableReader, keys, state_hash};
@@ -69,6 +70,7 @@ fn script_has_every_command() {
         ("Deferred(", variants::<DeferredCommand>()),
         ("Transactions(", variants::<TransactionCommand>()),
         ("Link(", variants::<LinkCommand>()),
+        ("Split(", variants::<SplitCommand>()),
         ("Tier(", variants::<TierCommand>()),
         ("), action: ", variants::<TransactionAction>()),
         ("}, action: ", variants::<LightAction>()),
@@ -135,6 +137,7 @@ fn script(level: FeatureLevel) -> Vec<AppliedEntry> {
         records::deletions,
         catalog::configs,
         links::mirror,
+        split::split,
     ] {
         part(&mut script);
     }
