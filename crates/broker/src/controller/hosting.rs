@@ -47,17 +47,25 @@ pub(crate) async fn wait_hosted(
     deadline: Instant,
 ) -> ItemResult<()> {
     controller.metadata.wait_catalog(version, deadline).await?;
-    let groups: BTreeSet<BrokerGroupId> = match controller.metadata.catalog().by_id(id) {
+    // A split may add a group meanwhile.
+    let mut confirmed = BTreeSet::new();
+    loop {
+        let Some(group) = hosts(controller, id)?.into_iter().find(|group| !confirmed.contains(group)) else {
+            return Ok(());
+        };
+        wait_hosted_in(controller, group, id, version, deadline).await?;
+        confirmed.insert(group);
+    }
+}
+
+fn hosts(controller: &Controller, id: TopicId) -> ItemResult<BTreeSet<BrokerGroupId>> {
+    Ok(match controller.metadata.catalog().by_id(id) {
         Some(topic) => topic.partition_counts().map(|(group, _)| group).collect(),
         None => {
             let deleted = reader::deleted_topic(&*controller.replicas.system().tables(), id)?;
             deleted.into_iter().flat_map(|deleted| deleted.partitions).collect()
         }
-    };
-    for group in groups {
-        wait_hosted_in(controller, group, id, version, deadline).await?;
-    }
-    Ok(())
+    })
 }
 
 /// Waits until the local replica of a group has a topic at this version. If there is none, or it may lag for long, this asks
@@ -100,7 +108,7 @@ fn has_applied(controller: &Controller, replica: &Replica, id: TopicId, version:
         Some(TopicRow::Live { catalog_version, .. }) => catalog_version >= version,
         // Deletion is final.
         Some(TopicRow::Deleted { .. }) => true,
-        None => controller.metadata.catalog().by_id(id).is_none(),
+        None => controller.metadata.catalog().by_id(id).is_none_or(|topic| topic.hosted_by(replica.id()).is_none()),
     })
 }
 

@@ -15,6 +15,7 @@ mod queues;
 pub(crate) mod quotas;
 pub(crate) mod reassignments;
 pub(crate) mod reconciler;
+pub(crate) mod split;
 mod spread;
 pub(crate) mod topic_defaults;
 pub(crate) mod topics;

@@ -110,6 +110,7 @@ impl LeaderQuery for FindBounds {
                 leader.apply_log().await?;
                 (bound, is_applied) = (read()?, true);
             }
+            leader.replica.check_not_moved(partition)?;
             bounds.push(bound);
         }
         Ok((current, bounds))

@@ -86,6 +86,7 @@ impl LeaderQuery for FindLosses {
         for (partition, committed) in self.0 {
             check_hosted(&*tables, partition)?;
             losses.push(beyond_end(&*tables, partition, &committed, leader.term.number)?);
+            leader.replica.check_not_moved(partition)?;
         }
         Ok((leader.term.number, losses))
     }

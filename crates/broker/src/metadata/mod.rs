@@ -13,3 +13,4 @@ pub(crate) mod queues;
 mod readiness;
 pub(crate) mod route_refresh;
 pub(crate) mod routing;
+mod split;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::controller::reconciler;
+use crate::controller::{reconciler, split};
 use crate::delivery::pop::offset_sync;
 use crate::delivery::queue::proposer;
 use crate::delivery::{self, locks, share};
@@ -19,6 +19,7 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
         return term.spawn("catalog-bootstrap", |term| reconciler::initialize_catalog(controller.clone(), term));
     }
     term.spawn("reconciler", |term| reconciler::reconcile(controller.clone(), term));
+    term.spawn("split", |term| split::run(controller.clone(), term));
 
     let config = settings.groups.clone();
     term.spawn("group-coordinator", |term| {

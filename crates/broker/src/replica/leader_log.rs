@@ -165,6 +165,8 @@ pub(crate) struct LeaderLog<W> {
     deferred: HashMap<TopicPartition, VecDeque<ExposedBatch>>,
     /// Topics deleted in this term's log. Topic ids are never reused.
     deleted: HashSet<TopicId>,
+    /// The partitions that a split moves in this term. They are no longer served.
+    pub(super) fenced: HashSet<TopicPartition>,
     /// Partitions of each entry, in log order, until the entry is committed.
     uncommitted: VecDeque<(LogIndex, Vec<TopicPartition>)>,
     /// Partitions of each entry, in log order, until the entry is received by a quorum.
@@ -204,6 +206,7 @@ impl<W> LeaderLog<W> {
             transactions: OpenTransactions::default(),
             deferred: HashMap::new(),
             deleted: HashSet::new(),
+            fenced: HashSet::new(),
             uncommitted: VecDeque::new(),
             unreceived: VecDeque::new(),
             waiting: std::array::from_fn(|_| VecDeque::new()),

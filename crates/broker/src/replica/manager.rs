@@ -135,6 +135,7 @@ impl ReplicaManager {
             .propose(group, command.encode(self.cluster.feature_level(group)), flush, deadline.into_std())
             .await
         {
+            Ok((_, response)) if matches!(response.0, Response::Moved) => Err(BrokerError::LeaderNotAvailable),
             Ok((_, response)) => Ok(response.0),
             Err(ProposeError::NotLeader { .. }) => Err(BrokerError::LeaderNotAvailable),
             Err(ProposeError::Unknown(reason)) => Err(BrokerError::RequestTimedOut(reason)),

@@ -324,13 +324,17 @@ impl Replica {
     pub(crate) fn ends(&self, partition: TopicPartition) -> Result<Option<(Offset, Offset)>, BrokerError> {
         let term = {
             let leader = self.leader.lock();
-            let log = leader.as_ref().ok_or_else(|| self.not_leader())?;
+            let log =
+                leader.as_ref().filter(|log| !log.fenced.contains(&partition)).ok_or_else(|| self.not_leader())?;
             if let Some(ends) = log.ends(partition) {
                 return Ok(Some(ends));
             }
             log.term()
         };
         let end = reader::log_end(&*self.tables(), partition)?;
+        if end.is_none() {
+            self.check_not_moved(partition)?;
+        }
         let mut leader = self.leader.lock();
         let log = leader.as_mut().filter(|log| log.term() == term).ok_or_else(|| self.not_leader())?;
         if let Some(ends) = log.ends(partition) {
@@ -346,14 +350,37 @@ impl Replica {
     /// The applied log start offset of a partition; 0 when it is not hosted here. It may lag the tables during an apply.
     pub(crate) fn log_start(&self, partition: TopicPartition) -> ItemResult<Offset> {
         let read = || reader::partition_row(&*self.tables(), partition).map(|row| row.map(|row| row.log_start));
-        Ok(self.log_starts.get_or_read(partition, read)?.unwrap_or(Offset(0)))
+        match self.log_starts.get_or_read(partition, read)? {
+            Some(offset) => Ok(offset),
+            None => self.check_not_moved(partition).map(|()| Offset(0)),
+        }
+    }
+
+    /// Stops serving partitions for the rest of a term. No batch of them follows an entry that is proposed after this returns.
+    pub(crate) async fn fence(&self, term: Term, partitions: Vec<TopicPartition>) -> ItemResult<()> {
+        let (reply, fenced) = oneshot::channel();
+        // A failed send drops the reply.
+        let _ = self.sequencer_events.send(SequencerEvent::Fence(term, partitions, reply));
+        fenced.await.map_err(|_| self.not_leader())
+    }
+
+    pub(crate) fn is_fenced(&self, partition: TopicPartition) -> bool {
+        self.leader.lock().as_ref().is_some_and(|log| log.fenced.contains(&partition))
+    }
+
+    /// Fails with `NotLeader` if a split has moved the partition. Call it after a read that concludes anything from a missing row.
+    pub(crate) fn check_not_moved(&self, partition: TopicPartition) -> ItemResult<()> {
+        match reader::moved_to(&*self.tables(), partition)? {
+            Some(_) => Err(BrokerError::NotLeader { leader: None, epoch: None }),
+            None => Ok(()),
+        }
     }
 
     /// The last stable offset of a partition that this node serves, for a high watermark that was read earlier. It is
     /// below the log start offset if records of an open transaction were deleted.
     pub(crate) fn last_stable_offset(&self, partition: TopicPartition, high_watermark: Offset) -> ItemResult<Offset> {
         let leader = self.leader.lock();
-        let log = leader.as_ref().ok_or_else(|| self.not_leader())?;
+        let log = leader.as_ref().filter(|log| !log.fenced.contains(&partition)).ok_or_else(|| self.not_leader())?;
         Ok(log.transactions.first_offset(partition).map_or(high_watermark, |first| first.min(high_watermark)))
     }
 
@@ -461,6 +488,11 @@ impl Replica {
                 StateEvent::PartitionDeleted { partition } => {
                     self.log_starts.invalidate(*partition);
                     self.live_topics.remove(partition.topic);
+                    deleted.insert(*partition);
+                    changed.push(*partition);
+                }
+                StateEvent::PartitionMoved { partition } => {
+                    self.log_starts.invalidate(*partition);
                     deleted.insert(*partition);
                     changed.push(*partition);
                 }

@@ -56,8 +56,10 @@ pub(crate) enum SequencerEvent {
     Appended(EntryHeader, LogIndex),
     /// An entry was appended to this leader's log and skipped.
     Skipped(EntryHeader),
-    /// Partitions were deleted.
+    /// Partitions were deleted here, or moved by a split.
     PartitionsDeleted(BTreeSet<TopicPartition>),
+    /// See [`Replica::fence`].
+    Fence(Term, Vec<TopicPartition>, oneshot::Sender<()>),
 }
 
 /// A produce request that is not yet sequenced.
@@ -326,6 +328,14 @@ impl Task {
         let output = match event {
             SequencerEvent::Appended(header, index) => self.sequencer.proposal_appended(header, index),
             SequencerEvent::Skipped(header) => self.sequencer.proposal_rejected(header),
+            SequencerEvent::Fence(term, partitions, reply) => {
+                if let Some(log) = self.replica.leader().lock().as_mut().filter(|log| log.term() == term) {
+                    self.sequencer.fence(&partitions);
+                    log.fenced.extend(partitions);
+                    let _ = reply.send(());
+                }
+                return;
+            }
             SequencerEvent::PartitionsDeleted(partitions) => {
                 self.sequencer.partitions_deleted(&partitions);
                 return;

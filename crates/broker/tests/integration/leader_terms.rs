@@ -8,6 +8,7 @@ use crate::pop::node::{consumer, request, values};
 
 const LEADER_TASKS: &[&str] = &[
     "reconciler",
+    "split",
     "group-coordinator",
     "offsets-feed",
     "transaction-coordinator",

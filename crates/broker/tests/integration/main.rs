@@ -22,6 +22,7 @@ mod races;
 mod remote_groups;
 mod replicas;
 mod resets;
+mod split;
 mod statistics;
 mod switches;
 mod tiered_reads;

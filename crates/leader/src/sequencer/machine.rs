@@ -56,6 +56,8 @@ pub struct Sequencer {
     /// Each producer's first batch after a sequence gap, until one of its batches is accepted.
     gaps: RejectedSequences,
     last_term: Option<Term>,
+    /// The partitions that a split moves in this term.
+    fenced: BTreeSet<TopicPartition>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -94,6 +96,7 @@ impl Sequencer {
         if self.last_term != Some(term) {
             self.seen_in_term.clear();
             self.gaps.clear();
+            self.fenced.clear();
             // If there was another leader in between, producers have continued there.
             if self.last_term.is_none_or(|last| term.0 > last.0 + 1) {
                 self.rejected_sequences.clear();
@@ -270,6 +273,11 @@ impl Sequencer {
         }
     }
 
+    /// Rejects the items of these partitions for the rest of the term, also those that are queued.
+    pub fn fence(&mut self, partitions: &[TopicPartition]) {
+        self.fenced.extend(partitions);
+    }
+
     fn run(&self) -> Option<RunBarrier> {
         match self.phase {
             Phase::Stopped => None,
@@ -346,6 +354,10 @@ impl Sequencer {
         open_entry: &mut OpenEntry,
         output: &mut Output,
     ) -> Result<(), StateError> {
+        if self.fenced.contains(&item.partition()) {
+            output.reject(item.waiter(), ProduceError::NotLeading);
+            return Ok(());
+        }
         if !self.load_partition(item.partition(), state)? {
             output.reject(item.waiter(), ProduceError::UnknownPartition);
             return Ok(());

@@ -4,7 +4,8 @@ use std::time::Instant;
 
 use duolog_cluster::admin::{ChangeTopology, TopologyChange, TransferToPreferred};
 use duolog_simulator::{pass, poll_interval};
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_types::split::SplitReason;
+use duolog_types::{BrokerGroupId, NodeId, TopicPartition};
 
 use crate::{TIMEOUT, TestNode, until};
 
@@ -21,6 +22,20 @@ impl TestNode {
             version > 0
         });
         until("the node has the topology", || self.replication().topology().version >= version);
+    }
+
+    /// Moves partitions to a new child of their broker group, and waits until this node knows its leader and the end of the split.
+    pub fn split(&self, parent: BrokerGroupId, mut partitions: Vec<TopicPartition>) -> BrokerGroupId {
+        partitions.sort();
+        let child = self
+            .run(self.replication().begin_split(parent, partitions, SplitReason::Manual))
+            .expect("the split begins");
+        until("the split has ended", || {
+            self.replication().topology().groups.get(&child).is_some_and(|placement| placement.founders.is_empty())
+                && self.metadata().data_groups().is_ok_and(|groups| groups.contains(&child))
+                && self.metadata().group_leader(child).is_some()
+        });
+        child
     }
 }
 

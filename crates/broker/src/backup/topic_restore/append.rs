@@ -79,6 +79,8 @@ impl LeaderQuery for FindEnd {
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Offset> {
         leader.apply_log().await?;
-        Ok(reader::log_end(&*leader.replica.tables(), self.0)?.unwrap_or(Offset(0)))
+        let end = reader::log_end(&*leader.replica.tables(), self.0)?;
+        leader.replica.check_not_moved(self.0)?;
+        Ok(end.unwrap_or(Offset(0)))
     }
 }

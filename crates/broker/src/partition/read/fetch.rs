@@ -229,7 +229,7 @@ async fn read_missing(
             let reader = reader.as_ref().map_err(BrokerError::clone)?;
             let offsets = reader.check_replica(request.epoch, parked_until).await.map_err(|error| match error {
                 // A new or removed replica does not know the leader.
-                BrokerError::NotLeader { .. } => service.replicas.not_leader(reader.replica.id()),
+                BrokerError::NotLeader { .. } => service.metadata.not_leader_of(reader.partition, reader.replica.id()),
                 error => error,
             })?;
             let has_records = request.fetch_offset < offsets.readable_end(fetch.isolation);

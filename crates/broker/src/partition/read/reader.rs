@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_record::BatchView;
 use duolog_record::group::GroupId;
-use duolog_state::rows::AbortedTransaction;
+use duolog_state::rows::{AbortedTransaction, PartitionRow};
 use duolog_state::{TableReader, reader};
 use duolog_types::{IsolationLevel, LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
 use futures_util::future::{BoxFuture, select_all};
@@ -215,7 +215,15 @@ impl PartitionReader {
 
     /// The log start offset in the tables. Unlike [`Replica::log_start`], it never lags the deletion of rows.
     pub(crate) fn log_start(&self) -> ItemResult<Offset> {
-        Ok(reader::log_start(&*self.replica.tables(), self.partition)?)
+        Ok(self.row()?.log_start)
+    }
+
+    /// The partition's row, or the default after a deletion. It fails if a split may have deleted rows under an earlier read.
+    fn row(&self) -> ItemResult<PartitionRow> {
+        match reader::partition_row(&*self.replica.tables(), self.partition)? {
+            Some(row) => Ok(row),
+            None => self.replica.check_not_moved(self.partition).map(|()| PartitionRow::default()),
+        }
     }
 
     /// Checks that a consumer may be positioned at `offset`. Returns the log start offset. The error names the
@@ -265,7 +273,11 @@ impl PartitionReader {
         facts: Option<&mut Vec<BatchFacts>>,
     ) -> ReadResult<Batches> {
         let offset = offsets.start;
-        self.read_pages(offsets, limits, facts).inspect_err(|error| match error {
+        let read = self.read_pages(offsets, limits, facts);
+        if read.as_ref().ok().is_none_or(|read| read.records.is_empty() && !read.is_truncated) {
+            self.replica.check_not_moved(self.partition)?;
+        }
+        read.inspect_err(|error| match error {
             ReadError::Failed(error) => self.record_failure(offset, error),
             ReadError::Miss(miss) => miss.failure().iter().for_each(|error| self.record_failure(offset, error)),
         })
@@ -516,7 +528,7 @@ impl PartitionReader {
         let end = last.base_offset().plus(i64::from(last.last_offset_delta()) + 1);
         let aborted = reader::aborted_transactions(&*tables, partition, offset..end)?;
         // Compaction deletes an aborted transaction after its batches. So the list is complete if the batches still exist.
-        let gaps_end = reader::partition_row(&*tables, partition)?.map_or(Offset(0), |row| row.gaps_end);
+        let gaps_end = self.row()?.gaps_end;
         for base_offset in views.filter(|view| !view.is_control()).map(|view| view.base_offset()) {
             if base_offset < gaps_end && reader::find_batch(&*tables, partition, base_offset)?.is_none() {
                 return Err(BrokerError::storage_failed(format!(

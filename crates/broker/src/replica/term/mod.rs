@@ -112,7 +112,7 @@ impl LeaderTerm {
         tasks.cancel();
     }
 
-    /// Follows the applied state. `deleted` has the partitions that the events delete.
+    /// Follows the applied state. `deleted` has the partitions that the events delete or move.
     pub(super) fn applied(&self, events: &[StateEvent], deleted: &BTreeSet<TopicPartition>) {
         let counters = &self.replica.counters;
         for event in events {
@@ -210,6 +210,10 @@ impl Submitted {
     /// Waits until the proposal is applied on this node.
     pub(crate) async fn applied(self) -> Result<Response, ProposeError> {
         let result = self.0?.await.map_err(|_| ProposeError::Unknown("the Raft core has stopped".to_owned()))?;
-        Ok(outcome(result)?.1.0)
+        match outcome(result)?.1.0 {
+            // It has changed nothing, as if Raft had rejected it.
+            Response::Moved => Err(ProposeError::NotLeader { leader: None }),
+            response => Ok(response),
+        }
     }
 }

@@ -98,7 +98,13 @@ async fn round(
         while backlog.is_due() {
             let runs = upload(replicas, term, &mut backlog, &mut unreadable).await?;
             if !runs.is_empty() {
-                commit(term, runs[0].1.object.id, TierCommand::CommitUpload { runs }).await?;
+                let partitions: Vec<TopicPartition> = runs.iter().map(|(partition, _)| *partition).collect();
+                let committed = commit(term, runs[0].1.object.id, TierCommand::CommitUpload { runs }).await;
+                // A split is no failure. The next round uploads the runs of the partitions that stay.
+                if partitions.iter().any(|partition| term.replica.is_fenced(*partition)) {
+                    return Ok(());
+                }
+                committed?;
             }
         }
     }

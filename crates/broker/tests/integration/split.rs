@@ -1,0 +1,78 @@
+//! Producers and consumers while a broker group splits.
+
+use std::time::Duration;
+
+use duolog_broker::BrokerError;
+use duolog_broker::api::{Acks, ProducePartition};
+use duolog_record::BatchBuilder;
+use duolog_simulator::scenario;
+use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, wait_for_rest};
+use duolog_types::split::SplitReason;
+use duolog_types::{NodeId, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
+use futures_util::future::join;
+use tokio::time::{sleep, timeout};
+
+use crate::common::{fetch_request, topic};
+
+/// Produces to partition 0 as an idempotent producer, at whichever node accepts it.
+async fn produce(nodes: &[TestNode], sequence: i32) -> Offset {
+    let mut builder = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), sequence);
+    builder.push(TimestampMs(77), None, Some(b"r")).unwrap();
+    let request = ProducePartition { topic: topic(), partition: 0, records: builder.build().unwrap().into_bytes() };
+    loop {
+        sleep(Duration::from_millis(1)).await;
+        for node in nodes {
+            match node.partitions().produce(vec![request.clone()], Acks::Leader, Default::default()).await.remove(0) {
+                Ok(produced) => return produced.base_offset,
+                Err(BrokerError::NotLeader { .. } | BrokerError::LeaderNotAvailable) => {}
+                Err(error) => panic!("sequence {sequence}: {error}"),
+            }
+        }
+    }
+}
+
+#[scenario]
+fn child_has_every_batch_that_an_async_topic_acknowledged() {
+    let nodes: [TestNode; 3] = TestNode::cluster(&|_, _| {});
+    let first = &nodes[0];
+    first.create_topic("t", 2, &[("duolog.replication", "async"), ("duolog.flush", "async")]);
+    let moved = vec![TopicPartition { topic: first.topic_id("t"), partition: 0 }];
+    let producer = async {
+        let mut count = 0;
+        let has_ended = || {
+            let topology = first.replication().topology();
+            !topology.splits.children.is_empty() && topology.running_split().is_none()
+        };
+        while !has_ended() {
+            // The second batch is a retry.
+            for _ in 0..2 {
+                assert_eq!(produce(&nodes, count).await, Offset(count.into()));
+            }
+            count += 1;
+        }
+        count
+    };
+    let both = join(producer, first.replication().begin_split(DATA_GROUP, moved, SplitReason::Manual));
+    let (count, child) = first.run(async { timeout(TIMEOUT, both).await }).unwrap();
+
+    wait_for_rest(&nodes);
+    let leader = first.metadata().group_leader(child.unwrap()).unwrap();
+    assert_eq!(nodes[leader.0 as usize].log_end("t", 0), i64::from(count));
+    first.produce("t", 1, batch("stays"));
+}
+
+#[scenario]
+fn waiting_fetch_is_sent_to_the_child() {
+    let node = TestNode::start();
+    node.create_topic("t", 2, &[("retention.ms", "-1")]);
+    node.produce("t", 0, batch("a"));
+    let moved = vec![TopicPartition { topic: node.topic_id("t"), partition: 0 }];
+    let fetch = node.partitions().fetch(fetch_request(0, 1, 1 << 20, 20_000));
+    let (mut fetched, child) =
+        node.run(join(fetch, node.replication().begin_split(DATA_GROUP, moved, SplitReason::Manual)));
+
+    let epoch = Some(node.replication().leader_of(child.unwrap()).0.leader_epoch());
+    assert_eq!(fetched.remove(0).unwrap_err(), BrokerError::NotLeader { leader: Some(NodeId(0)), epoch });
+    let fetched = node.run(node.partitions().fetch(fetch_request(0, 0, 1 << 20, 1_000))).remove(0).unwrap();
+    assert_eq!((fetched.records.len(), fetched.high_watermark), (1, Offset(1)));
+}
