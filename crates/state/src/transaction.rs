@@ -84,6 +84,12 @@ impl TransactionRow {
         matches!(self.phase, TransactionPhase::Ongoing | TransactionPhase::Prepare(_))
     }
 
+    /// Whether a participant was added, with whichever broker group.
+    #[must_use]
+    pub fn has_participant(&self, participant: &Participant) -> bool {
+        self.participants.iter().any(|(_, stored)| stored == participant)
+    }
+
     /// The marker that the participants must get.
     #[must_use]
     pub fn marker(&self) -> Option<TransactionMarker> {
@@ -192,7 +198,8 @@ impl TransactionRow {
 
     fn verify(&self, producer: ProducerIdentity, participants: &Participants) -> Result<(), TransactionError> {
         self.check_writer(producer)?;
-        let is_added = self.phase == TransactionPhase::Ongoing && participants.is_subset(&self.participants);
+        let is_stored = |pair: &(_, Participant)| self.participants.contains(pair) || self.has_participant(&pair.1);
+        let is_added = self.phase == TransactionPhase::Ongoing && participants.iter().all(is_stored);
         if is_added { Ok(()) } else { Err(TransactionError::NotAdded) }
     }
 

@@ -78,7 +78,7 @@ impl TransactionService {
         // An acknowledged batch may not be applied yet.
         self.replicas.catch_up(&replica, deadline).await.ok_or_else(|| replica.not_leader())?;
         let stored = reader::producer(&*replica.tables(), partition, producer.id)?;
-        let Some(stored) = stored else { return Ok(()) };
+        let Some(stored) = stored else { return replica.check_not_moved(partition) };
         if producer.epoch < stored.epoch {
             return Err(BrokerError::InvalidProducerEpoch { found: producer.epoch.0, current: stored.epoch.0 });
         }
@@ -129,8 +129,7 @@ impl LeaderQuery for FindTransaction {
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
         let is_match = |row: &TransactionRow| {
-            row.marker().map_or(row.producer, |marker| marker.producer).id == self.0
-                && row.participants.contains(&self.1)
+            row.marker().map_or(row.producer, |marker| marker.producer).id == self.0 && row.has_participant(&self.1.1)
         };
         Ok(rows(&leader.replica).await?.into_iter().find(|(_, row)| is_match(row)).map(|(id, row)| (id, row.number)))
     }
@@ -165,6 +164,7 @@ fn view(
         }
     }
     partitions.sort();
+    partitions.dedup();
     let producer = TransactionalProducer { id, identity: row.producer };
     TransactionView { producer, phase: row.phase, timeout_ms: row.timeout_ms, started: row.started, partitions, groups }
 }

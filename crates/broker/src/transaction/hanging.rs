@@ -109,7 +109,8 @@ fn open_transactions(tables: &dyn TableReader) -> Result<OpenTransactions, State
     Ok(open)
 }
 
-/// Returns the participants that a coordinator's transactions have in a broker group.
+/// Returns the participants that a coordinator's transactions may have in a broker group. That includes those of all lower
+/// groups, because a partition may have been added before a split moved it.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ListParticipants(BrokerGroupId);
 
@@ -121,7 +122,7 @@ impl LeaderQuery for ListParticipants {
         let mut participants = BTreeSet::new();
         for (_, row) in super::admin::rows(&leader.replica).await? {
             let id = row.marker().map_or(row.producer, |marker| marker.producer).id;
-            let hosted = row.participants.into_iter().filter(|(group, _)| *group == self.0);
+            let hosted = row.participants.into_iter().filter(|(group, _)| *group <= self.0);
             participants.extend(hosted.map(|(_, participant)| (id, participant)));
         }
         Ok(participants)

@@ -7,7 +7,7 @@ use duolog_record::entry::MARKER_BATCH_BYTES;
 use duolog_state::command::{Command, TransactionCommand};
 use duolog_state::reader;
 use duolog_state::rows::{Participant, Participants};
-use duolog_types::{FlushPolicy, LeaderEpoch, TopicPartition, TransactionMarker};
+use duolog_types::{BrokerGroupId, FlushPolicy, LeaderEpoch, TopicPartition, TransactionMarker};
 use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep};
 
@@ -34,11 +34,8 @@ pub(super) async fn send(
     if service.replicas.cluster.system().injected_bugs().local_markers() {
         partitions.retain(|group, _| service.replicas.local(*group).is_some());
     }
-    let to_partitions = partitions.into_iter().map(|(group, partitions)| async move {
-        let request = WriteMarkers { group, marker, coordinator_epoch, partitions };
-        while service.replicas.cluster.calls().call_leader(group, request.clone()).await.is_err() {
-            sleep(POLL_INTERVAL).await;
-        }
+    let to_partitions = partitions.into_iter().map(|(group, partitions)| {
+        send_to_hosts(service, WriteMarkers { group, marker, coordinator_epoch, partitions })
     });
     let to_offsets = offsets.into_iter().map(|group| async move {
         let command =
@@ -49,6 +46,36 @@ pub(super) async fn send(
         }
     });
     join(join_all(to_partitions), join_all(to_offsets)).await;
+}
+
+/// Sends a request to the groups that have its partitions now. The parent of a split rejects a marker for a moved partition.
+async fn send_to_hosts(service: &TransactionService, mut request: WriteMarkers) {
+    let added_in = request.group;
+    // A child has a higher id than its parent, and the local catalog may be behind.
+    let host = |partition: TopicPartition| -> BrokerGroupId {
+        service.metadata.host_of(partition).map_or(added_in, |host| host.max(added_in))
+    };
+    while let Some(&first) = request.partitions.first() {
+        let (mut catalog, group) = (service.metadata.subscribe_catalog(), host(first));
+        let (hosted, others): (Vec<TopicPartition>, Vec<TopicPartition>) =
+            request.partitions.iter().copied().partition(|partition| host(*partition) == group);
+        let attempt = WriteMarkers { group, partitions: hosted.clone(), ..request };
+        let moved = async {
+            while catalog.changed().await.is_ok() && hosted.iter().all(|partition| host(*partition) == group) {}
+        };
+        let is_written = tokio::select! {
+            biased;
+            written = service.replicas.cluster.calls().call_leader(group, attempt) => written.is_ok(),
+            () = moved => false,
+        };
+        if is_written {
+            request.partitions = others;
+        } else {
+            // A group without a leader must not delay the others.
+            request.partitions = [others, hosted].concat();
+            sleep(POLL_INTERVAL).await;
+        }
+    }
 }
 
 /// Appends the marker to partitions of a broker group that this node leads, and returns once it is applied here. A

@@ -18,6 +18,7 @@ mod offsets_topic;
 mod quotas;
 mod routing;
 mod share_groups;
+mod split;
 mod support;
 mod tiering;
 mod topic_changes;

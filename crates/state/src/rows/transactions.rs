@@ -60,7 +60,7 @@ impl TransactionPhase {
     }
 }
 
-/// Participants of a transaction, each with the broker group that stores it.
+/// Participants of a transaction, each with the broker group that stored it then. A split may have moved a partition since.
 pub type Participants = BTreeSet<(BrokerGroupId, Participant)>;
 
 /// A resource that a transaction writes to.
