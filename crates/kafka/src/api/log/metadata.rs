@@ -61,6 +61,7 @@ impl Handler for MetadataRequest {
         let requested = requested(version, request.topics);
         create_offsets_topic(&server, context, requested.as_deref()).await;
         wait_for_successors(&server, context, requested.as_deref()).await;
+        server.broker.metadata().wait_for_child(requested.as_deref()).await;
         let topics = match requested {
             None => {
                 let mut all = server.broker.metadata().topics().await;

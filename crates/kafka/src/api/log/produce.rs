@@ -129,7 +129,7 @@ impl Handler for ProduceRequest {
         }
         let required_acks =
             if acks == ACKS_ALL { Acks::All { timeout: duration(request.timeout_ms) } } else { Acks::Leader };
-        let results = match request.transactional_id.filter(|id| !id.is_empty()).map(|id| transactional_id(&id)) {
+        let mut results = match request.transactional_id.filter(|id| !id.is_empty()).map(|id| transactional_id(&id)) {
             _ if partitions.is_empty() => Vec::new(),
             Some(id) => {
                 let version = transaction_version(header.version, TRANSACTION_V2_FROM);
@@ -139,6 +139,9 @@ impl Handler for ProduceRequest {
             }
             None => server.broker.partitions().produce(partitions, required_acks, memory).await,
         };
+        if acks != ACKS_NONE && results.iter().any(lacks_leader) {
+            Box::pin(follow_split(&server, header.version, &topics, &mut results)).await;
+        }
         let depends_on_lease = results.iter().flatten().any(|produced| produced.lease.is_some());
         if !depends_on_lease || acks == ACKS_NONE {
             return Encoded(reply(&server, context.listener(), header, acks, topics, results, throttle_ms));
@@ -157,6 +160,32 @@ impl Handler for ProduceRequest {
         (header.version < produce_legacy::VERSIONS_END)
             .then(|| produce_legacy::reject(server, header, body))
             .transpose()
+    }
+}
+
+fn lacks_leader(result: &ItemResult<Produced>) -> bool {
+    matches!(result, Err(BrokerError::NotLeader { .. } | BrokerError::LeaderNotAvailable))
+}
+
+/// Holds the response while a split moves a rejected partition, and then names the new leader. So the client retries once.
+async fn follow_split(
+    server: &ServerState,
+    version: i16,
+    topics: &RequestedTopics,
+    results: &mut [ItemResult<Produced>],
+) {
+    let (held_since, mut results) = (tokio::time::Instant::now(), results.iter_mut());
+    for (name, id, indexes) in topics {
+        let topic = topic_ref(version >= 13, name, *id);
+        for (index, decided) in indexes {
+            if decided.is_none()
+                && let Some(result) = results.next()
+                && lacks_leader(result)
+                && let Some(error) = server.broker.metadata().split_redirect(&topic, *index, held_since).await
+            {
+                *result = Err(error);
+            }
+        }
     }
 }
 
