@@ -103,6 +103,10 @@ impl Disk for HookedDisk {
         self.inner.rename(from, to)
     }
 
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.inner.link(from, to)
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.hook.before_remove(path)?;
         self.inner.remove(path)

@@ -57,13 +57,19 @@ pub trait Disk: Send + Sync {
     /// File system errors.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
+    /// Gives a file a second name, which must be new. Whether later writes show under both names is unspecified.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::NotFound`] and other file system errors.
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()>;
+
     /// Removes a file. Open handles stay readable.
     ///
     /// # Errors
     /// [`io::ErrorKind::NotFound`] and other file system errors.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Makes creations, renames and removals in `dir` durable.
+    /// Makes creations, links, renames and removals in `dir` durable.
     ///
     /// # Errors
     /// File system errors.

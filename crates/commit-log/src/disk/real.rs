@@ -63,6 +63,19 @@ impl Disk for RealDisk {
         fs::rename(from, to)
     }
 
+    /// Copies the file where the file system has no hard links.
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        match fs::hard_link(from, to) {
+            Err(error) if matches!(error.raw_os_error(), Some(libc::EXDEV | libc::EPERM | libc::EOPNOTSUPP)) => {
+                let temporary = to.with_extension("tmp");
+                fs::copy(from, &temporary)?;
+                File::open(&temporary)?.sync_all()?;
+                fs::rename(&temporary, to)
+            }
+            linked => linked,
+        }
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         removal::remove(path)
     }

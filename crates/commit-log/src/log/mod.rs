@@ -1,6 +1,7 @@
 //! The commit log's handle: appending, the vote, truncation and the purge mark. Reading is in `read.rs`.
 
 mod cold;
+mod link;
 mod read;
 pub(crate) mod repair;
 mod summaries;

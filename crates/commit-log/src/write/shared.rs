@@ -118,6 +118,8 @@ pub(crate) enum Command {
     Purge(LogId),
     /// Seals the active segment if it holds an entry.
     Seal,
+    /// Records the flushed position.
+    Mark,
     /// Writes nothing; flushes the preceding commands.
     Barrier,
     Close,

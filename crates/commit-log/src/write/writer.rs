@@ -271,6 +271,9 @@ impl Writer {
                 self.recent_bytes = 0;
                 self.roll().or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })?;
             }
+            Command::Mark => {
+                self.stage(plain(RecordKind::Mark), Bytes::new());
+            }
             Command::Seal | Command::Barrier | Command::Close => {}
         }
         Ok(())

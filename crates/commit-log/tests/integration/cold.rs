@@ -2,12 +2,14 @@
 
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::common::*;
 use duolog_commit_log::*;
 use duolog_types::{BatchLocation, FlushPolicy, LogIndex, Term};
 use proptest::prelude::*;
+
+use crate::common::*;
 
 const END: u64 = 60;
 const BODY_BYTES: u32 = 300;
@@ -248,4 +250,55 @@ proptest! {
             prop_assert!(log.read_pack_range(*first, expected_bytes).unwrap().eq(later), "from {:?}", first);
         }
     }
+}
+
+const LINKED_DIR: &str = "/linked";
+
+fn open_linked(disk: &SimDisk) -> CommitLog {
+    let opened = CommitLog::open(Arc::new(disk.process()), Path::new(LINKED_DIR), small(), Arc::new(NoopObserver));
+    opened.unwrap().0
+}
+
+#[test]
+fn links_keep_their_entries_through_a_crash_and_a_truncation() {
+    for is_full in [false, true] {
+        for operation in 0.. {
+            let disk = SimDisk::new();
+            let (log, _) = open_stepped(&disk, LogOptions { segment_size_bytes: 16 << 10, ..small_without_timers() });
+            let entries = (0..END + 2).map(|index| entry(index, 1, body(index), FlushPolicy::Now));
+            log.append(entries.collect(), None).unwrap();
+            log.flush_and_wait().unwrap();
+            disk.set_space_bytes_max(is_full.then(|| disk.used_bytes()));
+            disk.crash_at_operation(operation);
+            let is_complete = log.link_into(Path::new(LINKED_DIR), LogIndex(END)).is_ok();
+            disk.power_loss(operation);
+
+            let (log, _) = open_stepped(&disk, small_without_timers());
+            if !is_complete {
+                log.link_into(Path::new(LINKED_DIR), LogIndex(END)).unwrap();
+            }
+            log.truncate_after(Some(LogIndex(END - 1))).unwrap();
+            log.close().unwrap();
+            let linked = open_linked(&disk);
+            assert_readable(&linked, &format!("operation {operation}, full: {is_full}"));
+            assert_eq!(linked.read_any(LogIndex(END)).unwrap(), None);
+            if is_complete {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn links_follow_the_cleaner_and_outlast_their_source() {
+    let disk = SimDisk::new();
+    let log = purged_log(&disk);
+    log.link_into(Path::new(LINKED_DIR), LogIndex(END / 2)).unwrap();
+    clean(&log).unwrap();
+    log.link_into(Path::new(LINKED_DIR), LogIndex(END)).unwrap();
+    delete_below(&log, END).unwrap();
+    disk.power_loss(1);
+    let linked = open_linked(&disk);
+    assert_eq!(roles(&linked), [SegmentRole::Pack, SegmentRole::Active]);
+    assert_readable(&linked, "without the source");
 }

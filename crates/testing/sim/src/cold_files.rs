@@ -121,6 +121,11 @@ impl Disk for WatchedDisk {
         Ok(())
     }
 
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.before_change(to);
+        self.disk.link(from, to)
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.before_change(path);
         self.disk.remove(path)?;

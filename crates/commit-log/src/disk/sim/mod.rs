@@ -211,7 +211,12 @@ impl SimDisk {
 
 impl State {
     fn used_bytes(&self) -> u64 {
-        self.names.values().map(|inode| self.inodes[inode].current.len).sum()
+        self.named_inodes().map(|inode| self.inodes[inode].current.len).sum()
+    }
+
+    /// A file with several names counts once.
+    fn named_inodes(&self) -> impl Iterator<Item = &u64> {
+        self.names.values().collect::<BTreeSet<_>>().into_iter()
     }
 
     fn begin_boot(&mut self) {
@@ -232,7 +237,7 @@ impl State {
     fn check_space(&self, inode: u64, len: u64) -> io::Result<()> {
         let Some(max) = self.faults.space_bytes_max else { return Ok(()) };
         let others: u64 =
-            self.names.values().filter(|other| **other != inode).map(|other| self.inodes[other].current.len).sum();
+            self.named_inodes().filter(|other| **other != inode).map(|other| self.inodes[other].current.len).sum();
         let grows = self.inodes.get(&inode).is_none_or(|inode| inode.current.len < len);
         if grows && others + len > max { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
@@ -375,6 +380,17 @@ impl Disk for SimDisk {
         state.operate()?;
         let inode = *state.names.get(from).ok_or(io::ErrorKind::NotFound)?;
         state.change_name(NameChange::Rename(from.to_owned(), to.to_owned(), inode));
+        Ok(())
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut state = self.alive()?;
+        state.operate()?;
+        let inode = *state.names.get(from).ok_or(io::ErrorKind::NotFound)?;
+        if state.names.contains_key(to) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        state.change_name(NameChange::Create(to.to_owned(), inode));
         Ok(())
     }
 
