@@ -2,10 +2,11 @@
 //!
 //! Invariant: a replica id is added at most once. A replica that was created again would have forgotten its votes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use duolog_raft::storage::fork::Fork;
 use duolog_raft::util::files;
 use duolog_types::BrokerGroupId;
 use duolog_types::topology::ReplicaId;
@@ -68,6 +69,11 @@ impl ReplicaList {
             .collect()
     }
 
+    /// The data groups of which this data directory has or has had a replica.
+    pub(crate) fn known_groups(&self) -> BTreeSet<BrokerGroupId> {
+        self.entries.lock().keys().copied().collect()
+    }
+
     /// Whether a replica is newer than all that this data directory has had in the group.
     pub(crate) fn is_new(&self, group: BrokerGroupId, replica: ReplicaId) -> bool {
         self.entries.lock().get(&group).is_none_or(|last| last.replica.number() < replica.number())
@@ -100,6 +106,7 @@ pub(crate) fn remove_files(options: &ClusterOptions, id: BrokerGroupId) -> io::R
     if !dir.try_exists()? {
         return Ok(());
     }
+    Fork::invalidate(&dir)?;
     // The log's files belong to the file layer, which may be simulated.
     let log_dir = dir.join("log");
     match options.disk.list(&log_dir) {

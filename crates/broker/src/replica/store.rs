@@ -9,11 +9,13 @@ use std::sync::{Arc, Weak};
 use duolog_cluster::{CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
 use duolog_record::entry::EntryView;
 use duolog_state::command::Command;
-use duolog_state::reader;
 use duolog_state::rows::{Applied, MembershipRow};
-use duolog_state::{AppliedEntry, EntryKind, Machine, RecentBatch, StateError, TableId, TableReader, TableWriter};
+use duolog_state::{
+    AppliedEntry, EntryKind, Machine, RecentBatch, StateError, TableId, TableReader, TableWriter, reader,
+};
 use duolog_state_store::{RocksFiles, RocksReader, RocksTables, StoreBudget};
 use duolog_types::bucket::{BucketState, ObjectRef};
+use duolog_types::split::SplitIntent;
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex};
 
@@ -171,6 +173,10 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
 
     fn tiered_objects(&self) -> io::Result<Vec<ObjectRef>> {
         Ok(reader::tiered_objects(self.machine.tables())?)
+    }
+
+    fn pending_split(&self, entry: &AppliedEntry) -> io::Result<Option<SplitIntent>> {
+        Ok(self.machine.pending_split(entry)?)
     }
 
     fn apply(&mut self, chunk: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>> {

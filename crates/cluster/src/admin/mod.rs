@@ -4,6 +4,7 @@
 
 mod membership;
 mod node;
+pub(crate) mod prepare_fork;
 pub(crate) mod rebuild;
 mod status;
 mod topology;
@@ -42,6 +43,7 @@ pub(crate) fn register(calls: &Calls) {
     calls.register::<TransferToPreferred>(&service);
     calls.register::<DescribeCleaners>(&service);
     calls.register::<Clean>(&service);
+    calls.register::<prepare_fork::PrepareFork>(&service);
     calls.register::<Recover>(&service);
     calls.register::<Rebuild>(&service);
     calls.register::<rebuild::survivor::Inspect>(&service);

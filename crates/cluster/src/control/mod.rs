@@ -21,6 +21,7 @@ use duolog_raft::local::disk_space::{DiskMonitor, DiskSpace};
 use duolog_raft::local::fitness::Fitness;
 use duolog_raft::local::identity::{Identity, IdentityError};
 use duolog_raft::local::power_loss_guard::PowerLossGuard;
+use duolog_raft::storage::fork::Forks;
 use duolog_raft::transport::codec::{self, proto};
 use duolog_raft::transport::dialer::{Address, Dialer};
 use duolog_raft::types::type_config::{Member, RaftLogId};
@@ -44,6 +45,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<ClusterClock>,
     pub(crate) call_registry: CallRegistry,
     pub(crate) guard: Arc<PowerLossGuard>,
+    pub(crate) forks: Arc<Forks>,
     pub(crate) options: ClusterOptions,
     pub(crate) drain: Drain,
     pub(crate) fitness: Fitness,

@@ -159,6 +159,20 @@ impl Cluster {
         Box::pin(async move { backup::write(&self.shared, request, &progress).await })
     }
 
+    /// Lets the replicas of a parent prepare their forks, for at most a few seconds. The split does not depend on it.
+    pub fn prepare_split(&self, parent: BrokerGroupId) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Some(intent) = self.topology().splits.intent.clone().filter(|intent| intent.parent == parent) else {
+                return;
+            };
+            let mut nodes: Vec<NodeId> = intent.placement.replicas.iter().map(|replica| replica.node()).collect();
+            nodes.retain(|node| !self.shared.reports.silent.borrow().contains(node));
+            for reason in self.calls.call_each(nodes, admin::prepare_fork::PrepareFork(intent)).await.warnings {
+                tracing::info!(broker_group = %parent, reason, "a replica has not prepared its fork");
+            }
+        })
+    }
+
     /// The node's identity.
     #[must_use]
     pub fn identity(&self) -> &Identity {

@@ -13,6 +13,7 @@ use duolog_raft::local::disk_space::DiskMonitor;
 use duolog_raft::local::identity::Identity;
 use duolog_raft::local::power_loss_guard::PowerLossGuard;
 use duolog_raft::storage::cleaning::Cleaner;
+use duolog_raft::storage::fork::{Fork, Forks};
 use duolog_raft::storage::transfers::Throttle;
 use duolog_raft::transport::dialer::Dialer;
 use duolog_raft::transport::hooks::Hooks;
@@ -37,6 +38,7 @@ pub(super) struct Opener {
     pub(super) prepare: PrepareReplica,
     pub(super) identity: Arc<Identity>,
     pub(super) guard: Arc<PowerLossGuard>,
+    pub(super) forks: Arc<Forks>,
     pub(super) disk_monitor: Arc<DiskMonitor>,
     pub(super) clock: Arc<ClusterClock>,
     pub(super) hooks: Hooks,
@@ -55,13 +57,14 @@ pub(super) struct Opened {
 }
 
 impl Opener {
-    /// Recovers a replica, or creates its files. See [`GroupOptions::founders`].
+    /// Recovers a replica, or creates its files. See [`GroupOptions::founders`] and [`GroupOptions::fork`].
     pub(super) fn open(
         &self,
         options: &ClusterOptions,
         id: BrokerGroupId,
         replica: ReplicaId,
         founders: BTreeMap<ReplicaId, Member>,
+        fork: Option<Fork>,
     ) -> BoxFuture<'static, io::Result<Opened>> {
         let ReplicaParts { factory, append_hook, on_open } = (self.prepare)(id);
         let (dir, tasks) = (options.group_dir(id), self.tasks.scope());
@@ -69,6 +72,8 @@ impl Opener {
             id,
             replica,
             founders,
+            fork,
+            forks: self.forks.clone(),
             node_id: options.node_id,
             disk: options.disk.clone(),
             log: options.log.clone(),

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A listed replica therefore always has its files. After a crash, the files of an unlisted one are deleted: it has never
-//! voted, or its group has removed it.
+//! voted, or its group has removed it. Only a complete fork is kept, until the split's child adopts it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,10 +15,13 @@ use std::time::Duration;
 
 use duolog_raft::group::RaftGroup;
 use duolog_raft::group::membership::MemberView;
+use duolog_raft::storage::fork::Fork;
+use duolog_raft::storage::snapshot::SnapshotSource;
 use duolog_raft::util::blocking::blocking;
 use duolog_types::BrokerGroupId;
-use duolog_types::topology::{Placement, ReplicaId};
-use futures_util::future::join_all;
+use duolog_types::topology::{ReplicaId, Topology};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::sync::RwLockReadGuard;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -30,6 +33,8 @@ use crate::replica_list::{ReplicaList, remove_files};
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the preferred leader of a new group asks whether the other replicas exist.
 const FOUNDER_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How often the founder of a child checks a parent that applies nothing.
+const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The data replicas of a running node.
 pub(super) struct Replicas {
@@ -72,7 +77,20 @@ impl Replicas {
                         continue;
                     }
                     (None, Some(replica)) if self.list.is_new(id, replica) => {
-                        self.create(id, replica, &topology.groups[&id]).await;
+                        if self.wait_for_parent(&topology, id, replica).await {
+                            continue;
+                        }
+                        self.create(id, replica, &topology).await;
+                    }
+                    // The child has left this node before it adopted its fork.
+                    (None, None) if topology.splits.children.contains_key(&id) => {
+                        let remove = || {
+                            self.blocking(move |this| {
+                                this.shared.forks.claim(id);
+                                remove_files(&this.shared.options, id)
+                            })
+                        };
+                        drop(self.step("delete an unused fork", remove).await);
                     }
                     _ => {}
                 }
@@ -83,12 +101,51 @@ impl Replicas {
         }
     }
 
-    async fn create(self: &Arc<Self>, id: BrokerGroupId, replica: ReplicaId, placement: &Placement) {
-        let (shared, is_founder) = (&self.shared, placement.founders.contains_key(&replica));
+    /// If the local replica of a child's parent may still fork for `replica`, waits a little for it and returns `true`.
+    async fn wait_for_parent(&self, topology: &Topology, id: BrokerGroupId, replica: ReplicaId) -> bool {
+        let Some(parent) = topology.splits.children.get(&id).map(|point| point.parent) else { return false };
+        if !topology.groups[&id].replicas.contains(&replica) || self.shared.forks.exists(id) {
+            return false;
+        }
+        let mut applied = match self.shared.group(parent) {
+            Some(group) => {
+                let applied = group.applied();
+                if matches!(group.cell.files().last_split(), Ok(Some((child, _))) if child >= id) {
+                    return false;
+                }
+                applied
+            }
+            // The parent is a new child itself.
+            None if topology.replica_on(parent, replica.node()).is_some() => self.shared.system().applied(),
+            None => return false,
+        };
+        let _ = timeout(PARENT_POLL_INTERVAL, applied.changed()).await;
+        true
+    }
+
+    /// Returns the fork for a new replica, or else empties its directory. Blocks.
+    fn claim(&self, id: BrokerGroupId, replica: ReplicaId) -> io::Result<Option<Fork>> {
+        self.shared.forks.claim(id);
+        let parent = self.shared.topology().splits.children.get(&id).map(|point| point.parent);
+        match self.shared.forks.read(id)? {
+            Some(fork) if Some(fork.intent.parent) != parent => Err(io::Error::other(format!(
+                "the directory of broker group {id} holds a split of broker group {} that the catalog has lost",
+                fork.intent.parent
+            ))),
+            Some(fork) if fork.intent.placement.founders.contains_key(&replica) => Ok(Some(fork)),
+            Some(_) | None => remove_files(&self.shared.options, id).map(|()| None),
+        }
+    }
+
+    async fn create(self: &Arc<Self>, id: BrokerGroupId, replica: ReplicaId, topology: &Topology) {
+        let (shared, placement) = (&self.shared, &topology.groups[&id]);
+        let (is_founder, is_child) =
+            (placement.founders.contains_key(&replica), topology.splits.children.contains_key(&id));
         let open = || async move {
-            self.blocking(move |this| remove_files(&this.shared.options, id)).await?;
-            let founders = if is_founder { placement.founders.clone() } else { Default::default() };
-            self.opener.open(&shared.options, id, replica, founders).await
+            let fork = self.blocking(move |this| this.claim(id, replica)).await?;
+            // A child's founder without a fork has no membership. It votes, but cannot stand until it has a snapshot.
+            let founders = if is_founder && !is_child { placement.founders.clone() } else { Default::default() };
+            self.opener.open(&shared.options, id, replica, founders, fork).await
         };
         let opened = self.step("create a replica", open).await.0;
         let add = || self.blocking(move |this| this.list.add(id, replica));
@@ -97,11 +154,14 @@ impl Replicas {
         group.allow_elections(!is_founder);
         opened.launch(shared, self.epoch);
         if is_founder {
-            let is_preferred = placement.replicas.first() == Some(&replica);
+            // Producers wait for a child, so it does not wait for a founder that is down or slow.
+            let is_skipped = |other: &ReplicaId| is_child && shared.reports.silent.borrow().contains(&other.node());
+            let is_preferred = placement.replicas.iter().find(|other| !is_skipped(other)) == Some(&replica);
+            let awaited = if is_child { placement.founders.len() / 2 + 1 } else { placement.founders.len() };
             group.tasks().spawn(
                 "first-election",
                 Some(id),
-                first_election(shared.clone(), group.clone(), is_preferred),
+                first_election(shared.clone(), group.clone(), is_preferred, awaited),
             );
         }
         tracing::info!(broker_group = %id, %replica, "created a replica");
@@ -148,19 +208,23 @@ impl Replicas {
         }
     }
 
-    async fn blocking(self: &Arc<Self>, run: impl FnOnce(&Self) -> io::Result<()> + Send + 'static) -> io::Result<()> {
+    async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        run: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
         let this = self.clone();
         blocking(move || run(&this)).await
     }
 }
 
-/// Lets the preferred founder stand as soon as the others can vote. They stand only if it takes too long.
-async fn first_election(shared: Arc<Shared>, group: Arc<RaftGroup>, is_preferred: bool) {
+/// Lets the preferred founder stand as soon as `awaited` founders can vote. The others stand only if it takes too long.
+async fn first_election(shared: Arc<Shared>, group: Arc<RaftGroup>, is_preferred: bool, awaited: usize) {
     let limit = Duration::from_millis(shared.options.times.election_timeout_max_ms);
     if is_preferred {
         let founders = group.members();
+        let opening: FuturesUnordered<_> = founders.iter().map(|view| until_open(&shared, group.id(), view)).collect();
         // Without a founder, a quorum may still exist.
-        let _ = timeout(limit, join_all(founders.iter().map(|view| until_open(&shared, group.id(), view)))).await;
+        let _ = timeout(limit, opening.take(awaited).count()).await;
         // A late founder must not depose a leader, hence the pre-vote. Another task reports a stopped core.
         // The election timer of a sole founder stands at once.
         if founders.len() > 1

@@ -1,6 +1,6 @@
 //! Startup: locks the data directory, recovers the replicas and spawns the node's tasks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -14,6 +14,7 @@ use duolog_raft::local::disk_space::DiskMonitor;
 use duolog_raft::local::fitness::Fitness;
 use duolog_raft::local::identity::{IdentityError, NodeFile};
 use duolog_raft::local::power_loss_guard::PowerLossGuard;
+use duolog_raft::storage::fork::{FORK_FILE, Forks};
 use duolog_raft::storage::transfers::Throttle;
 use duolog_raft::transport::connector::Incoming;
 use duolog_raft::transport::hooks::Hooks;
@@ -107,7 +108,9 @@ pub(crate) async fn start(
     let mut listed = list.as_ref().map(ReplicaList::replicas).unwrap_or_default();
     listed.insert(BrokerGroupId::SYSTEM, ReplicaId::system(options.node_id, &identity.get().incarnation.0));
     let ids: Vec<BrokerGroupId> = listed.keys().copied().collect();
-    check_directories(&options, list.is_some().then_some(&ids[..]))?;
+    let known = list.as_ref().map(ReplicaList::known_groups).unwrap_or_default();
+    check_directories(&options, list.is_some().then_some(&ids[..]), &known)?;
+    let forks = Arc::new(Forks::new(options.data_dir.join("groups"), identity.get().incarnation.0, known));
     let guard = PowerLossGuard::open(&options.data_dir, &options.boot_id_path, &ids)
         .map_err(context("failed to open the power-loss guard"))?;
     let guard = Arc::new(guard);
@@ -124,6 +127,7 @@ pub(crate) async fn start(
         clock: clock.clone(),
         identity: identity.clone(),
         guard: guard.clone(),
+        forks: forks.clone(),
         disk_monitor: disk_monitor.clone(),
         hooks: hooks.clone(),
         dialer: dialer.clone(),
@@ -143,6 +147,7 @@ pub(crate) async fn start(
         clock,
         identity,
         guard,
+        forks,
         call_registry: CallRegistry::default(),
         drain,
         fitness,
@@ -184,7 +189,11 @@ pub(crate) async fn start(
 }
 
 /// Checks that each listed replica has its log, and deletes what a crash has left of others. `None` if there is no list yet.
-fn check_directories(options: &ClusterOptions, listed: Option<&[BrokerGroupId]>) -> Result<(), StartError> {
+fn check_directories(
+    options: &ClusterOptions,
+    listed: Option<&[BrokerGroupId]>,
+    known: &BTreeSet<BrokerGroupId>,
+) -> Result<(), StartError> {
     for id in (0..BROKER_GROUPS_MAX).map(BrokerGroupId) {
         let dir = options.group_dir(id);
         let failed = |what: &str| context(format!("failed to {what} {}", dir.display()));
@@ -195,6 +204,8 @@ fn check_directories(options: &ClusterOptions, listed: Option<&[BrokerGroupId]>)
                     return Err(StartError::Missing(log_dir));
                 }
             }
+            // The parent may have passed the split, and would not fork again.
+            Some(false) if !known.contains(&id) && dir.join(FORK_FILE).try_exists().map_err(failed("read"))? => {}
             Some(false) => replica_list::remove_files(options, id).map_err(failed("delete"))?,
             None if id.is_system() || !dir.exists() => {}
             None => return Err(StartError::Missing(options.data_dir.join(replica_list::FILE))),
@@ -209,7 +220,7 @@ async fn recover(
     opener: &Opener,
     listed: BTreeMap<BrokerGroupId, ReplicaId>,
 ) -> Result<Vec<Opened>, StartError> {
-    let spawn = |(id, replica)| (id, tokio::spawn(opener.open(options, id, replica, BTreeMap::new())));
+    let spawn = |(id, replica)| (id, tokio::spawn(opener.open(options, id, replica, BTreeMap::new(), None)));
     let opening: Vec<_> = listed.into_iter().map(spawn).collect();
     let mut all = Vec::new();
     for (id, opened) in opening {

@@ -29,8 +29,11 @@ pub(crate) async fn open_log(
     observer: Arc<dyn LogObserver>,
 ) -> io::Result<(CommitLog, Recovered)> {
     let (disk, log_dir) = (&options.disk, dir.join("log"));
-    // The state is created after the log. A new, empty log would let this replica vote twice in a term.
-    if dir.join("state").exists() && !has_segments(&**disk, &log_dir).map_err(io::Error::other)? {
+    // Except in a fork, the state is created after the log. A new, empty log would let this replica vote twice in a term.
+    if options.fork.is_none()
+        && dir.join("state").exists()
+        && !has_segments(&**disk, &log_dir).map_err(io::Error::other)?
+    {
         return Err(io::Error::other(LogError::NewestSegmentMissing { dir: log_dir }));
     }
     let open = {

@@ -30,6 +30,7 @@ use crate::local::identity::Identity;
 use crate::local::power_loss_guard::PowerLossGuard;
 use crate::storage::cleaning::Cleaner;
 use crate::storage::copy::BatchSources;
+use crate::storage::fork::{Fork, Forks};
 use crate::storage::log_store::{AppendListener, LogStore, ProgressObserver, flushed};
 use crate::storage::scrub::{Scrub, ScrubOptions};
 use crate::storage::scrub_schedule::ScrubSchedule;
@@ -59,6 +60,10 @@ pub struct GroupOptions {
     pub replica: ReplicaId,
     /// The first membership, if the replica is being created as a founder of its group. Otherwise empty.
     pub founders: BTreeMap<ReplicaId, Member>,
+    /// The fork in its directory, if the replica is being created from one.
+    pub fork: Option<Fork>,
+    /// Where it forks when its group splits.
+    pub forks: Arc<Forks>,
     /// This node.
     pub node_id: NodeId,
     /// The file layer.
@@ -121,7 +126,14 @@ impl RaftGroup {
         if !options.founders.is_empty() {
             write_founders(&log, &options.founders).await?;
         }
+        if let Some(fork) = &options.fork {
+            fork.begin_log(&log).await?;
+        }
         let cell = state_recovery::open_state(dir, &log, &options).await?;
+        if let Some(fork) = options.fork.clone() {
+            let cell = cell.clone();
+            blocking(move || fork.begin_state(&cell)).await?;
+        }
         observer.recovered(log.last().map(|(term, index)| Mark { term: term.0, index: index.0 }));
         let marks = Arc::new(ReceivedMarks::new());
         let lease = Arc::new(Lease::new(options.replica.0));
@@ -164,6 +176,7 @@ impl RaftGroup {
         let known = leadership.clone();
         let is_follower = move || matches!(*known.borrow(), Leadership { leader: Some(_), is_self: false, .. });
         let state_machine = StateMachine::new(
+            options.forks.clone(),
             cell.clone(),
             progress.clone(),
             Box::new(is_follower.clone()),

@@ -320,6 +320,11 @@ impl Feed {
         for range in entries {
             self.packs(live, range.start..range.end.min(end)).await?;
         }
+        // The receiver would fork at that split, without the child's batches.
+        let state = live.state.clone();
+        if blocking(move || state.last_split()).await?.is_some_and(|(_, index)| index >= end) {
+            return Err(io::Error::other("the broker group has split since the checkpoint; a new one follows"));
+        }
         self.finish(dir, start.0, &kept).await
     }
 

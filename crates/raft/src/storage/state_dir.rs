@@ -13,6 +13,7 @@ use duolog_commit_log::{CommitLog, LogEntry};
 use duolog_state::reader::{self, Cursors, Deletions, LiveBatch, LiveQuery, StoredBatch};
 use duolog_state::{AppliedEntry, EntryKind, RecentBatch, TableReader};
 use duolog_types::bucket::{BucketState, ObjectRef};
+use duolog_types::split::SplitIntent;
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, Term, TopicPartition};
 use openraft::SnapshotMeta;
@@ -60,6 +61,14 @@ pub trait ReplicatedState: Send + 'static {
     /// It cannot be read.
     fn tiered_objects(&self) -> io::Result<Vec<ObjectRef>> {
         Ok(Vec::new())
+    }
+
+    /// The split that this entry would carry out as the next one.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    fn pending_split(&self, _: &AppliedEntry) -> io::Result<Option<SplitIntent>> {
+        Ok(None)
     }
 
     /// Applies entries in log order, all or none; one response per entry.
@@ -110,6 +119,13 @@ pub trait StateFiles: Send + Sync {
     /// It cannot be read.
     fn deletions(&self, partition: TopicPartition) -> io::Result<Option<Deletions>> {
         Ok(reader::deletions(self.tables(), partition)?)
+    }
+    /// The child and the log index of the last split.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    fn last_split(&self) -> io::Result<Option<(BrokerGroupId, LogIndex)>> {
+        Ok(reader::last_split(self.tables())?.map(|split| (split.intent.child, split.index)))
     }
     /// Checks the bytes of a live batch.
     ///
@@ -330,6 +346,11 @@ impl StateDir {
     /// The last snapshot that was taken or installed.
     pub(crate) fn last_snapshot(&self) -> Option<SnapshotMeta<CommittedLeaderId, u64, Member>> {
         self.inner.lock().snapshot.clone()
+    }
+
+    /// See [`ReplicatedState::pending_split`].
+    pub(crate) fn pending_split(&self, entry: &AppliedEntry) -> io::Result<Option<SplitIntent>> {
+        self.inner.lock().state.pending_split(entry)
     }
 
     /// See [`ReplicatedState::may_block`].

@@ -14,13 +14,14 @@ use std::task::Poll;
 use bytes::Bytes;
 use duolog_commit_log::CommitLog;
 use duolog_scheduler::Scheduler;
-use duolog_state::{AppliedEntry, EntryKind};
+use duolog_state::{AppliedEntry, Command, EntryKind};
 use duolog_types::{LogIndex, Term};
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, Snapshot, SnapshotMeta};
 use tokio::sync::Notify;
 
+use crate::storage::fork::Forks;
 use crate::storage::kept_files::KeptFiles;
 use crate::storage::log_store::LogProgress;
 use crate::storage::page_eviction::PageEviction;
@@ -40,6 +41,7 @@ pub(crate) const APPLY_BYTES_MAX: usize = 4 << 20;
 
 /// The state machine that openraft drives.
 pub struct StateMachine {
+    forks: Arc<Forks>,
     cell: Arc<StateDir>,
     log: CommitLog,
     progress: LogProgress,
@@ -55,6 +57,7 @@ pub struct StateMachine {
 
 impl StateMachine {
     pub(crate) fn new(
+        forks: Arc<Forks>,
         cell: Arc<StateDir>,
         progress: LogProgress,
         is_follower: Box<dyn Fn() -> bool + Send + Sync>,
@@ -64,6 +67,7 @@ impl StateMachine {
         let log = cell.log();
         let eviction = PageEviction::new(log.segment_size_bytes());
         Self {
+            forks,
             cell,
             log,
             progress,
@@ -192,6 +196,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut bytes = 0;
         while let Some(item) = entries.next().await {
             let item = item?;
+            if let EntryPayload::Normal(proposal) = &item.0.payload
+                && proposal.kind == EntryKind::Command
+                && Command::is_split(&proposal.body)
+            {
+                let (forks, cell, entry) = (self.forks.clone(), self.cell.clone(), applied_entry(&item.0));
+                self.apply_chunk(&mut chunk).await?;
+                blocking(move || forks.write(&cell, &entry)).await?;
+            }
             bytes += entry_bytes(&item.0);
             chunk.push(item);
             if chunk.len() >= APPLY_ENTRIES_MAX || bytes >= APPLY_BYTES_MAX {
