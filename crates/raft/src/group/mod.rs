@@ -311,10 +311,12 @@ impl RaftGroup {
         LogIndex(self.applied().borrow().map_or(0, |mark| mark.index + 1))
     }
 
-    /// The size of the log's files and of the pack that it is receiving, without preallocated space. It does no I/O.
+    /// The size of the log's files and of the pack that it is receiving, without preallocated space and the other half of a split.
+    /// It does no I/O.
     #[must_use]
     pub fn stored_bytes(&self) -> u64 {
-        self.log.file_bytes() + self.transfers.staged_bytes.load(Ordering::Relaxed)
+        self.log.file_bytes().saturating_sub(self.cleaner.other_half_bytes.load(Ordering::Relaxed))
+            + self.transfers.staged_bytes.load(Ordering::Relaxed)
     }
 
     /// Watches the log's disk use and the cleaner's work.

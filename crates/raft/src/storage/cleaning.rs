@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use duolog_types::LogIndex;
 use serde::{Deserialize, Serialize};
@@ -76,13 +77,15 @@ pub struct Cleaner {
     pub(crate) missing: parking_lot::Mutex<Option<String>>,
     /// See `RaftGroup::live_sizes`.
     pub(crate) live_sizes: parking_lot::Mutex<Vec<(Range<LogIndex>, u64)>>,
+    /// The dead bytes that a split has left, and that the cleaner is about to free.
+    pub(crate) other_half_bytes: AtomicU64,
 }
 
 impl Cleaner {
     /// The replicas of a node share `turns`.
     pub fn new(options: CleanerOptions, disk_monitor: Arc<DiskMonitor>, turns: Arc<Semaphore>) -> Self {
-        let (files, waiters, status, request, missing, live_sizes) = Default::default();
-        Self { options, disk_monitor, turns, files, waiters, status, request, missing, live_sizes }
+        let (files, waiters, status, request, missing, live_sizes, other_half_bytes) = Default::default();
+        Self { options, disk_monitor, turns, files, waiters, status, request, missing, live_sizes, other_half_bytes }
     }
 
     /// Locks [`Cleaner::files`]. The round that holds the lock stops yielding to clients.

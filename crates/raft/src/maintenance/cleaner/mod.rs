@@ -17,23 +17,26 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use duolog_commit_log::{Caching, SegmentRole, WrittenPack};
 use duolog_scheduler::Work;
 use duolog_state::reader::Cursors;
-use duolog_types::LogIndex;
+use duolog_types::topology::Topology;
+use duolog_types::{BrokerGroupId, LogIndex};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::early::EarlyPacking;
 use self::plan::{Effort, MeasuredFile, Step};
-pub use self::summary::empty_summary;
 use self::survey::{Survey, Surveyed};
 use crate::group::RaftGroup;
 use crate::storage::cleaning::{Cleaner, CleanerStatus};
 use crate::storage::copy::{LiveBatches, finish_pack, page_bytes, write_page};
 use crate::util::blocking::blocking;
+
+pub use self::summary::empty_summary;
 
 /// A failed step is retried after this many intervals, because each attempt copies up to a segment.
 const RETRY_INTERVALS: u32 = 8;
@@ -78,6 +81,8 @@ pub(crate) async fn run(group: Arc<RaftGroup>) {
         failed: BTreeMap::new(),
         has_backlog: false,
         cursors: Arc::default(),
+        measured_split: None,
+        freed_split: None,
     };
     // The sizes are known from the start. The first pass reports a failure.
     let _ = task.measure(Effort::Normal).await;
@@ -87,6 +92,7 @@ pub(crate) async fn run(group: Arc<RaftGroup>) {
             biased;
             () = cleaner.request.notified() => {}
             () = sleep(pause), if !interval.is_zero() => {}
+            () = next_split(&group, task.measured_split), if !interval.is_zero() => {}
         }
         let CleanerStatus { requested, completed, problem: known, .. } = cleaner.status.borrow().clone();
         let effort = if requested > completed { Effort::Full } else { effort(cleaner) };
@@ -109,6 +115,26 @@ pub(crate) async fn run(group: Arc<RaftGroup>) {
     }
 }
 
+/// The log index of the last split of which a group is the parent or the child.
+fn last_split(topology: &Topology, id: BrokerGroupId) -> Option<LogIndex> {
+    let mut splits = topology.splits.children.iter();
+    splits.rfind(|(child, point)| **child == id || point.parent == id).map(|(_, point)| point.index)
+}
+
+/// Waits until another split of the group than `known` has ended.
+async fn next_split(group: &RaftGroup, known: Option<LogIndex>) {
+    let mut topology = group.topology.get().expect("the Raft core runs").clone();
+    let has_ended = |now: &Arc<Topology>| last_split(now, group.id()) != known && !is_splitting(now, group.id());
+    let is_closed = topology.wait_for(has_ended).await.is_err();
+    if is_closed {
+        std::future::pending::<()>().await;
+    }
+}
+
+fn is_splitting(topology: &Topology, id: BrokerGroupId) -> bool {
+    topology.running_split().is_some_and(|(parent, _)| parent == id)
+}
+
 struct Task<'a> {
     group: &'a RaftGroup,
     survey: Survey,
@@ -119,6 +145,10 @@ struct Task<'a> {
     has_backlog: bool,
     /// Where the last round of that backlog ended.
     cursors: Arc<Mutex<Cursors>>,
+    /// The [`last_split`] at the last survey.
+    measured_split: Option<LogIndex>,
+    /// The last split whose other half is freed. Its files are cleaned like all others again.
+    freed_split: Option<LogIndex>,
 }
 
 impl Task<'_> {
@@ -159,9 +189,21 @@ impl Task<'_> {
     /// Surveys the files, and publishes their sizes.
     async fn measure(&mut self, effort: Effort) -> io::Result<Vec<MeasuredFile>> {
         let (group, cleaner) = (self.group, &self.group.cleaner);
+        self.measured_split = last_split(&group.topology(), group.id());
+        let split =
+            self.measured_split.filter(|index| Some(*index) != self.freed_split && *index < group.applied_next());
         let Surveyed { mut files, is_partial, has_all_files } =
             self.survey.run(group, work(cleaner, effort), effort == Effort::Full).await?;
         self.has_backlog = is_partial;
+        if let Some(index) = split {
+            files.iter_mut().for_each(|file| file.predates_split = file.info.range.start < index);
+            let due = files.iter().filter(|file| file.predates_split && file.is_worth_cleaning(Effort::Normal));
+            let bytes: u64 = due.map(MeasuredFile::reclaimable_bytes).sum();
+            cleaner.other_half_bytes.store(bytes, Ordering::Relaxed);
+            if bytes == 0 && has_all_files && !is_partial {
+                self.freed_split = split;
+            }
+        }
         *cleaner.live_sizes.lock() =
             files.iter().map(|file| (file.info.range.clone(), file.live.file_bytes())).collect();
         self.mark_early(&mut files, effort).await?;
@@ -398,6 +440,10 @@ async fn purge_limit(group: &RaftGroup) -> io::Result<LogIndex> {
     let leadership = *group.leadership().borrow();
     match leadership.leader {
         _ if group.cleaner.is_read_only() => Ok(LogIndex(u64::MAX)),
+        // A replica that passes a split by a snapshot has no fork.
+        _ if is_splitting(&group.topology(), group.id()) => {
+            Err(io::Error::new(POSTPONED, "the broker group is splitting"))
+        }
         _ if leadership.is_self => Ok(group.purge_limit()),
         Some(leader) => group.peers.purge_limit(leader).await.map_err(|reason| io::Error::new(POSTPONED, reason)),
         None => Err(io::Error::new(POSTPONED, "the broker group has no leader")),

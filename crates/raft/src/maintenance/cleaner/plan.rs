@@ -25,12 +25,14 @@ pub(super) struct MeasuredFile {
     pub(super) is_due: bool,
     /// Whether the file before it is not measured. No step spans such a file.
     pub(super) follows_gap: bool,
+    /// Whether it may still hold the other half of a split.
+    pub(super) predates_split: bool,
 }
 
 /// How much the cleaner may copy to free a byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Effort {
-    /// One byte: a file must be half dead.
+    /// One byte: a file must be half dead, unless it predates a split.
     Normal,
     /// Nine bytes, because the disk is filling up.
     High,
@@ -57,11 +59,11 @@ impl MeasuredFile {
         self.info.size_bytes.saturating_sub(self.live.file_bytes())
     }
 
-    fn is_worth_cleaning(&self, effort: Effort) -> bool {
+    pub(super) fn is_worth_cleaning(&self, effort: Effort) -> bool {
         let (freed, copied) = (self.reclaimable_bytes(), self.live.file_bytes());
         match effort {
-            Effort::Normal => freed >= copied,
-            Effort::High => freed * 9 >= copied,
+            Effort::Normal if !self.predates_split => freed >= copied,
+            Effort::Normal | Effort::High => freed * 9 >= copied,
             Effort::Full => freed > 0 || self.info.role != SegmentRole::Pack,
         }
     }
@@ -169,7 +171,7 @@ mod tests {
         let size_bytes = if size == 0 { pack.file_bytes() } else { size * KIB };
         let info =
             SegmentInfo { path: "f".into(), role, range: LogIndex(range.start)..LogIndex(range.end), size_bytes };
-        MeasuredFile { info, live: pack, is_due: false, follows_gap: false }
+        MeasuredFile { info, live: pack, is_due: false, follows_gap: false, predates_split: false }
     }
 
     fn ranges(files: &[MeasuredFile], effort: Effort) -> Vec<(u64, u64)> {

@@ -141,7 +141,13 @@ impl Survey {
         let (mut files, mut follows_gap) = (Vec::with_capacity(self.known.len()), false);
         for KnownFile { info, measurement, .. } in &self.known {
             if let Some(Measurement { live, written_at, .. }) = *measurement {
-                files.push(MeasuredFile { info: info.clone(), live, is_due: written_at <= due_until, follows_gap });
+                files.push(MeasuredFile {
+                    info: info.clone(),
+                    live,
+                    is_due: written_at <= due_until,
+                    follows_gap,
+                    predates_split: false,
+                });
             }
             follows_gap = measurement.is_none();
         }
