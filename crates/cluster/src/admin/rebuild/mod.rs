@@ -7,6 +7,7 @@
 //! Each step starts from what the survivors have, so a repeated request completes an interrupted one.
 
 pub(crate) mod rules;
+mod splits;
 pub(super) mod survivor;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -114,6 +115,14 @@ impl Rebuild {
 struct Survey(BTreeMap<NodeId, Inspection>);
 
 impl Survey {
+    fn last_group(&self, topology: &Topology) -> Option<BrokerGroupId> {
+        self.0.values().flat_map(|node| node.replicas.keys()).chain(topology.groups.keys()).max().copied()
+    }
+
+    fn has_log(&self, group: BrokerGroupId, topology: &Topology) -> bool {
+        self.survivors(group, topology).iter().any(|survivor| survivor.last.is_some())
+    }
+
     /// The replicas of a group that no node is about to delete, the best first.
     fn survivors(&self, group: BrokerGroupId, topology: &Topology) -> Vec<Survivor> {
         let all = self.0.values().filter_map(|node| node.replicas.get(&group));
@@ -168,8 +177,7 @@ impl<'a> Nodes<'a> {
 
     fn plan(&self, survey: &Survey) -> RebuildPlan {
         let topology = self.shared.topology();
-        let known = survey.0.values().flat_map(|node| node.replicas.keys()).chain(topology.groups.keys());
-        let groups: BTreeMap<_, _> = (0..=known.max().map_or(0, |last| last.0))
+        let groups: BTreeMap<_, _> = (0..=survey.last_group(&topology).map_or(0, |last| last.0))
             .map(|id| (BrokerGroupId(id), survey.survivors(BrokerGroupId(id), &topology)))
             .filter(|(_, survivors)| !rules::has_quorum(survivors))
             .map(|(group, survivors)| (group, survivors.into_iter().next().filter(|best| best.last.is_some())))
@@ -189,28 +197,61 @@ impl<'a> Nodes<'a> {
         let is_fenced = !self.shared.system().injected_bugs().unfenced_rebuild();
         let lost: Vec<_> = self.lost.values().filter(|_| is_fenced).map(|node| node.incarnation.clone()).collect();
         let survey = self.survey(lost.clone()).await?;
+        let last_known = survey.last_group(&self.shared.topology());
         if plan.groups.contains_key(&SYSTEM) {
             self.force(SYSTEM, &survey).await?;
         }
-        let survey = self.survey_placed().await?;
+        // A failure must not keep the other groups down. The second attempt reports it.
+        let _ = self.record_forks().await;
+        let topology = self.shared.current_topology().await?;
         // The other groups may move to a node that has joined meanwhile, and would then seem to lack a quorum.
-        let groups: Vec<_> = self.shared.topology().data_groups().filter(|id| plan.groups.contains_key(id)).collect();
+        let is_planned = |id: &BrokerGroupId| plan.groups.contains_key(id) || Some(*id) > last_known;
+        // The data of a child without a log may still be in its parent.
+        let awaits_parent =
+            |id: &BrokerGroupId| topology.splits.children.contains_key(id) && !survey.has_log(*id, &topology);
+        let first: Vec<_> = topology.data_groups().filter(|id| is_planned(id) && !awaits_parent(id)).collect();
+        self.rebuild_groups(&first, None, &lost).await?;
+
+        self.await_switch(&first).await?;
+        self.record_forks().await?;
+        let children: Vec<_> = self.shared.current_topology().await?.splits.children.keys().copied().collect();
+        for child in children {
+            self.repeat_split(child).await?;
+            if is_planned(&child) && !first.contains(&child) {
+                self.rebuild_groups(&[child], Some(child), &lost).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the lost data directories, and gives these data groups a quorum.
+    async fn rebuild_groups(
+        &self,
+        groups: &[BrokerGroupId],
+        child: Option<BrokerGroupId>,
+        lost: &[String],
+    ) -> Result<(), AdminError> {
+        let survey = self.survey_placed(child).await?;
         let record = |topology: &mut Topology| {
-            self.place(topology, &groups, &survey);
+            self.place(topology, groups, &survey);
             topology.departed.extend(lost.iter().map(|incarnation| (incarnation.clone(), Departure::Lost)));
             Ok(())
         };
         self.shared.update_topology(record).await?;
-        let survey = self.survey_placed().await?;
-        try_join_all(groups.into_iter().map(|group| self.force(group, &survey))).await.map(drop)
+        let survey = self.survey_placed(child).await?;
+        let forced: Vec<_> = groups.iter().map(|group| self.force(*group, &survey)).collect();
+        try_join_all(forced).await.map(drop)
     }
 
     /// Waits until the survivors have the replicas of the current topology. One that is still being created must not count as lost.
-    async fn survey_placed(&self) -> Result<Survey, AdminError> {
+    /// The child of a split may be waiting for its parent, so only `child` is awaited among those.
+    async fn survey_placed(&self, child: Option<BrokerGroupId>) -> Result<Survey, AdminError> {
         let attempt = || async {
             let topology = self.shared.current_topology().await?;
             let survey = self.survey(Vec::new()).await?;
-            for group in topology.data_groups() {
+            for group in
+                topology.data_groups().filter(|id| Some(*id) == child || !topology.splits.children.contains_key(id))
+            {
                 for (node, inspection) in &survey.0 {
                     let found = inspection.replicas.get(&group).map(|found| found.replica);
                     if topology.replica_on(group, *node).is_some_and(|placed| found != Some(placed)) {

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use duolog_raft::group::RaftGroup;
+use duolog_raft::storage::fork::Fork;
 use duolog_raft::types::type_config::{Proposal, RaftEntry, RaftMembership, RaftVote, raft_log_id};
 use duolog_raft::util::blocking::blocking;
 use duolog_state::Command;
-use duolog_types::topology::{Member, ReplicaId};
+use duolog_types::topology::{BROKER_GROUPS_MAX, Member, ReplicaId};
 use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, NodeId, Term};
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
@@ -29,6 +30,8 @@ pub(in crate::admin) struct Inspect {
 #[derive(Serialize, Deserialize)]
 pub(in crate::admin) struct Inspection {
     pub(super) replicas: BTreeMap<BrokerGroupId, Survivor>,
+    /// Adopted or not.
+    pub(super) forks: Vec<Fork>,
     /// Of any broker group.
     pub(super) highest_term: Term,
     /// The members that respond to this node.
@@ -50,10 +53,14 @@ impl Call for Inspect {
             let fenced = blocking(move || identity.fence(self.fence)).await;
             fenced.map_err(|error| AdminError::Rejected(format!("failed to update node.json: {error}")))?;
         }
+        let forks = shared.forks.clone();
+        let read = move || (0..BROKER_GROUPS_MAX).filter_map(|id| forks.read(BrokerGroupId(id)).transpose()).collect();
+        let forks: Vec<Fork> = blocking(read).await.map_err(|error| AdminError::Rejected(error.to_string()))?;
         let announced = shared.group_ids().into_iter().map(|group| shared.leader_of(group).0);
         let terms = shared.groups().map(|group| group.current_leadership().term).chain(announced);
         let recent = shared.reports().into_iter().filter(|(_, (_, at))| at.elapsed() < REPORT_AGE_MAX);
         Ok(Inspection {
+            forks,
             replicas: shared.groups().map(|group| (group.id(), describe(&group))).collect(),
             highest_term: terms.max().unwrap_or_default(),
             responding: recent.map(|(node, _)| node).collect(),

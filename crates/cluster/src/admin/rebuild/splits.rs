@@ -1,0 +1,97 @@
+//! The steps of a rebuild that repeat what the catalog or a parent has lost of a split.
+
+use std::collections::BTreeMap;
+use std::iter::successors;
+
+use duolog_raft::storage::snapshot::SnapshotSource;
+use duolog_raft::util::backoff::Backoff;
+use duolog_state::command::{CatalogCommand, Command, Response, SplitCommand};
+use duolog_state::reader;
+use duolog_types::split::{SplitIntent, SplitReason};
+use duolog_types::topology::ReplicaId;
+use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, TopicPartition};
+use tokio::time::Instant;
+
+use super::{Nodes, STEP_LIMIT, SYSTEM};
+use crate::admin::AdminError;
+
+impl Nodes<'_> {
+    /// Adds the children to the catalog that it lacks, and of which a survivor has a fork.
+    pub(super) async fn record_forks(&self) -> Result<(), AdminError> {
+        let survey = self.survey(Vec::new()).await?;
+        let forks: BTreeMap<_, _> =
+            survey.0.into_values().flat_map(|node| node.forks).map(|fork| (fork.intent.child, fork)).collect();
+        for (child, fork) in forks {
+            let topology = self.shared.current_topology().await?;
+            if topology.groups.contains_key(&child) {
+                continue;
+            }
+            if topology.splits.intent.as_ref() != Some(&fork.intent) {
+                let begin = SplitCommand::Begin { intent: Box::new(fork.intent), expected_version: topology.version };
+                self.commit(SYSTEM, child, Command::Catalog(CatalogCommand::Split(begin))).await?;
+            }
+            let switch = SplitCommand::Switch { child, index: fork.index };
+            self.commit(SYSTEM, child, Command::Catalog(CatalogCommand::Split(switch))).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the rebuilt groups have applied their logs, and a decided split has reached the topology.
+    pub(super) async fn await_switch(&self, rebuilt: &[BrokerGroupId]) -> Result<(), AdminError> {
+        let attempt = || async {
+            let busy = |group: BrokerGroupId| {
+                AdminError::Unavailable(format!("broker group {group} has not applied its log yet"))
+            };
+            for &group in rebuilt {
+                let leader = self.shared.leader_of(group).1.and_then(|node| self.surviving.get_key_value(&node));
+                let (node, member) = leader.ok_or_else(|| busy(group))?;
+                let status = self.shared.query_status(group, *node, member).await.ok_or_else(|| busy(group))?;
+                if status.applied.map(|applied| applied.term) != status.vote.map(|vote| vote.term) {
+                    return Err(busy(group));
+                }
+            }
+            let topology = self.shared.current_topology().await?;
+            topology.splits.intent.as_ref().map_or(Ok(()), |intent| Err(busy(intent.parent)))
+        };
+        Backoff::until(Instant::now() + STEP_LIMIT).retry(attempt, |_| true).await
+    }
+
+    /// Proposes a child's split again. It changes only a parent that has lost it, which then forks unless the child has a log.
+    pub(super) async fn repeat_split(&self, child: BrokerGroupId) -> Result<(), AdminError> {
+        let survey = self.survey(Vec::new()).await?;
+        let topology = self.shared.topology();
+        let (children, mut placement) = (&topology.splits.children, topology.groups[&child].clone());
+        placement.founders.clear();
+        if !survey.has_log(child, &topology) {
+            // The lost founders stay members, so that the child has no leader before its own rebuild.
+            let member = |id: &ReplicaId| self.surviving.get(&id.node()).or(self.lost.get(&id.node())).cloned();
+            placement.founders = placement.replicas.iter().filter_map(|id| Some((*id, member(id)?))).collect();
+        }
+        let topics = reader::topics(self.shared.system().cell.files().tables());
+        let mut partitions = Vec::new();
+        for (topic, row) in topics.map_err(|error| AdminError::Unavailable(error.to_string()))? {
+            for (partition, host) in (0..).zip(row.partitions) {
+                if successors(Some(host), |id| children.get(id).map(|point| point.parent)).any(|id| id == child) {
+                    partitions.push(TopicPartition { topic, partition });
+                }
+            }
+        }
+        partitions.sort_unstable();
+        let parent = children[&child].parent;
+        let intent = SplitIntent { parent, child, placement, partitions, reason: SplitReason::Manual };
+        self.commit(parent, child, Command::Split(Box::new(intent))).await
+    }
+
+    async fn commit(&self, group: BrokerGroupId, child: BrokerGroupId, command: Command) -> Result<(), AdminError> {
+        let command = command.encode(self.shared.system().feature_level().max(FeatureLevel::SECOND));
+        let deadline = (Instant::now() + STEP_LIMIT).into_std();
+        let reason = match self.shared.propose(group, command, FlushPolicy::Now, deadline).await {
+            Ok((_, response)) if matches!(response.0, Response::Ok | Response::Unchanged | Response::Split { .. }) => {
+                return Ok(());
+            }
+            Ok((_, response)) => response.to_string(),
+            Err(error) => error.to_string(),
+        };
+        Err(AdminError::Unavailable(format!("failed to repeat the split that created broker group {child}: {reason}")))
+    }
+}
