@@ -9,6 +9,7 @@ mod compaction;
 mod corruption;
 mod deferred;
 mod fetch;
+mod forks;
 mod gaps;
 mod groups;
 mod leader_terms;
