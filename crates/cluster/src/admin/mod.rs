@@ -6,6 +6,7 @@ mod membership;
 mod node;
 pub(crate) mod prepare_fork;
 pub(crate) mod rebuild;
+pub(crate) mod split;
 mod status;
 mod topology;
 mod upgrade;
@@ -24,10 +25,12 @@ use crate::control::calls::{CallError, CallOptions, CallService, Calls};
 pub use self::membership::{AddNode, FindMember};
 pub use self::node::{Clean, DescribeCleaners, Drain, Recover, TransferToPreferred};
 pub use self::rebuild::{Rebuild, RebuildPlan};
+pub use self::split::DescribeSplits;
 pub(crate) use self::status::group_status;
 pub use self::status::{GroupStatus, ReplicaStatus};
 pub use self::topology::{ChangeTopology, DescribeBalance};
 pub use self::upgrade::{DescribeLevels, Levels, NodeLevels, RaiseLevel};
+pub use crate::control::placement::balancer::splits::{GROUP_BYTES_MAX, SPLIT_NODES_MIN, SplitNeed, SplitStatus};
 pub use crate::control::placement::balancer::{
     AlertKind, BalanceAlert, BalanceReport, MoveStatus, NodeLoad, TopologyChange,
 };
@@ -39,6 +42,7 @@ pub(crate) fn register(calls: &Calls) {
     calls.register::<AddNode>(&service);
     calls.register::<ChangeTopology>(&service);
     calls.register::<DescribeBalance>(&service);
+    calls.register::<DescribeSplits>(&service);
     calls.register::<Drain>(&service);
     calls.register::<TransferToPreferred>(&service);
     calls.register::<DescribeCleaners>(&service);

@@ -1,15 +1,22 @@
 //! The status of a broker group's replicas.
 
+use std::time::Duration;
+
 use duolog_raft::group::membership::MemberView;
 use duolog_raft::local::disk_space::DiskState;
 use duolog_raft::local::fitness::UnfitReasons;
 use duolog_raft::transport::codec;
+use duolog_raft::util::backoff::Backoff;
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, NodeId};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use crate::control::Shared;
 use crate::control::peers::leader_table::GroupRoute;
+
+/// How long a status waits for the child of a split to start. Its callers wait for one second.
+const CHILD_WAIT: Duration = Duration::from_millis(500);
 
 /// A broker group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +72,20 @@ pub struct ReplicaStatus {
 
 /// Queries the members of a broker group concurrently. `None` if there is no such group.
 pub(crate) async fn group_status(shared: &Shared, group: BrokerGroupId) -> Option<GroupStatus> {
+    let is_starting = shared.topology().running_split().is_some_and(|(_, child)| child == group);
+    let mut backoff = Backoff::until(Instant::now() + CHILD_WAIT);
+    loop {
+        let status = query_members(shared, group).await;
+        let is_complete = status.as_ref().is_some_and(|status| {
+            status.leader.is_some() && status.replicas.iter().all(|replica| replica.reachable && replica.in_sync)
+        });
+        if !is_starting || is_complete || !backoff.wait().await {
+            return status;
+        }
+    }
+}
+
+async fn query_members(shared: &Shared, group: BrokerGroupId) -> Option<GroupStatus> {
     let (route, topology) = (shared.route(group), shared.topology());
     // The placement of the system group lacks its learners.
     let local = if group.is_system() { shared.group(group) } else { shared.current_voter(group) };

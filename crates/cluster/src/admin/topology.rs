@@ -75,7 +75,7 @@ impl Call for ChangeTopology {
     }
 }
 
-async fn current(service: &AdminService) -> Result<Topology, AdminError> {
+pub(super) async fn current(service: &AdminService) -> Result<Topology, AdminError> {
     service.led_group(BrokerGroupId::SYSTEM)?;
     let topology = service.0.current_topology().await?;
     if topology.version == 0 {

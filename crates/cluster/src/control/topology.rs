@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_state::command::{CatalogCommand, Command, Response};
+use duolog_state::command::{CatalogCommand, Command, Response, SplitCommand};
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, FlushPolicy};
 use futures_util::future::BoxFuture;
@@ -82,7 +82,11 @@ impl Shared {
                 }
                 let mut next = Topology::clone(&current);
                 change(&mut next).map_err(TopologyError::Rejected)?;
-                if next == *current || self.put_topology(Topology { version: current.version + 1, ..next }).await? {
+                if next.splits.is_manual != current.splits.is_manual {
+                    self.commit_change(CatalogCommand::Split(SplitCommand::SetManual(next.splits.is_manual))).await?;
+                } else if next == *current
+                    || self.put_topology(Topology { version: current.version + 1, ..next }).await?
+                {
                     return Ok(());
                 }
             }
@@ -91,12 +95,20 @@ impl Shared {
 
     /// Commits a topology. Returns `false` if its version is not the next one.
     pub(crate) async fn put_topology(&self, topology: Topology) -> Result<bool, TopologyError> {
+        self.commit_change(CatalogCommand::PutTopology(Box::new(topology))).await
+    }
+
+    /// Commits a command that changes the topology. Returns `false` after a version conflict.
+    pub(crate) async fn commit_change(&self, command: CatalogCommand) -> Result<bool, TopologyError> {
         // The new level must not take effect if the version conflicts.
         let level = self.system().feature_level();
-        let command = Command::Catalog(CatalogCommand::PutTopology(Box::new(topology))).encode(level);
+        let command = Command::Catalog(command).encode(level);
         let deadline = (Instant::now() + TIMEOUT).into_std();
         match self.propose(BrokerGroupId::SYSTEM, command, FlushPolicy::Now, deadline).await {
-            Ok((_, response)) => Ok(!matches!(response.0, Response::VersionConflict { .. })),
+            Ok((_, response)) => match response.0 {
+                Response::Invalid(reason) => Err(TopologyError::Rejected(reason)),
+                other => Ok(!matches!(other, Response::VersionConflict { .. })),
+            },
             Err(error) => Err(TopologyError::Unavailable(format!("failed to change the topology: {error}"))),
         }
     }

@@ -25,14 +25,15 @@ use duolog_raft::types::type_config::{CommandResponse, Member};
 use duolog_raft::util::tasks::Tasks;
 use duolog_raft::util::thread_safe::ThreadSafe;
 use duolog_scheduler::Scheduler;
+use duolog_types::split::SplitReason;
 use duolog_types::topology::Topology;
-use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, LogIndex, NodeId, Term};
+use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, LogIndex, NodeId, Term, TopicPartition};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
-use crate::admin::{self, GroupStatus};
+use crate::admin::{self, AdminError, GroupStatus};
 use crate::backup::{self, BackupRequest, Progress};
 use crate::control::Shared;
 use crate::control::calls::Calls;
@@ -142,6 +143,38 @@ impl Cluster {
     #[must_use]
     pub fn balance(&self) -> Option<admin::BalanceReport> {
         self.shared.system().current_leadership().is_self.then(|| self.shared.balance_of(&self.topology()))
+    }
+
+    /// The balancer's view of splits; `None` unless this node leads the system group.
+    #[must_use]
+    pub fn split_status(&self) -> Option<admin::SplitStatus> {
+        self.shared.system().current_leadership().is_self.then(|| self.shared.splits_of(&self.topology()))
+    }
+
+    /// Tells the balancer which groups have partitions to divide. The caller must begin the splits that become due.
+    pub fn set_splittable(&self, groups: BTreeSet<BrokerGroupId>) {
+        self.shared.balancer.lock().splittable = groups;
+    }
+
+    /// Checks that the nodes and the topology allow a split now. Returns the id that the child would get.
+    ///
+    /// # Errors
+    /// `Rejected` has the cause and the remedy. `Unavailable` without a quorum of the system group.
+    pub fn check_split(&self, parent: BrokerGroupId) -> BoxFuture<'_, Result<BrokerGroupId, AdminError>> {
+        Box::pin(admin::split::check(&self.shared, parent))
+    }
+
+    /// Commits the intent to give these partitions to a new group, and returns its id. It does not wait for the split.
+    ///
+    /// # Errors
+    /// Those of [`Self::check_split`]. `Rejected` if an automatic split is not due. After `TimedOut`, the split may have begun.
+    pub fn begin_split(
+        &self,
+        parent: BrokerGroupId,
+        partitions: Vec<TopicPartition>,
+        reason: SplitReason,
+    ) -> BoxFuture<'_, Result<BrokerGroupId, AdminError>> {
+        Box::pin(admin::split::begin(&self.shared, parent, partitions, reason))
     }
 
     /// Uploads a backup of the whole cluster, except its summary: see [`backup::publish`].

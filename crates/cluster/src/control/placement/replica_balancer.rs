@@ -1,6 +1,6 @@
 //! The balancer's task on the leader of the system group. It observes the nodes, and commits what `balancer` decides.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::control::Shared;
 use crate::control::peers::leader_table::LEADER_MISSED_MAX;
+use crate::control::placement::balancer::splits::{self, SplitStatus};
 use crate::control::placement::balancer::{self, AlertKind, BalanceReport, ClusterLoad, MoveStatus, NodeLoad};
 use crate::control::topology::TopologyError;
 
@@ -35,19 +36,34 @@ pub(crate) struct Observations {
     /// The bytes that were copied before each recent round.
     rounds: VecDeque<(Instant, u64)>,
     alerts: Vec<AlertKind>,
+    /// See [`ClusterLoad::splittable`]. The broker sets it.
+    pub(crate) splittable: BTreeSet<BrokerGroupId>,
+    /// The available nodes, and since when they are.
+    available: Option<(Vec<NodeId>, Instant)>,
+    /// The last round with a move in progress.
+    moved_at: Option<Instant>,
 }
 
 impl Observations {
     fn note_lease(&mut self, is_valid: bool, now: Instant) {
         if self.leased_at.is_none_or(|at| now - at > LEASE_GAP_MAX) {
             self.watched_since.clear();
+            self.available = None;
         }
         if is_valid {
             self.leased_at = Some(now);
         }
     }
 
+    fn note_available(&mut self, nodes: Vec<NodeId>, now: Instant) {
+        self.available.take_if(|(known, _)| *known != nodes);
+        self.available.get_or_insert((nodes, now));
+    }
+
     fn record(&mut self, moves: &[MoveStatus], now: Instant) {
+        if !moves.is_empty() {
+            self.moved_at = Some(now);
+        }
         let before = |status: &MoveStatus| self.copied_bytes.get(&status.group).copied().unwrap_or(status.copied_bytes);
         let bytes = moves.iter().map(|status| status.copied_bytes.saturating_sub(before(status))).sum();
         self.copied_bytes = moves.iter().map(|status| (status.group, status.copied_bytes)).collect();
@@ -107,6 +123,7 @@ async fn round(shared: &Shared) -> Result<(), TopologyError> {
     }
     {
         let mut seen = shared.balancer.lock();
+        seen.note_available(load.available(&next), Instant::now());
         seen.record(&balancer::moves(&next, &load), Instant::now());
         for alert in alerts.iter().filter(|alert| !seen.alerts.contains(&alert.kind)) {
             tracing::warn!(alert = alert.kind.name(), reason = alert.message, "the balancer needs attention");
@@ -159,7 +176,22 @@ impl Shared {
             };
             (*id, load)
         });
-        ClusterLoad { nodes: nodes.collect(), leaderless }
+        let mut load = ClusterLoad { nodes: nodes.collect(), leaderless, ..ClusterLoad::default() };
+        load.splittable.clone_from(&seen.splittable);
+        load.disk_free_bytes_min = self.options.disk_free_bytes_min;
+        if let Some((available, since)) = &seen.available
+            && *available == load.available(topology)
+        {
+            let age_ms = |time: Instant| now.saturating_duration_since(time).as_millis() as u64;
+            load.same_nodes_ms = age_ms(*since);
+            load.rest_ms = seen.moved_at.map_or(u64::MAX, age_ms).min(load.same_nodes_ms);
+        }
+        load
+    }
+
+    /// The splits that `topology` has and needs.
+    pub(crate) fn splits_of(&self, topology: &Topology) -> SplitStatus {
+        splits::status(topology, &self.cluster_load(topology))
     }
 
     /// The moves that `topology` has and needs.

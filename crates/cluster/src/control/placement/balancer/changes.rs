@@ -1,11 +1,11 @@
 //! The changes that an operator makes to the topology, and their checks.
 
 use duolog_types::topology::{BROKER_GROUPS_MAX, MoveReason, NodeRecord, REPLICATION_FACTORS, Topology};
-use duolog_types::{BrokerGroupId, NodeId, list};
+use duolog_types::{BrokerGroupId, FeatureLevel, NodeId, list};
 use serde::{Deserialize, Serialize};
 
-use super::plan;
 use super::status::{ClusterLoad, nodes_of, shared_racks};
+use super::{plan, splits};
 
 const REPLACE_AFTER_MS_MIN: u64 = 1_000;
 
@@ -43,6 +43,8 @@ pub enum TopologyChange {
         /// The nodes of its voters, the preferred leader first.
         nodes: Vec<NodeId>,
     },
+    /// Turns automatic splits on or off. A split in progress continues.
+    SetAutoSplit(bool),
 }
 
 impl TopologyChange {
@@ -72,6 +74,17 @@ impl TopologyChange {
             }
             Self::CancelMoves(only) => cancel_moves(topology, only),
             Self::Move { group, ref nodes } => move_group(topology, load, group, nodes),
+            Self::SetAutoSplit(is_on) => {
+                if topology.feature_level < FeatureLevel::SECOND {
+                    return Err(
+                        "splits need feature level 2: run `duolog cluster upgrade`. No group splits while the \
+                                balancer is paused"
+                            .to_owned(),
+                    );
+                }
+                topology.splits.is_manual = !is_on;
+                Ok(())
+            }
         }
     }
 }
@@ -163,6 +176,9 @@ fn set_broker_groups(topology: &mut Topology, load: &ClusterLoad, count: u32) ->
             "{count} broker groups: expected {current} to {BROKER_GROUPS_MAX}, because groups cannot be removed"
         ));
     }
+    if count > current {
+        splits::check_none_runs(topology).map_err(|reason| format!("cannot add broker groups: {reason}"))?;
+    }
     let (available, needed) = (load.available(topology), topology.replica_count());
     if count > current && available.len() < needed {
         let found = available.len();
@@ -218,6 +234,9 @@ fn move_group(
         member(topology, *node)?;
     }
     let reject = |reason: String| Err(format!("cannot move broker group {group} to nodes {}: {reason}", list(nodes)));
+    if splits::is_splitting(topology, group) {
+        splits::check_none_runs(topology).or_else(reject)?;
+    }
     check_quorum(topology, load, group).or_else(reject)?;
     let (count, current) = (topology.replica_count(), nodes_of(topology.groups[&group].target()));
     if nodes.len() != count || nodes.iter().enumerate().any(|(at, node)| nodes[..at].contains(node)) {

@@ -5,6 +5,7 @@
 mod changes;
 mod leaders;
 mod plan;
+pub(crate) mod splits;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -40,9 +41,10 @@ pub(crate) fn initial_topology(
 /// Starts the moves that may start now, removes the leaving nodes that are empty, and spreads the preferred leaders. Returns the alerts.
 pub(crate) fn advance(topology: &mut Topology, load: &ClusterLoad) -> Vec<BalanceAlert> {
     let plan = plan::plan(topology, load);
-    let (mut seen, mut has_skipped) = (BTreeSet::new(), false);
+    let awaits_split = !splits::status(topology, load).is_at_rest();
+    let (mut seen, mut has_skipped) = (BTreeSet::new(), awaits_split);
     for step in &plan.moves {
-        // A balancing move is an improvement only after all moves before it.
+        // A balancing move is an improvement only after all splits and moves before it.
         let is_in_order = seen.insert(step.group) && !(has_skipped && step.reason == MoveReason::Balance);
         if is_in_order && may_start(topology, load, step) {
             topology.set_target(step.group, &step.to, step.reason);
@@ -55,7 +57,8 @@ pub(crate) fn advance(topology: &mut Topology, load: &ClusterLoad) -> Vec<Balanc
     for (_, node) in topology.nodes.extract_if(.., |id, node| node.is_leaving && !hosts.contains(id)) {
         topology.departed.entry(node.member.incarnation).or_insert(Departure::Removed);
     }
-    if !topology.balancer.is_paused && topology.groups.values().all(|placement| placement.moving.is_none()) {
+    let is_moving = topology.groups.values().any(|placement| placement.moving.is_some());
+    if !(topology.balancer.is_paused || is_moving || awaits_split) {
         leaders::balance(topology, &load.available(topology));
     }
     plan.alerts
@@ -65,6 +68,7 @@ fn may_start(topology: &Topology, load: &ClusterLoad, step: &MoveStatus) -> bool
     let replaces_move = matches!(step.reason, MoveReason::Repair | MoveReason::Cancellation);
     if topology.groups[&step.group].moving.is_some() && !replaces_move
         || topology.balancer.is_paused && step.waits_in_pause()
+        || splits::is_splitting(topology, step.group)
     {
         return false;
     }

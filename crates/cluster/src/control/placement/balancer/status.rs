@@ -26,6 +26,14 @@ pub(crate) struct ClusterLoad {
     pub(crate) nodes: BTreeMap<NodeId, NodeLoad>,
     /// The groups that cannot move now.
     pub(crate) leaderless: BTreeSet<BrokerGroupId>,
+    /// The groups with at least two partitions that can change their group.
+    pub(crate) splittable: BTreeSet<BrokerGroupId>,
+    /// For how long the same nodes have been available.
+    pub(crate) same_nodes_ms: u64,
+    /// The part of that time since the last move.
+    pub(crate) rest_ms: u64,
+    /// A node with less free space rejects records.
+    pub(crate) disk_free_bytes_min: u64,
 }
 
 impl ClusterLoad {
@@ -34,7 +42,7 @@ impl ClusterLoad {
     }
 
     /// The nodes that may get replicas, ascending.
-    pub(super) fn available(&self, topology: &Topology) -> Vec<NodeId> {
+    pub(crate) fn available(&self, topology: &Topology) -> Vec<NodeId> {
         let nodes =
             topology.nodes.iter().filter(|(id, node)| self.responds(**id) && !node.is_leaving && !node.is_drained);
         nodes.map(|(id, _)| *id).collect()

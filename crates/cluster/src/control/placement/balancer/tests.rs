@@ -1,8 +1,10 @@
 //! The balancer on a model cluster, whose moves complete when a test says so.
 
+use duolog_types::split::SplitReason;
 use duolog_types::topology::Placement;
-use duolog_types::{BrokerGroupId, SplitMix64};
+use duolog_types::{BrokerGroupId, FeatureLevel, SplitMix64};
 
+use super::splits::{JOIN_WAIT_MS, SplitNeed};
 use super::status::shared_racks;
 use super::*;
 
@@ -16,6 +18,8 @@ struct Model {
     /// By node id. The default is 1,000.
     disk_gib: BTreeMap<u64, u64>,
     silent_ms: BTreeMap<u64, u64>,
+    /// The load, except for its nodes.
+    observed: ClusterLoad,
 }
 
 /// A node in the rack with this letter, or in none for `-`.
@@ -30,10 +34,42 @@ impl Model {
     fn new(racks: &str, data_groups: u32) -> Self {
         let topology =
             initial_topology((1..).zip(racks.chars()).map(|(id, rack)| member(id, rack)).collect(), data_groups + 1, 3);
-        let mut model =
-            Self { topology, group_gib: BTreeMap::new(), disk_gib: BTreeMap::new(), silent_ms: BTreeMap::new() };
+        let mut model = Self {
+            topology,
+            group_gib: BTreeMap::new(),
+            disk_gib: BTreeMap::new(),
+            silent_ms: BTreeMap::new(),
+            observed: ClusterLoad::default(),
+        };
         model.settle();
         model
+    }
+
+    /// Three nodes with three data groups of 16 GiB that can split, and further nodes that have just joined.
+    fn grown_by(count: usize) -> Self {
+        let mut model = Self::new("---", 3);
+        model.topology.feature_level = FeatureLevel::SECOND;
+        model.group_gib = (1..=3).map(|group| (group, 16)).collect();
+        model.observed.splittable = model.topology.data_groups().collect();
+        model.observed.same_nodes_ms = JOIN_WAIT_MS;
+        model.join(&"-".repeat(count));
+        model
+    }
+
+    fn splits(&self) -> splits::SplitStatus {
+        splits::status(&self.topology, &self.load())
+    }
+
+    /// Halves the largest group while a split is due. Returns the number of data groups.
+    fn split_as_needed(&mut self) -> usize {
+        while self.splits().need == SplitNeed::Now {
+            assert_eq!(self.settle(), 0, "a group was copied before a split");
+            let (&parent, &gib) = self.group_gib.iter().max_by_key(|(_, gib)| **gib).unwrap();
+            let nodes = nodes_of(&self.topology.groups[&BrokerGroupId(parent)].replicas);
+            self.group_gib.extend([(parent, gib / 2), (self.topology.groups.len() as u32, gib / 2)]);
+            self.topology.add_group(&nodes);
+        }
+        self.topology.data_groups().count()
     }
 
     fn join(&mut self, racks: &str) {
@@ -71,7 +107,7 @@ impl Model {
                 },
             )
         };
-        ClusterLoad { nodes: topology.nodes.keys().map(load).collect(), leaderless: BTreeSet::new() }
+        ClusterLoad { nodes: topology.nodes.keys().map(load).collect(), ..self.observed.clone() }
     }
 
     fn report(&self) -> BalanceReport {
@@ -304,4 +340,88 @@ fn any_cluster_comes_to_rest_with_distinct_nodes_per_group() {
             assert_eq!(BTreeSet::from_iter(nodes_of(&placement.replicas)).len(), 3, "seed {seed}");
         }
     }
+}
+
+#[test]
+fn groups_split_until_each_node_leads_one_and_stores_three() {
+    for nodes in [6, 12] {
+        let mut model = Model::grown_by(nodes - 3);
+        assert_eq!(model.split_as_needed(), nodes);
+        model.settle();
+        assert_eq!((model.replicas(), model.leaders()), (vec![3; nodes], vec![1; nodes]));
+    }
+}
+
+#[test]
+fn a_single_new_node_causes_a_split_only_if_it_replaces_none() {
+    for (nodes, is_replacement) in [(3, true), (3, false), (6, true), (6, false)] {
+        let mut model = Model::grown_by(nodes - 3);
+        model.split_as_needed();
+        model.settle();
+        model.join("-");
+        model.observed.same_nodes_ms = 0;
+        assert_eq!(model.settle(), 0, "further nodes may follow");
+        model.observed.same_nodes_ms = HOUR_MS;
+        assert!(model.settle() > 0);
+        assert_eq!(model.split_as_needed(), nodes);
+        if is_replacement {
+            model.remove(1, false).unwrap();
+        }
+        model.observed.rest_ms = HOUR_MS;
+        assert_eq!(model.split_as_needed(), nodes + usize::from(!is_replacement));
+    }
+}
+
+#[test]
+fn replicas_move_if_no_group_can_split() {
+    let obstacles: [fn(&mut Model); 4] = [
+        |model| model.change(&TopologyChange::SetAutoSplit(false)).unwrap(),
+        |model| model.observed.splittable.clear(),
+        |model| model.topology.feature_level = FeatureLevel(1),
+        |model| model.observed.disk_free_bytes_min = 1_000 * GIB,
+    ];
+    for obstacle in obstacles {
+        let mut model = Model::grown_by(3);
+        obstacle(&mut model);
+        assert_eq!((model.split_as_needed(), model.settle()), (3, 3));
+    }
+}
+
+#[test]
+fn a_large_group_splits_only_on_more_than_three_nodes() {
+    for (added, expected) in [(0, vec![]), (1, vec![BrokerGroupId(2)])] {
+        let mut model = Model::grown_by(added);
+        model.disk_gib = (1..=4).map(|node| (node, 4_000)).collect();
+        model.group_gib.insert(2, 1_025);
+        assert_eq!(model.splits().oversized, expected);
+    }
+}
+
+#[test]
+fn a_split_is_rejected_with_its_reason() {
+    let check = |obstacle: fn(&mut Model), expected: &str| {
+        let mut model = Model::grown_by(0);
+        obstacle(&mut model);
+        let reason = splits::check(&model.topology, &model.load(), BrokerGroupId(1)).unwrap_err();
+        assert!(reason.contains(expected), "{reason}");
+    };
+    check(|model| model.disk_gib = [(2, 50)].into(), "node 2 has 2048 MiB free, and needs 4096 MiB");
+    check(|model| model.topology.feature_level = FeatureLevel(1), "duolog cluster upgrade");
+    check(|model| model.change(&TopologyChange::SetBrokerGroups(64)).unwrap(), "the limit");
+    check(|model| model.empty_disk(2), "moving");
+    check(|model| model.silent_ms = [(1, 5_000), (2, 5_000)].into(), "no quorum");
+}
+
+#[test]
+fn a_splitting_group_stays_on_its_nodes() {
+    let (mut model, group) = (Model::grown_by(1), BrokerGroupId(1));
+    model.topology.splits.intent = Some(splits::intent(&model.topology, group, Vec::new(), SplitReason::Manual));
+    let nodes = [2, 3, 4].map(NodeId).to_vec();
+    for change in [TopologyChange::Move { group, nodes }, TopologyChange::SetBrokerGroups(5)] {
+        assert!(model.change(&change).unwrap_err().contains("the split of broker group 1 is in progress"));
+    }
+    model.remove(1, false).unwrap();
+    assert_eq!((model.settle(), model.replicas()), (2, vec![1, 3, 3, 2]));
+    model.topology.splits.intent = None;
+    assert_eq!((model.settle(), model.replicas()), (1, vec![3; 3]));
 }

@@ -1,0 +1,172 @@
+//! When broker groups split, and what forbids it (ADR 0089). The broker chooses the group and its halves.
+//!
+//! Groups never merge. So a single spare node waits, because it may replace another node.
+
+use std::collections::BTreeSet;
+
+use duolog_types::split::{SplitIntent, SplitReason};
+use duolog_types::topology::{BROKER_GROUPS_MAX, Topology};
+use duolog_types::{BrokerGroupId, FeatureLevel, TopicPartition};
+use serde::{Deserialize, Serialize};
+
+use super::status::{ClusterLoad, nodes_of};
+
+/// A smaller cluster splits only on request, because each of its nodes stores every group.
+pub const SPLIT_NODES_MIN: usize = 4;
+/// A larger group splits. The default throttle needs three hours for this size.
+pub const GROUP_BYTES_MAX: u64 = 1 << 40;
+/// Nodes that join within this time of each other join together.
+pub(super) const JOIN_WAIT_MS: u64 = 5_000;
+/// The time to remove a node after its replacement has received replicas.
+const SPARE_WAIT_MS: u64 = 3_600_000;
+
+/// Whether a group must split, so that every node can lead one.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum SplitNeed {
+    /// The groups suffice, none has two partitions, or automatic splits are off.
+    #[default]
+    None,
+    /// Not in the near future. The text has the cause.
+    Deferred(String),
+    /// Further nodes may be joining, or a move or a split must end first.
+    Soon,
+    /// Nothing is in the way.
+    Now,
+}
+
+/// The balancer's view of splits.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SplitStatus {
+    /// Whether groups split only on request.
+    pub is_manual: bool,
+    /// See [`Topology::running_split`].
+    pub running: Option<(BrokerGroupId, BrokerGroupId)>,
+    /// The next split for new nodes.
+    pub need: SplitNeed,
+    /// The groups that may split now, and whose files exceed [`GROUP_BYTES_MAX`]. The files may include dead records.
+    pub oversized: Vec<BrokerGroupId>,
+}
+
+impl SplitStatus {
+    /// Whether a split for new nodes may be about to begin.
+    #[must_use]
+    pub fn is_due(&self) -> bool {
+        matches!(self.need, SplitNeed::Soon | SplitNeed::Now)
+    }
+
+    /// Whether no split runs or is due. Until then, balancing waits, so that it copies only halves.
+    #[must_use]
+    pub fn is_at_rest(&self) -> bool {
+        self.running.is_none() && !self.is_due()
+    }
+}
+
+pub(crate) fn status(topology: &Topology, load: &ClusterLoad) -> SplitStatus {
+    let (is_manual, running) = (topology.splits.is_manual, topology.running_split());
+    let status = SplitStatus { is_manual, running, ..SplitStatus::default() };
+    if is_manual
+        || topology.balancer.is_paused
+        || load.available(topology).len() < SPLIT_NODES_MIN
+        || topology.nodes.values().any(|node| node.is_leaving)
+    {
+        return status;
+    }
+    let is_oversized =
+        |group: &BrokerGroupId| load.group_bytes(*group) > GROUP_BYTES_MAX && check(topology, load, *group).is_ok();
+    let oversized = load.splittable.iter().copied().filter(is_oversized).collect();
+    SplitStatus { need: need(topology, load), oversized, ..status }
+}
+
+fn need(topology: &Topology, load: &ClusterLoad) -> SplitNeed {
+    let available = load.available(topology);
+    if available.len() <= topology.data_groups().count() || load.splittable.is_empty() {
+        return SplitNeed::None;
+    }
+    // One unfit group defers all splits. Otherwise the small groups would split in its place.
+    for group in topology.data_groups().filter(|group| load.splittable.contains(group)) {
+        if let Some(node) = nodes_of(&topology.groups[&group].replicas).into_iter().find(|node| !load.responds(*node)) {
+            return SplitNeed::Deferred(format!("no broker group splits while node {node} is silent"));
+        }
+        if let Err(reason) = check_capacity(topology, load, group) {
+            return SplitNeed::Deferred(format!("broker group {group} cannot split for the new nodes: {reason}"));
+        }
+    }
+    if load.same_nodes_ms < JOIN_WAIT_MS {
+        return SplitNeed::Soon;
+    }
+    // A child prefers the leader of its parent until the last split has ended. So a split does not change this count.
+    let leaders: BTreeSet<_> = topology.data_groups().map(|group| topology.groups[&group].replicas[0].node()).collect();
+    let idle_count = available.iter().filter(|node| !leaders.contains(*node)).count();
+    if (idle_count < 2 || available.len() == SPLIT_NODES_MIN) && load.rest_ms < SPARE_WAIT_MS {
+        let minutes = (SPARE_WAIT_MS - load.rest_ms).div_ceil(60_000);
+        return SplitNeed::Deferred(format!(
+            "a node leads no broker group. Unless a node is removed, a group splits after {minutes} min without moves. \
+             `duolog cluster split` does not wait"
+        ));
+    }
+    let is_moving = topology.groups.values().any(|placement| placement.moving.is_some());
+    if is_moving || topology.running_split().is_some() { SplitNeed::Soon } else { SplitNeed::Now }
+}
+
+/// Checks that a group can split now. The error has the cause and the remedy.
+pub(crate) fn check(topology: &Topology, load: &ClusterLoad, group: BrokerGroupId) -> Result<(), String> {
+    let reject = |reason: String| Err(format!("cannot split broker group {group}: {reason}"));
+    let Some(placement) = topology.groups.get(&group).filter(|_| !group.is_system()) else {
+        return reject(format!("expected a data group from 1 to {}", topology.data_groups().count()));
+    };
+    check_none_runs(topology).and_then(|()| check_capacity(topology, load, group)).or_else(reject)?;
+    if placement.moving.is_some()
+        || !placement.founders.is_empty()
+        || placement.all().any(|replica| topology.is_lost(group, replica))
+    {
+        return reject("its replicas are moving or forming. Retry after `duolog cluster balancer wait`".to_owned());
+    }
+    if !topology.has_quorum(group, |node| load.responds(node)) {
+        return reject("it has no quorum. Check `duolog cluster health`".to_owned());
+    }
+    Ok(())
+}
+
+pub(super) fn check_none_runs(topology: &Topology) -> Result<(), String> {
+    topology.running_split().map_or(Ok(()), |(parent, _)| {
+        Err(format!("the split of broker group {parent} is in progress. Retry after `duolog cluster balancer wait`"))
+    })
+}
+
+/// Whether a group is the parent or the child of the split in progress.
+pub(super) fn is_splitting(topology: &Topology, group: BrokerGroupId) -> bool {
+    topology.running_split().is_some_and(|(parent, child)| group == parent || group == child)
+}
+
+fn check_capacity(topology: &Topology, load: &ClusterLoad, group: BrokerGroupId) -> Result<(), String> {
+    if topology.feature_level < FeatureLevel::SECOND {
+        return Err("a split needs feature level 2. Run `duolog cluster upgrade`".to_owned());
+    }
+    if topology.groups.len() >= BROKER_GROUPS_MAX as usize {
+        return Err(format!("the cluster has {BROKER_GROUPS_MAX} broker groups, which is the limit"));
+    }
+    for node in nodes_of(&topology.groups[&group].replicas).into_iter().filter(|node| load.responds(*node)) {
+        // A shared file is freed only when both cleaners have copied their half, and one may be ahead.
+        let needed_bytes = load.replica_bytes(group, node) / 4 + load.disk_free_bytes_min;
+        let free_bytes = load.nodes[&node].disk_free_bytes;
+        if free_bytes < needed_bytes {
+            let (free, needed) = (free_bytes >> 20, needed_bytes.div_ceil(1 << 20));
+            return Err(format!("the disk of node {node} has {free} MiB free, and needs {needed} MiB. Add disk space"));
+        }
+    }
+    Ok(())
+}
+
+/// The split of a group that has passed [`check`].
+pub(crate) fn intent(
+    topology: &Topology,
+    parent: BrokerGroupId,
+    mut partitions: Vec<TopicPartition>,
+    reason: SplitReason,
+) -> SplitIntent {
+    partitions.sort_unstable();
+    let mut next = topology.clone();
+    next.add_group(&nodes_of(&topology.groups[&parent].replicas));
+    let (child, placement) = next.groups.pop_last().expect("a group was added");
+    SplitIntent { parent, child, placement, partitions, reason }
+}
