@@ -93,6 +93,7 @@ impl CommitLog {
         let front = Front {
             queue: std::collections::VecDeque::new(),
             queue_bytes: 0,
+            appended_bytes: 0,
             tail: Tail::new(options.tail_cache_bytes),
             truncations: std::collections::VecDeque::new(),
             last: recovered.last,
@@ -222,6 +223,7 @@ impl CommitLog {
         }
         let ticket = front.tail.last_ticket();
         front.queue_bytes += bytes;
+        front.appended_bytes += bytes;
         front.queue.push_back(Queued {
             command: Command::Append { entries, ticket, caching },
             bytes,
@@ -231,6 +233,12 @@ impl CommitLog {
         drop(front);
         shared.wake();
         Ok(())
+    }
+
+    /// The size of the entries that were appended since the log was opened.
+    #[must_use]
+    pub fn appended_bytes(&self) -> u64 {
+        self.shared().front.lock().appended_bytes
     }
 
     /// Whether an append of these entries would find room in the queue, and so would not block.

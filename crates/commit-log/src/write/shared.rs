@@ -58,6 +58,8 @@ pub(crate) struct Shared {
 pub(crate) struct Front {
     pub(crate) queue: VecDeque<Queued>,
     pub(crate) queue_bytes: u64,
+    /// The size of the entries that were appended since the log was opened.
+    pub(crate) appended_bytes: u64,
     pub(crate) tail: Tail,
     /// The start indexes of queued truncations. From there on, the table still shows the removed entries.
     pub(crate) truncations: VecDeque<LogIndex>,

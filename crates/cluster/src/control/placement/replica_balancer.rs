@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::control::Shared;
 use crate::control::peers::leader_table::LEADER_MISSED_MAX;
 use crate::control::placement::balancer::splits::{self, SplitStatus};
+use crate::control::placement::balancer::traffic::{Counters, TrafficHistory};
 use crate::control::placement::balancer::{self, AlertKind, BalanceReport, ClusterLoad, MoveStatus, NodeLoad};
 use crate::control::topology::TopologyError;
 
@@ -42,6 +43,7 @@ pub(crate) struct Observations {
     available: Option<(Vec<NodeId>, Instant)>,
     /// The last round with a move in progress.
     moved_at: Option<Instant>,
+    traffic: TrafficHistory,
 }
 
 impl Observations {
@@ -49,6 +51,7 @@ impl Observations {
         if self.leased_at.is_none_or(|at| now - at > LEASE_GAP_MAX) {
             self.watched_since.clear();
             self.available = None;
+            self.traffic = TrafficHistory::default();
         }
         if is_valid {
             self.leased_at = Some(now);
@@ -111,11 +114,16 @@ async fn round(shared: &Shared) -> Result<(), TopologyError> {
         return shared.put_topology(Topology { feature_level: shared.identity.level(), ..first }).await.map(drop);
     }
     let mut next = Topology::clone(&current);
+    let mut counters = Counters::new();
     for (id, (report, _)) in shared.reports() {
+        let appended = report.appended_bytes.iter().map(|(group, bytes)| ((*group, id), *bytes));
+        counters
+            .extend(appended.filter(|((group, _), _)| !group.is_system() && shared.leader_of(*group).1 == Some(id)));
         if let Some(node) = next.nodes.get_mut(&id).filter(|node| node.member.incarnation == report.incarnation) {
             node.is_drained = report.is_drained;
         }
     }
+    shared.balancer.lock().traffic.record(counters, Instant::now());
     let load = shared.cluster_load(&next);
     let alerts = balancer::advance(&mut next, &load);
     if shared.system().injected_bugs().restless_balancer() {
@@ -178,6 +186,7 @@ impl Shared {
         });
         let mut load = ClusterLoad { nodes: nodes.collect(), leaderless, ..ClusterLoad::default() };
         load.splittable.clone_from(&seen.splittable);
+        load.traffic = seen.traffic.windows();
         load.disk_free_bytes_min = self.options.disk_free_bytes_min;
         if let Some((available, since)) = &seen.available
             && *available == load.available(topology)

@@ -9,6 +9,7 @@ pub(crate) mod splits;
 mod status;
 #[cfg(test)]
 mod tests;
+pub(crate) mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +60,9 @@ pub(crate) fn advance(topology: &mut Topology, load: &ClusterLoad) -> Vec<Balanc
     }
     let is_moving = topology.groups.values().any(|placement| placement.moving.is_some());
     if !(topology.balancer.is_paused || is_moving || awaits_split) {
-        leaders::balance(topology, &load.available(topology));
+        let available = load.available(topology);
+        leaders::balance(topology, &available);
+        leaders::balance_traffic(topology, &available, &load.traffic);
     }
     plan.alerts
 }

@@ -6,6 +6,8 @@ use duolog_types::topology::{MoveReason, ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
+use super::traffic::Rates;
+
 /// The last report of a node. The sizes are 0 if there is none.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeLoad {
@@ -34,6 +36,8 @@ pub(crate) struct ClusterLoad {
     pub(crate) rest_ms: u64,
     /// A node with less free space rejects records.
     pub(crate) disk_free_bytes_min: u64,
+    /// The writes in each recent window; empty if they are unknown.
+    pub(crate) traffic: Vec<Rates>,
 }
 
 impl ClusterLoad {

@@ -425,3 +425,20 @@ fn a_splitting_group_stays_on_its_nodes() {
     model.topology.splits.intent = None;
     assert_eq!((model.settle(), model.replicas()), (1, vec![3; 3]));
 }
+
+#[test]
+fn only_a_lasting_and_large_imbalance_of_writes_moves_leaders() {
+    // The KiB/s of the two groups of node 1, in two windows. Each other group has 1,000.
+    for (busy, moved_count) in [([9_000_u64, 9_000], 2), ([9_000, 1_000], 0), ([1_500, 1_500], 0)] {
+        let mut model = Model::new("---", 6);
+        let before = model.topology.clone();
+        let leader = |topology: &Topology, group: BrokerGroupId| topology.groups[&group].replicas[0].node();
+        for kib in busy {
+            let rate = |group| if leader(&before, group) == NodeId(1) { kib << 10 } else { 1_000_u64 << 10 };
+            model.observed.traffic.push(before.data_groups().map(|group| (group, rate(group))).collect());
+        }
+        assert_eq!((model.settle(), model.leaders()), (0, vec![2; 3]));
+        let moved = before.data_groups().filter(|group| leader(&before, *group) != leader(&model.topology, *group));
+        assert_eq!(moved.count(), moved_count, "{busy:?}");
+    }
+}
