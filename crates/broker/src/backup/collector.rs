@@ -18,7 +18,7 @@ use futures_util::future::{BoxFuture, try_join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::epoch::check_epoch;
+use super::epoch::{check_epoch, fenced, overlaps_split};
 use super::service::{BucketService, Chore};
 use crate::backup::service::Collection;
 use crate::bucket::{BackupError, STATE_TIMEOUT};
@@ -75,6 +75,7 @@ impl BucketService {
                 if bugs.deposed_collector() { Ok(()) } else { check_epoch(state, epoch) }
             };
             let state = self.replicas.update_bucket_state(&commit).await?;
+            self.check_no_split(&tiered, &state).await?;
             self.correct_published(&published, &state).await?;
             drop(turn);
 
@@ -129,6 +130,21 @@ impl BucketService {
             named.insert(group, tiered.map_err(|error| BackupError::Failed(format!("broker group {group}: {error}")))?);
         }
         Ok(named)
+    }
+
+    /// A split takes names from a parent before its child can be listed. A later child has only names that its parent had.
+    async fn check_no_split(
+        &self,
+        listed: &BTreeMap<BrokerGroupId, Vec<ObjectId>>,
+        committed: &BucketState,
+    ) -> Result<(), BackupError> {
+        // The commit has followed the listings. Unlike a lease, it proves that the local catalog is new enough.
+        if self.replicas.current_bucket_state().await?.version < committed.version {
+            return Err(fenced());
+        }
+        let splits = reader::topology(&*self.replicas.system().tables()).map_err(BrokerError::from)?.splits;
+        let is_complete = splits.intent.is_none() && splits.children.keys().all(|child| listed.contains_key(child));
+        if is_complete { Ok(()) } else { Err(overlaps_split()) }
     }
 
     async fn fence_and_list(&self, group: BrokerGroupId, epoch: u64) -> ItemResult<Vec<ObjectId>> {

@@ -11,16 +11,18 @@ use duolog_cluster::{Call, CallResult};
 use duolog_types::bucket::BucketState;
 use serde::{Deserialize, Serialize};
 use tokio::sync::MutexGuard;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::service::BucketService;
 use super::writers::Traces;
 use crate::bucket::BackupError;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Work fails if a split in progress takes longer.
+const SPLIT_WAIT: Duration = Duration::from_secs(30);
 
-/// While it exists, other backups and collections wait.
-pub(super) struct Turn<'a> {
+/// While it exists, other backups and collections wait, and no split begins.
+pub(crate) struct Turn<'a> {
     has_turn: &'a AtomicBool,
     _queue: MutexGuard<'a, ()>,
 }
@@ -33,7 +35,7 @@ impl Drop for Turn<'_> {
 
 impl BucketService {
     /// Waits until no node that responds runs a backup or a collection.
-    pub(super) async fn take_turn(&self) -> Turn<'_> {
+    pub(crate) async fn take_turn(&self) -> Turn<'_> {
         let (queue, calls) = (self.local.queue.lock().await, self.replicas.cluster.calls());
         while calls.call_each(self.live_nodes(), HasTurn).await.responses.into_values().any(|has_turn| has_turn) {
             sleep(POLL_INTERVAL).await;
@@ -42,9 +44,13 @@ impl BucketService {
         Turn { has_turn: &self.local.has_turn, _queue: queue }
     }
 
-    /// The checks of the bucket that precede an epoch.
+    /// The checks of the bucket that precede an epoch. It also waits for a split in progress.
     pub(super) async fn prepare_epoch(&self, _: &Turn<'_>) -> Result<(Objects, Traces), BackupError> {
         let (objects, _) = self.replicas.upload_target().await.map_err(BackupError::Failed)?;
+        let mut topology = self.replicas.cluster.watch_topology();
+        if timeout(SPLIT_WAIT, topology.wait_for(|topology| topology.running_split().is_none())).await.is_err() {
+            return Err(overlaps_split());
+        }
         Ok((objects, self.check_writers().await?))
     }
 
@@ -72,6 +78,12 @@ impl BucketService {
 
 pub(super) fn check_epoch(state: &BucketState, epoch: u64) -> Result<(), BackupError> {
     if state.epoch == epoch { Ok(()) } else { Err(fenced()) }
+}
+
+pub(super) fn overlaps_split() -> BackupError {
+    BackupError::Failed(
+        "the split of a broker group has interfered: retry after `duolog cluster balancer wait`".to_owned(),
+    )
 }
 
 pub(super) fn fenced() -> BackupError {

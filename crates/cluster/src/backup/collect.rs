@@ -112,6 +112,10 @@ struct Backup<'a> {
 
 impl Backup<'_> {
     async fn write(&self) -> io::Result<WrittenBackup> {
+        let before = self.shared.topology();
+        if before.running_split().is_some() {
+            return Err(overlaps_split());
+        }
         let mut parts = self.begin().await?;
         self.upload_packs(&mut parts).await?;
         // Each part takes a lock. The order prevents a deadlock with another backup.
@@ -123,6 +127,12 @@ impl Backup<'_> {
         let cut = self.cut(parts.iter().map(|part| part.group).collect()).await?;
         let finished = parts.iter_mut().zip(cut).map(|(part, last)| part.step(Step::Finish { last }, self.progress));
         let uploaded = try_join_all(finished).await?;
+        let after = self.shared.topology();
+        let has_split = after.splits.intent.is_some() || after.splits.children != before.splits.children;
+        // During a split, a partition can be in neither group. Without a cut, the catalog in the backup may not show the split.
+        if uploaded.iter().flatten().any(|part| part.is_splitting) || has_split {
+            return Err(overlaps_split());
+        }
         let (mut manifest, mut warnings) = self.assemble(uploaded.into_iter().flatten().collect())?;
         if self.with_uncommitted {
             let lost =
@@ -298,6 +308,12 @@ impl Backup<'_> {
             is_adopted: false,
         }
     }
+}
+
+fn overlaps_split() -> io::Error {
+    io::Error::other(
+        "the backup overlaps the split of a broker group; retry when it has ended. If it lacks a quorum, see duolog cluster recover",
+    )
 }
 
 fn no_replica(group: BrokerGroupId) -> io::Error {

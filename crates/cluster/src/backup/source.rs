@@ -71,6 +71,9 @@ pub(super) struct Uploaded {
     pub(super) manifest: GroupManifest,
     /// The number of broker groups in the state's topology.
     pub(super) broker_groups: u32,
+    /// Whether that topology has a split in progress.
+    #[serde(default)]
+    pub(super) is_splitting: bool,
     pub(super) warnings: Vec<String>,
 }
 
@@ -220,6 +223,7 @@ impl Source {
         let (dir, unopened, state) = blocking(open).await?;
         let last = state.applied().ok_or_else(|| io::Error::other("the replica has applied nothing yet"))?;
         let broker_groups = state.topology().groups.len() as u32;
+        let is_splitting = state.topology().running_split().is_some();
         // Repairs and the cleaning of a full disk wait for these reads, so they must not yield to clients.
         let live = LiveBatches::new(state.files(), self.group.sources.clone(), duolog_scheduler::Work::UrgentCleaning);
         if !self.group.injected_bugs().lost_last_pack() {
@@ -237,7 +241,7 @@ impl Source {
         let state = self.uploader.state(&dir.0, known).await?;
         let (broker_group, node_id, Mark { term, index }) = (self.group.id(), self.group.node_id(), last);
         let manifest = GroupManifest { broker_group, node_id, term, index, state, packs: self.uploader.packs, tiered };
-        Ok(Uploaded { manifest, broker_groups, warnings })
+        Ok(Uploaded { manifest, broker_groups, is_splitting, warnings })
     }
 
     fn warnings(&self, applied: Option<Mark>, last: Mark) -> io::Result<Vec<String>> {
