@@ -24,6 +24,8 @@ use crate::metadata::cache::MetadataCache;
 use crate::metadata::route_refresh::GetRouteAges;
 use crate::metadata::{liveness, loader};
 use crate::mirror::{FindFencedEnds, MirrorService};
+use crate::node::admin::split::automatic;
+use crate::node::admin::split::measure::MeasurePartitions;
 use crate::node::replicas::{OpenReplica, prepare};
 use crate::node::reports::group_overview::{DescribeGroup, ListGroups};
 use crate::node::reports::ranges::ListRanges;
@@ -191,6 +193,7 @@ impl Broker {
         tasks.spawn("liveness", None, liveness::watch(metadata.clone()));
         tasks.spawn("run-loader", None, cache::loader::run(tiered_cache, replicas.clone()));
         tasks.spawn("trace-writer", None, trace::run(pop.clone(), trace_events));
+        tasks.spawn("automatic-splits", None, automatic::run(broker.clone()));
         compaction::start(replicas, settings);
         if let Some(user) = settings.bootstrap_user.clone() {
             tasks.spawn("bootstrap-user", None, create_bootstrap_user(controller.clone(), user));
@@ -218,6 +221,7 @@ impl Broker {
         calls.register::<AppendBatch>(&partitions);
         calls.register::<FindBoundary>(&partitions);
         leader_query::register::<FindFencedEnds>(&partitions);
+        leader_query::register::<MeasurePartitions>(&partitions);
         leader_query::register::<FindStarts>(&partitions);
         leader_query::register::<DescribeShares>(&partitions);
         leader_query::register::<ResetShares>(&partitions);

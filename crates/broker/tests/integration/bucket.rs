@@ -13,9 +13,12 @@ use duolog_simulator::{Executor, pass, scenario};
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, eventually, tier, topic_ref, until};
 use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState, ObjectId};
-use duolog_types::{FeatureLevel, FlushPolicy};
+use duolog_types::split::SplitReason;
+use duolog_types::{FeatureLevel, FlushPolicy, TopicPartition};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+
+use crate::growth::assert_rejected;
 
 const BACKUP: JobRequest = JobRequest::Backup { with_uncommitted: false };
 
@@ -451,4 +454,22 @@ fn a_node_that_cannot_read_its_tiered_records_leads_only_if_no_other_can() {
     until("an outage of the store moves no leader", || outages() == 3 && all_are_fit());
     stores.iter().for_each(|store| *store.refused.lock() = None);
     until("the outage has ended", || outages() == 0 && all_are_fit());
+}
+
+#[scenario]
+fn no_backup_and_no_collection_spans_a_split() {
+    let store = Arc::default();
+    let node = start(&store).with_topic("wide", 3);
+    collect(&node).unwrap();
+    let split = |partition| {
+        assert_rejected(&node, DATA_GROUP, "a backup or a garbage collection is in progress");
+        // A node that cannot reach this one does not know whose turn it is.
+        let partitions = vec![TopicPartition { topic: node.topic_id("wide"), partition }];
+        node.run(node.replication().begin_split(DATA_GROUP, partitions, SplitReason::Manual)).unwrap();
+        until("the split has ended", || node.replication().topology().running_split().is_none());
+    };
+    let listing = request(&node, "list", "data");
+    assert_fails(store.interrupt(listing, node.bucket().collect_garbage(), || split(0)), "the split of a broker group");
+    assert_fails(store.interrupt(listing, node.bucket().run_job(BACKUP), || split(1)), "the split of a broker group");
+    verify(&node, &back_up(&node));
 }

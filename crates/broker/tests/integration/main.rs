@@ -12,6 +12,7 @@ mod fetch;
 mod forks;
 mod gaps;
 mod groups;
+mod growth;
 mod leader_terms;
 mod offset_copies;
 mod offsets;

@@ -22,6 +22,7 @@ use duolog_types::{
 
 use crate::bucket::MemoryStore;
 use crate::common::{Node, fetch_request, topic};
+use crate::growth::split;
 use crate::transactions::Producer;
 
 async fn back_up(broker: &Broker) -> BackupSummary {
@@ -317,5 +318,41 @@ fn an_interrupted_restore_continues_also_from_an_older_position() {
         *store.refused.lock() = (!is_older).then_some(get_run);
         node.run(restore("t", name)).unwrap();
         assert_eq!(values(&node.run(read(&node, name, 0)).unwrap()), ["tiered", "in both", "local"]);
+    }
+}
+
+#[scenario]
+fn backups_from_before_and_after_a_split_restore_a_topic_and_a_cluster() {
+    let store = Arc::<MemoryStore>::default();
+    let node = TestNode::start_with(&|settings, options| {
+        (settings.retention_check_interval, options.bucket) = (Duration::from_millis(100), store.bucket());
+    });
+    node.create_topic("t", 2, &[("retention.ms", "-1")]);
+    let produce = |value: &str| (0..2).for_each(|partition| node.produce("t", partition, batch(value)));
+    produce("tiered");
+    produce("before");
+    node.run(tier(&node, "t", 1, 1));
+    let before = node.run(back_up(&node));
+    split(&node);
+    produce("after");
+    let after = node.run(back_up(&node));
+    for _ in 0..2 {
+        assert_eq!(node.run(node.bucket().collect_garbage()).unwrap().missing_objects, 0);
+    }
+
+    let (bucket, all) = (store.bucket().unwrap(), ["tiered", "before", "after"]);
+    let nodes = duolog_test_broker::cluster_options(node.bucket_dir()).nodes;
+    let target = backup::RestoreOptions { nodes, replication_factor: 3, accept_loss: false };
+    for (summary, name, splits) in [(before, "old", 0_usize), (after, "new", 1)] {
+        node.run(node.bucket().run_job(request(&summary, "t", name))).unwrap();
+        let plan = node.run(backup::plan_restore(&bucket, &summary, &target, &Default::default())).unwrap();
+        let restored = TestNode::start_with(&|_, options| {
+            (options.restore, options.bucket) = (Some(plan.cluster_id.clone()), store.bucket());
+        });
+        assert_eq!(restored.replication().topology().splits.children.len(), splits);
+        for partition in 0..2 {
+            assert_eq!(values(&node.run(read(&node, name, partition)).unwrap()), all[..2 + splits]);
+            assert_eq!(values(&restored.run(read(&restored, "t", partition)).unwrap()), all[..2 + splits]);
+        }
     }
 }

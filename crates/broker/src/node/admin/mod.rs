@@ -6,6 +6,7 @@ pub(crate) mod expiry;
 pub mod health;
 pub mod lite_topics;
 pub mod scan;
+pub mod split;
 pub mod stop_check;
 pub mod survey;
 pub mod transactions;

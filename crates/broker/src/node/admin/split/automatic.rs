@@ -1,0 +1,122 @@
+//! The task that begins the splits which the balancer finds due.
+//!
+//! Every node tells its balancer which groups can split, so that a new leader of the system group knows them at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use duolog_cluster::admin::{AdminError, GROUP_BYTES_MAX, SPLIT_NODES_MIN, SplitNeed};
+use duolog_cluster::until_tick;
+use duolog_types::BrokerGroupId;
+use duolog_types::split::SplitReason;
+use futures_util::future::try_join_all;
+use tokio::time::{Instant, sleep};
+
+use super::halves::{self, Load, Loads};
+use super::measure::{measure, movable};
+use crate::metadata::image::MetadataImage;
+use crate::node::Broker;
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// How often large groups, and those with light message queues, are measured.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(600);
+
+struct Splitter {
+    broker: Broker,
+    /// The groups with at least two partitions in `catalog`.
+    divisible: BTreeSet<BrokerGroupId>,
+    catalog: Weak<MetadataImage>,
+    /// The groups that were found to have light message queues.
+    pinned: BTreeSet<BrokerGroupId>,
+    reviewed_at: Instant,
+}
+
+/// Runs until shutdown.
+pub(crate) async fn run(broker: Broker) {
+    let mut topology = broker.replication().watch_topology();
+    let mut splitter = Splitter {
+        broker,
+        divisible: BTreeSet::new(),
+        catalog: Weak::new(),
+        pinned: BTreeSet::new(),
+        reviewed_at: Instant::now(),
+    };
+    while topology.wait_for(|topology| topology.nodes.len() >= SPLIT_NODES_MIN).await.is_ok() {
+        if let Err(error) = splitter.round().await {
+            tracing::info!(%error, "an automatic split is postponed");
+        }
+        sleep(until_tick(ROUND_INTERVAL)).await;
+    }
+}
+
+impl Splitter {
+    async fn round(&mut self) -> Result<(), AdminError> {
+        let splittable = self.splittable();
+        self.broker.replication().set_splittable(splittable.clone());
+        let Some(status) = self.broker.replication().split_status() else { return Ok(()) };
+        if status.need == SplitNeed::Now {
+            self.split_for_nodes(splittable).await?;
+        } else if self.reviewed_at.elapsed() >= REVIEW_INTERVAL {
+            self.reviewed_at = Instant::now();
+            self.pinned.clear();
+            self.split_for_size(status.oversized).await?;
+        }
+        Ok(())
+    }
+
+    fn splittable(&mut self) -> BTreeSet<BrokerGroupId> {
+        let catalog = self.broker.metadata().catalog();
+        if !self.catalog.ptr_eq(&Arc::downgrade(&catalog)) {
+            let mut seen = BTreeSet::new();
+            let hosts = movable(&catalog).into_iter().map(|(group, _)| group);
+            self.divisible = hosts.filter(|group| !seen.insert(*group)).collect();
+            self.catalog = Arc::downgrade(&catalog);
+        }
+        &self.divisible - &self.pinned
+    }
+
+    async fn split_for_nodes(&mut self, groups: BTreeSet<BrokerGroupId>) -> Result<(), AdminError> {
+        let broker = &self.broker;
+        let _turn = broker.bucket().take_turn().await;
+        let queries: Vec<_> = groups.iter().map(|group| measure(&broker.0.replicas, *group)).collect();
+        let (measured, mut candidates) = (try_join_all(queries).await?, BTreeMap::<BrokerGroupId, Loads>::new());
+        for (group, loads) in groups.into_iter().zip(measured) {
+            self.pinned.extend(loads.is_none().then_some(group));
+            candidates.extend(loads.filter(|loads| loads.len() > 1).map(|loads| (group, loads)));
+        }
+        let Some((parent, loads)) = halves::heaviest(candidates) else { return Ok(()) };
+        let [_, moved] = halves::divide(loads);
+        broker.replication().begin_split(parent, moved.into_keys().collect(), SplitReason::Nodes).await.map(drop)
+    }
+
+    async fn split_for_size(&self, groups: Vec<BrokerGroupId>) -> Result<(), AdminError> {
+        let broker = &self.broker;
+        for parent in groups {
+            let _turn = broker.bucket().take_turn().await;
+            let [kept, moved] = halves::divide(measure(&broker.0.replicas, parent).await?.unwrap_or_default());
+            if is_worthwhile(Load::sum(kept.values()).bytes, Load::sum(moved.values()).bytes) {
+                let partitions = moved.into_keys().collect();
+                return broker.replication().begin_split(parent, partitions, SplitReason::Size).await.map(drop);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A group with one huge partition must not shed its small ones split by split.
+fn is_worthwhile(kept_bytes: u64, moved_bytes: u64) -> bool {
+    kept_bytes + moved_bytes > GROUP_BYTES_MAX && kept_bytes.min(moved_bytes) >= GROUP_BYTES_MAX / 4
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_split_by_size_needs_two_large_halves() {
+        for (kept_gib, moved_gib, expected) in [(600_u64, 500_u64, true), (500, 500, false), (5_000, 10, false)] {
+            assert_eq!(is_worthwhile(kept_gib << 30, moved_gib << 30), expected, "{kept_gib} and {moved_gib}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The decision to split a broker group (ADR 0089).
+
+pub(crate) mod automatic;
+mod halves;
+pub(crate) mod measure;
+
+use std::time::Duration;
+
+use duolog_cluster::admin::AdminError;
+use duolog_types::BrokerGroupId;
+use duolog_types::split::SplitReason;
+use futures_util::future::BoxFuture;
+use tokio::time::timeout;
+
+pub use self::halves::Load;
+use crate::node::Broker;
+
+/// How long a request waits for the end of a backup or a collection.
+const TURN_WAIT: Duration = Duration::from_secs(3);
+
+/// How a broker group is divided. It does not count the partitions of the offsets topic, which stay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SplitPlan {
+    /// The group that splits.
+    pub parent: BrokerGroupId,
+    /// The new group.
+    pub child: BrokerGroupId,
+    /// What the parent keeps.
+    pub kept: Load,
+    /// What the child takes.
+    pub moved: Load,
+}
+
+impl Broker {
+    /// Measures a broker group for a second, and begins its split unless `dry_run` is set. It does not wait for the end.
+    ///
+    /// # Errors
+    /// `Rejected` has the cause and the remedy. After `TimedOut`, the split may have begun.
+    pub fn split(&self, parent: BrokerGroupId, dry_run: bool) -> BoxFuture<'_, Result<SplitPlan, AdminError>> {
+        let rejected =
+            move |reason: &str| AdminError::Rejected(format!("cannot split broker group {parent}: {reason}"));
+        Box::pin(async move {
+            let child = self.replication().check_split(parent).await?;
+            let _turn = timeout(TURN_WAIT, self.bucket().take_turn()).await.map_err(|_| {
+                rejected("a backup or a garbage collection is in progress. Retry later; see `duolog backup status`")
+            })?;
+            let loads = measure::measure(&self.0.replicas, parent).await?;
+            let loads = loads.ok_or_else(|| rejected("it has light message queues, which span its partitions"))?;
+            if loads.len() < 2 {
+                return Err(rejected("it has a single partition, or none. Add partitions first"));
+            }
+            let [kept, moved] = halves::divide(loads);
+            let mut plan =
+                SplitPlan { parent, child, kept: Load::sum(kept.values()), moved: Load::sum(moved.values()) };
+            if !dry_run {
+                let partitions = moved.into_keys().collect();
+                plan.child = self.replication().begin_split(parent, partitions, SplitReason::Manual).await?;
+            }
+            Ok(plan)
+        })
+    }
+}
