@@ -218,6 +218,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologMoveStalled", job="duolog"}', value: 1 }
 
+  - name: DuologSplitStalled
+    interval: 1m
+    input_series:
+      - { series: 'duolog_balancer_splitting{job="duolog", instance="a"}', values: 0 1x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="DuologSplitStalled", job="duolog"}', value: 1 }
+
   - name: DuologFrequentElections
     interval: 1m
     input_series:

@@ -161,6 +161,14 @@ groups:
           summary: "The moves of replicas come no closer to their end."
           runbook_url: docs/operations/runbook.md#when-replicas-do-not-move
 
+      - alert: DuologSplitStalled
+        expr: max by (job, namespace) (duolog_balancer_splitting) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The split of a broker group does not end. It blocks backups and moves."
+          runbook_url: docs/operations/runbook.md#when-a-split-does-not-end
+
       - alert: DuologFrequentElections
         expr: sum by (job, namespace, broker_group) (increase(duolog_broker_group_elections_won_total[15m])) > 10
         labels: { severity: warning }

@@ -26,14 +26,26 @@ pub struct Balance {
     pub remaining_ms: Option<u64>,
     /// What the balancer cannot put right.
     pub alerts: Vec<BalanceAlert>,
+    /// Whether broker groups split by themselves. It is false at feature level 1.
+    #[serde(default)]
+    pub auto_split: bool,
+    /// The split in progress.
+    pub split: Option<RunningSplit>,
+    /// Whether a split for new nodes may be about to begin. The planned moves wait for it, and then change.
+    #[serde(default)]
+    pub split_due: bool,
+    /// Why no group splits for now, although a node leads none.
+    pub split_deferred: Option<String>,
 }
 
 impl Balance {
-    /// Whether no replica moves or will move, no node is leaving, and every broker group has a leader.
+    /// Whether no replica moves or will move, no split runs or is due, no node is leaving, and every broker group has a leader.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         self.moves.is_empty()
             && self.planned.is_empty()
+            && self.split.is_none()
+            && !self.split_due
             && self.nodes.iter().all(|node| !node.leaving)
             && self.placements.iter().all(|placement| !placement.forming && !placement.leaderless)
     }
@@ -105,6 +117,9 @@ pub struct AlterBalancer {
     /// 0 is unlimited.
     pub throttle_bytes_per_second: Option<u64>,
     pub replace_after_ms: Option<u64>,
+    /// Whether broker groups split by themselves. It needs feature level 2.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auto_split: Option<bool>,
 }
 
 /// Returns moving broker groups to the replicas that they had.
@@ -124,6 +139,45 @@ pub struct MoveBrokerGroup {
     /// Whether only to report the result.
     #[serde(default)]
     pub dry_run: bool,
+}
+
+/// Gives half of a broker group's partitions to a new group. It cannot be undone.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SplitBrokerGroup {
+    /// Whether only to report the result.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// How a broker group is divided.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SplitPlan {
+    pub parent: u32,
+    /// The new broker group.
+    pub child: u32,
+    /// What the parent keeps, without the partitions of `__consumer_offsets`.
+    pub kept: SplitHalf,
+    /// What the child takes.
+    pub moved: SplitHalf,
+}
+
+/// The partitions on one side of a split.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SplitHalf {
+    pub partitions: u64,
+    /// The size of their local records.
+    pub bytes: u64,
+    /// Their writes, measured for one second.
+    pub bytes_per_second: u64,
+}
+
+/// A split in progress.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RunningSplit {
+    pub parent: u32,
+    /// The new broker group. It is among the placements once it has its partitions.
+    pub child: u32,
 }
 
 /// Moves the replicas of a node away, and then removes it.

@@ -38,6 +38,7 @@
 //! | `GET`, `PATCH /balancer` | [`AlterBalancer`] | [`Balance`] |
 //! | `POST /balancer/cancel` | [`CancelMoves`] | [`Balance`] |
 //! | `POST /broker-groups/{broker_group}/move` | [`MoveBrokerGroup`] | [`Balance`] |
+//! | `POST /broker-groups/{broker_group}/split` | [`SplitBrokerGroup`] | [`SplitPlan`] |
 //! | `GET /bucket` | | [`BucketStatus`] |
 //! | `POST /bucket/adoption` | | [`Outcome`] |
 //! | `GET /backups` | | [`BackupList`] |

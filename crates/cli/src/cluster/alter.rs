@@ -15,7 +15,8 @@ use crate::terminal::run::confirm;
   duolog cluster alter --replication-factor 5 --dry-run
 
 An added broker group is empty and receives new partitions. Existing partitions stay in their groups, and a group cannot be
-removed. Classic RocketMQ clients need three more ports per group on every node."
+removed. Classic RocketMQ clients need three more ports per group on every node. `duolog cluster split` divides
+existing partitions, and needs no port."
 )]
 pub struct AlterCommand {
     #[command(flatten)]

@@ -22,7 +22,7 @@ While the balancer is paused, this is a dry run: it lists the moves that `resume
     Status(PlainCommand),
     /// Waits until no replica needs to move, and shows the progress.
     Wait(WaitCommand),
-    /// Starts no more moves. Those in progress continue.
+    /// Starts no more moves or splits. Those in progress continue.
     #[command(after_help = "Examples:
   duolog cluster balancer pause
 
@@ -34,7 +34,7 @@ A paused balancer replaces no lost node. It still refills a node that returns wi
     Resume(PlainCommand),
     /// Returns moving broker groups to the replicas that they had.
     Cancel(CancelCommand),
-    /// Changes the throttle, or the time until a silent node is replaced.
+    /// Changes the throttle, the time until a silent node is replaced, or whether groups split by themselves.
     Set(SetCommand),
     /// Moves a broker group to chosen nodes.
     Move(MoveCommand),
@@ -67,7 +67,8 @@ pub struct CancelCommand {
     group = ArgGroup::new("setting").required(true).multiple(true),
     after_help = "Examples:
   duolog cluster balancer set --throttle 20MiB       # also slows the moves in progress
-  duolog cluster balancer set --replace-after 1h"
+  duolog cluster balancer set --replace-after 1h
+  duolog cluster balancer set --auto-split false"
 )]
 pub struct SetCommand {
     #[command(flatten)]
@@ -78,6 +79,9 @@ pub struct SetCommand {
     /// Replace the replicas of a node that is silent for this long, unless it is drained.
     #[arg(long, value_name = "TIME", group = "setting", value_parser = parse_duration)]
     replace_after: Option<Duration>,
+    /// Whether broker groups split when nodes lead nothing, or when a group is too large.
+    #[arg(long, value_name = "BOOL", group = "setting")]
+    auto_split: Option<bool>,
 }
 
 #[derive(Debug, Args)]
@@ -116,9 +120,11 @@ pub async fn run(command: BalancerCommand) -> anyhow::Result<()> {
             let balance: Balance = api.post("/balancer/cancel", &CancelMoves { broker_group }).await?;
             moves::print(common.output, &balance, &settings(&balance))
         }
-        BalancerCommand::Set(SetCommand { common, throttle, replace_after }) => {
+        BalancerCommand::Set(SetCommand { common, throttle, replace_after, auto_split }) => {
             let replace_after_ms = replace_after.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-            alter(&common, AlterBalancer { paused: None, throttle_bytes_per_second: throttle, replace_after_ms }).await
+            let request =
+                AlterBalancer { paused: None, throttle_bytes_per_second: throttle, replace_after_ms, auto_split };
+            alter(&common, request).await
         }
         BalancerCommand::Move(command) => move_group(command).await,
     }
@@ -158,7 +164,8 @@ fn settings(balance: &Balance) -> String {
         rate => format!("throttle {}/s per node", size(rate)),
     };
     let time = format_duration(Duration::from_millis(balance.replace_after_ms));
-    format!("the balancer is {state} ({throttle}, silent nodes are replaced after {time})")
+    let splits = if balance.auto_split { "automatic splits" } else { "no automatic splits" };
+    format!("the balancer is {state} ({throttle}, {splits}, silent nodes are replaced after {time})")
 }
 
 async fn alter(common: &CommonArgs, request: AlterBalancer) -> anyhow::Result<()> {

@@ -14,6 +14,7 @@ mod moves;
 mod producers;
 mod recover;
 mod remove_node;
+mod split;
 mod status;
 mod upgrade;
 pub(crate) mod verify;
@@ -50,6 +51,8 @@ pub enum ClusterCommand {
     /// Shows and steers the moves of replicas between nodes.
     #[command(subcommand)]
     Balancer(balancer::BalancerCommand),
+    /// Gives half of a broker group's partitions to a new group.
+    Split(split::SplitCommand),
     /// Shows, pauses and resumes the expiry of records and offsets. A restore pauses it.
     #[command(subcommand)]
     Expiry(expiry::ExpiryCommand),
@@ -79,6 +82,7 @@ impl ClusterCommand {
             Self::RemoveNode(command) => run::block_on(remove_node::run(command))?,
             Self::Drain(command) => run::block_on(drain::run(command))?,
             Self::Balancer(command) => run::block_on(balancer::run(command))?,
+            Self::Split(command) => run::block_on(split::run(command))?,
             Self::Expiry(command) => run::block_on(expiry::run(command))?,
             Self::Alter(command) => run::block_on(alter::run(command))?,
             Self::Upgrade(command) => run::block_on(upgrade::run(command))?,

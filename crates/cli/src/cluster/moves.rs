@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Args;
-use duolog_admin_api::{Balance, ReplicaMove};
+use duolog_admin_api::{Balance, ReplicaMove, RunningSplit};
 use duolog_types::topology::MoveReason;
 
 use crate::connection::{Api, Retry};
@@ -37,7 +37,7 @@ impl StallArgs {
     /// Polls the balancer until `has_ended`, and reports the progress on standard error.
     pub(super) async fn wait(self, api: &Api, has_ended: impl Fn(&Balance) -> bool) -> anyhow::Result<Balance> {
         let api = api.with(api.limit(), Retry::Always);
-        let (mut printed_at, mut advanced_at, mut last) = (Instant::now(), Instant::now(), Vec::new());
+        let (mut printed_at, mut advanced_at, mut last) = (Instant::now(), Instant::now(), (0, Vec::new()));
         loop {
             let balance: Balance = api
                 .get("/balancer")
@@ -46,14 +46,15 @@ impl StallArgs {
             if has_ended(&balance) {
                 return Ok(balance);
             }
-            if waits_for_resume(&balance) {
+            if balance.split.is_none() && waits_for_resume(&balance) {
                 bail!(
                     "the moves stay planned, but the balancer is paused: `duolog cluster balancer resume` starts them"
                 );
             }
             let copied: Vec<_> = balance.moves.iter().map(|step| (step.broker_group, step.copied_bytes)).collect();
-            if copied != last {
-                (advanced_at, last) = (Instant::now(), copied);
+            let reached = (balance.placements.len(), copied);
+            if reached != last {
+                (advanced_at, last) = (Instant::now(), reached);
             }
             if advanced_at.elapsed() >= self.stall_limit {
                 let problems = api.problems().await.unwrap_or_default();
@@ -100,6 +101,7 @@ pub(super) fn report(balance: &Balance) -> String {
         table.row([cells(step), vec!["planned".to_owned()]].concat());
     }
     let moves = all(balance).next().map(|_| format!("{table}{}\n", progress(balance)));
+    let moves = moves.or_else(|| split_progress(balance).map(|line| format!("{line}\n")));
     alerts(balance).fold(moves.unwrap_or_default(), |text, alert| format!("{text}{alert}\n"))
 }
 
@@ -122,7 +124,8 @@ fn alerts(balance: &Balance) -> impl Iterator<Item = String> {
     let silent =
         balance.nodes.iter().filter(|node| node.silent_ms.is_some() && !node.leaving && !node.broker_groups.is_empty());
     let silent = silent.map(|node| format!("note: node {} is silent, so its broker groups are not balanced", node.id));
-    balance.alerts.iter().map(|alert| format!("alert: {}", alert.message)).chain(silent)
+    let deferred = balance.split_deferred.iter().map(|reason| format!("note: {reason}"));
+    balance.alerts.iter().map(|alert| format!("alert: {}", alert.message)).chain(silent).chain(deferred)
 }
 
 fn cells(step: &ReplicaMove) -> Vec<String> {
@@ -130,8 +133,21 @@ fn cells(step: &ReplicaMove) -> Vec<String> {
     vec![step.broker_group.to_string(), list(&step.from), list(&step.to), reason, size(step.bytes)]
 }
 
+fn split_progress(balance: &Balance) -> Option<String> {
+    let Some(RunningSplit { parent, child }) = balance.split else {
+        let waiting =
+            "the balancer prepares to split broker groups; it waits for joining nodes and for a running backup";
+        return (balance.split_due && balance.moves.is_empty()).then(|| waiting.to_owned());
+    };
+    let exists = balance.placements.iter().any(|placement| placement.broker_group == child);
+    let step = if exists { "waits for a leader" } else { "is being prepared" };
+    Some(format!("broker group {parent} is splitting: broker group {child} {step}"))
+}
+
 fn progress(balance: &Balance) -> String {
-    if all(balance).next().is_some() {
+    if let Some(line) = split_progress(balance) {
+        line
+    } else if all(balance).next().is_some() {
         let (moves, planned) = (count(balance.moves.len() as u64, "move"), balance.planned.len());
         format!("{moves} in progress, {planned} planned: {}", work_left(balance))
     } else if let Some(placement) =

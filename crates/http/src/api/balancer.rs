@@ -3,12 +3,15 @@
 use axum::http::StatusCode;
 use duolog_admin_api::{
     AlterBalancer, AlterCluster, Balance, BalanceAlert, CancelMoves, MoveBrokerGroup, NodeLoad, Placement, RemoveNode,
-    ReplicaMove,
+    ReplicaMove, RunningSplit, SplitBrokerGroup, SplitHalf, SplitPlan,
 };
 use duolog_broker::admin::health::named;
-use duolog_cluster::admin::{BalanceReport, ChangeTopology, DescribeBalance, MoveStatus, TopologyChange};
+use duolog_broker::admin::split::Load;
+use duolog_cluster::admin::{
+    BalanceReport, ChangeTopology, DescribeBalance, DescribeSplits, MoveStatus, SplitNeed, SplitStatus, TopologyChange,
+};
 use duolog_types::AclOperation::{Alter, Describe};
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_types::{BrokerGroupId, FeatureLevel, NodeId};
 use serde_json::json;
 
 use crate::NodeHandles;
@@ -22,6 +25,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.api(Permission::Cluster(Alter), route!(alter));
     routes.api(Permission::Cluster(Alter), route!(cancel));
     routes.api(Permission::Cluster(Alter), route!(move_group));
+    routes.api(Permission::Cluster(Alter), route!(split_group));
     routes.api(Permission::Cluster(Alter), route!(remove_node));
     routes.api(Permission::Cluster(Alter), route!(keep_node));
     routes.api(Permission::Cluster(Alter), route!(alter_cluster));
@@ -30,14 +34,22 @@ pub(super) fn add(routes: &mut Routes) {
 /// Where the replicas are, and the moves that are in progress or planned.
 #[utoipa::path(get, path = "/balancer", responses((status = 200, body = Balance)))]
 async fn describe(node: NodeHandles) -> ApiResult<Json<Balance>> {
-    Ok(Json(balance(&node.calls.call_leader(BrokerGroupId::SYSTEM, DescribeBalance).await?)))
+    // Moves follow a split. In the other order, both responses could be at rest while the cluster is not.
+    let splits = describe_splits(&node).await?;
+    Ok(Json(balance(&node.calls.call_leader(BrokerGroupId::SYSTEM, DescribeBalance).await?, splits)))
 }
 
-/// Pauses or resumes the balancer, or changes its throttle or the time until it replaces a silent node.
+/// Pauses or resumes the balancer, or changes its settings.
 #[utoipa::path(patch, path = "/balancer", request_body = AlterBalancer, responses((status = 200, body = Balance)))]
 async fn alter(node: NodeHandles, caller: Caller, Json(body): Json<AlterBalancer>) -> ApiResult<Json<Balance>> {
-    let AlterBalancer { paused: is_paused, throttle_bytes_per_second, replace_after_ms } = body;
+    let AlterBalancer { paused: is_paused, throttle_bytes_per_second, replace_after_ms, auto_split } = body;
     let change = TopologyChange::Configure { is_paused, throttle_bytes_per_second, replace_after_ms };
+    if let Some(is_on) = auto_split {
+        // The dry run keeps a rejected request from changing anything.
+        for (change, dry_run) in [(change.clone(), true), (TopologyChange::SetAutoSplit(is_on), false)] {
+            node.calls.call_leader(BrokerGroupId::SYSTEM, ChangeTopology { change, dry_run }).await?;
+        }
+    }
     submit(&node, &caller, change, false, format!("altered the balancer: {}", json!(body))).await
 }
 
@@ -67,6 +79,28 @@ async fn move_group(
     let event = format!("started to move broker group {group} to {}", named("node", &body.nodes));
     let nodes = body.nodes.into_iter().map(NodeId).collect();
     submit(&node, &caller, TopologyChange::Move { group: BrokerGroupId(group), nodes }, body.dry_run, event).await
+}
+
+/// Starts to split a broker group. A repeated request splits it again. It is a conflict if the group cannot split now.
+#[utoipa::path(
+    post,
+    path = "/broker-groups/{broker_group}/split",
+    request_body = SplitBrokerGroup,
+    responses((status = 200, body = SplitPlan))
+)]
+async fn split_group(
+    node: NodeHandles,
+    caller: Caller,
+    Path(parent): Path<u32>,
+    Json(SplitBrokerGroup { dry_run }): Json<SplitBrokerGroup>,
+) -> ApiResult<Json<SplitPlan>> {
+    caller.set_preview(dry_run);
+    let plan = node.broker.split(BrokerGroupId(parent), dry_run).await?;
+    if !dry_run {
+        caller.changed(format!("started to split broker group {} off broker group {parent}", plan.child));
+    }
+    let half = |Load { partitions, bytes, bytes_per_second }| SplitHalf { partitions, bytes, bytes_per_second };
+    Ok(Json(SplitPlan { parent, child: plan.child.0, kept: half(plan.kept), moved: half(plan.moved) }))
 }
 
 /// Starts to remove a node, which may be down. It is a conflict if the other nodes cannot take its replicas.
@@ -110,14 +144,23 @@ async fn submit(
     event: String,
 ) -> ApiResult<Json<Balance>> {
     caller.set_preview(dry_run);
+    // This comes first, so that nothing fails after the change. A node that has removed itself can make no further call.
+    let splits = describe_splits(node).await?;
     let report = node.calls.call_leader(BrokerGroupId::SYSTEM, ChangeTopology { change, dry_run }).await?;
     if !dry_run {
         caller.changed(event);
     }
-    Ok(Json(balance(&report)))
+    Ok(Json(balance(&report, splits)))
 }
 
-fn balance(report: &BalanceReport) -> Balance {
+async fn describe_splits(node: &NodeHandles) -> ApiResult<SplitStatus> {
+    if node.broker.replication().identity().level() < FeatureLevel::SECOND {
+        return Ok(SplitStatus { is_manual: true, ..SplitStatus::default() });
+    }
+    Ok(node.calls.call_leader(BrokerGroupId::SYSTEM, DescribeSplits).await?)
+}
+
+fn balance(report: &BalanceReport, splits: SplitStatus) -> Balance {
     let topology = &report.topology;
     let nodes = topology.nodes.iter().map(|(id, record)| {
         let load = report.nodes.get(id);
@@ -155,6 +198,13 @@ fn balance(report: &BalanceReport) -> Balance {
         planned: report.planned.iter().map(replica_move).collect(),
         remaining_ms: report.remaining_ms,
         alerts: alerts.collect(),
+        auto_split: !splits.is_manual,
+        split: splits.running.map(|(parent, child)| RunningSplit { parent: parent.0, child: child.0 }),
+        split_due: splits.is_due(),
+        split_deferred: match splits.need {
+            SplitNeed::Deferred(reason) => Some(reason),
+            SplitNeed::None | SplitNeed::Soon | SplitNeed::Now => None,
+        },
     }
 }
 

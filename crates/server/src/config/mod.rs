@@ -43,7 +43,7 @@ pub struct NodeConfig {
     /// Directory for all of the node's data. Used by one process at a time.
     pub data_dir: PathBuf,
     /// Number of broker groups of a new cluster, including the system group: 2 to 64. Must be the same on all initial nodes.
-    /// Later, `duolog cluster alter` adds groups.
+    /// Groups split when the cluster grows, so the default suits any size.
     #[serde(default = "default_broker_groups")]
     pub broker_groups: u32,
     /// Replicas per broker group in a new cluster: 3 or 5. With fewer nodes, every node has one. Must be the same on all initial

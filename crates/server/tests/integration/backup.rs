@@ -199,6 +199,7 @@ fn the_other_groups_are_backed_up_while_one_has_no_quorum() {
     let survivor = (0..5).find(|id| !lost.contains(id)).expect("three other nodes");
     let address = old.node(survivor).http_address();
     let command = |line: &'static str| line.split(' ').chain(["-b", &address]).collect::<Vec<_>>();
+    succeeds(&command("cluster balancer set --auto-split false"));
     let topics = ["a", "b", "c", "t"];
     for topic in topics {
         old.node(0).client().create_topic(topic, &[]);

@@ -200,3 +200,21 @@ fn a_drained_node_leads_nothing_and_clients_do_not_notice() {
     succeeds(&cluster, &["drain", "--id", "1", "--undo"], "node 1 is no longer drained");
     wait_for("preferred leaders", || led_by(&cluster, 1) == Some(1));
 }
+
+#[test]
+fn a_broker_group_splits_on_request() {
+    let cluster = Cluster::with_records(
+        Layout { nodes: 1, broker_groups: 2, tables: "" },
+        TOPIC,
+        std::iter::once("kept".to_owned()),
+    );
+    let split = |option| ["split", "--broker-group", "1", option];
+    is_rejected(&cluster, &split("--yes"), "it has a single partition");
+    cluster.node(0).client().create_topic("other", &[]);
+    succeeds(&cluster, &["balancer", "set", "--auto-split", "false"], "no automatic splits");
+    succeeds(&cluster, &split("--dry-run"), "nothing was changed");
+    succeeds(&cluster, &split("--yes"), "done: broker group 1 has split into 1 and 2");
+    assert_eq!(metric(&cluster, "duolog_balancer_split_groups"), 1);
+    assert_eq!(cluster.produce("other", "moved").error_code, 0);
+    assert_eq!(cluster.fetch_all(TOPIC), ["kept"]);
+}

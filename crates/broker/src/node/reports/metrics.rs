@@ -160,6 +160,12 @@ const OF_BALANCER: &[OfBalancer] = &[
     }),
     OfBalancer("balancer_moves", "Broker groups whose replicas are moving.", |report| report.moves.len() as u64),
     OfBalancer("balancer_planned_moves", "Moves that have not started.", |report| report.planned.len() as u64),
+    OfBalancer("balancer_splitting", "1 while a broker group splits.", |report| {
+        u64::from(report.topology.running_split().is_some())
+    }),
+    OfBalancer("balancer_split_groups", "Broker groups that splits have created.", |report| {
+        report.topology.splits.children.len() as u64
+    }),
     OfBalancer("balancer_copied_bytes", "Bytes that the moves in progress have copied.", |report| {
         report.moves.iter().map(|status| status.copied_bytes).sum()
     }),

@@ -33,6 +33,7 @@ export function OverviewPage({ cluster }: { cluster: Live<Cluster> }) {
           <>
             {!cluster.error && <Verdict health={data.health} />}
             <Warnings of={balance?.alerts.map((alert) => alert.message)} />
+            {balance && <Split balance={balance} />}
             {balance && <Moves balance={balance} />}
             <ReplicaMap cluster={data} moves={balance?.moves ?? []} />
             <ActivityCharts />
@@ -51,6 +52,13 @@ function BackupLink() {
       Last backup: <LastBackup status={data} />
     </a>
   );
+}
+
+function Split({ balance }: { balance: Balance }) {
+  const { split, split_deferred: deferred } = balance;
+  if (!split) return deferred ? <Notice tone="info">{sentence(deferred)}</Notice> : null;
+  const text = `Broker group ${split.parent} is splitting. Broker group ${split.child} takes some of its partitions.`;
+  return <Notice tone="info">{text}</Notice>;
 }
 
 function Moves({ balance }: { balance: Balance }) {
