@@ -41,6 +41,8 @@ pub(crate) struct Observations {
     pub(crate) splittable: BTreeSet<BrokerGroupId>,
     /// The available nodes, and since when they are.
     available: Option<(Vec<NodeId>, Instant)>,
+    /// See [`ClusterLoad::surplus_nodes`].
+    surplus_nodes: usize,
     /// The last round with a move in progress.
     moved_at: Option<Instant>,
     traffic: TrafficHistory,
@@ -58,9 +60,11 @@ impl Observations {
         }
     }
 
-    fn note_available(&mut self, nodes: Vec<NodeId>, now: Instant) {
-        self.available.take_if(|(known, _)| *known != nodes);
-        self.available.get_or_insert((nodes, now));
+    fn note_available(&mut self, nodes: Vec<NodeId>, data_groups: usize, now: Instant) {
+        if self.available.as_ref().is_none_or(|(known, _)| *known != nodes) {
+            self.surplus_nodes = nodes.len().saturating_sub(data_groups);
+            self.available = Some((nodes, now));
+        }
     }
 
     fn record(&mut self, moves: &[MoveStatus], now: Instant) {
@@ -131,7 +135,7 @@ async fn round(shared: &Shared) -> Result<(), TopologyError> {
     }
     {
         let mut seen = shared.balancer.lock();
-        seen.note_available(load.available(&next), Instant::now());
+        seen.note_available(load.available(&next), next.data_groups().count(), Instant::now());
         seen.record(&balancer::moves(&next, &load), Instant::now());
         for alert in alerts.iter().filter(|alert| !seen.alerts.contains(&alert.kind)) {
             tracing::warn!(alert = alert.kind.name(), reason = alert.message, "the balancer needs attention");
@@ -193,6 +197,7 @@ impl Shared {
         {
             let age_ms = |time: Instant| now.saturating_duration_since(time).as_millis() as u64;
             load.same_nodes_ms = age_ms(*since);
+            load.surplus_nodes = seen.surplus_nodes;
             load.rest_ms = seen.moved_at.map_or(u64::MAX, age_ms).min(load.same_nodes_ms);
         }
         load

@@ -2,11 +2,9 @@
 //!
 //! Groups never merge. So a single spare node waits, because it may replace another node.
 
-use std::collections::BTreeSet;
-
 use duolog_types::split::{SplitIntent, SplitReason};
 use duolog_types::topology::{BROKER_GROUPS_MAX, Topology};
-use duolog_types::{BrokerGroupId, FeatureLevel, TopicPartition};
+use duolog_types::{BrokerGroupId, FeatureLevel, NodeId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 use super::status::{ClusterLoad, nodes_of};
@@ -94,10 +92,11 @@ fn need(topology: &Topology, load: &ClusterLoad) -> SplitNeed {
     if load.same_nodes_ms < JOIN_WAIT_MS {
         return SplitNeed::Soon;
     }
-    // A child prefers the leader of its parent until the last split has ended. So a split does not change this count.
-    let leaders: BTreeSet<_> = topology.data_groups().map(|group| topology.groups[&group].replicas[0].node()).collect();
-    let idle_count = available.iter().filter(|node| !leaders.contains(*node)).count();
-    if (idle_count < 2 || available.len() == SPLIT_NODES_MIN) && load.rest_ms < SPARE_WAIT_MS {
+    // The empty nodes show a growth to a leader that has not seen its beginning.
+    let is_empty = |node: NodeId| topology.data_groups().all(|group| topology.replica_on(group, node).is_none());
+    let empty_count = available.iter().filter(|node| is_empty(**node)).count();
+    let is_growth = load.surplus_nodes.max(empty_count) > 1 && available.len() > SPLIT_NODES_MIN;
+    if !is_growth && load.rest_ms < SPARE_WAIT_MS {
         let minutes = (SPARE_WAIT_MS - load.rest_ms).div_ceil(60_000);
         return SplitNeed::Deferred(format!(
             "a node leads no broker group. Unless a node is removed, a group splits after {minutes} min without moves. \

@@ -32,6 +32,8 @@ pub(crate) struct ClusterLoad {
     pub(crate) splittable: BTreeSet<BrokerGroupId>,
     /// For how long the same nodes have been available.
     pub(crate) same_nodes_ms: u64,
+    /// By how many they exceeded the data groups at the start of that time.
+    pub(crate) surplus_nodes: usize,
     /// The part of that time since the last move.
     pub(crate) rest_ms: u64,
     /// A node with less free space rejects records.

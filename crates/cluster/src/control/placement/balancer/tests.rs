@@ -353,6 +353,17 @@ fn groups_split_until_each_node_leads_one_and_stores_three() {
 }
 
 #[test]
+fn a_cluster_that_has_grown_without_partitions_splits_later() {
+    let mut model = Model::grown_by(3);
+    let splittable = std::mem::take(&mut model.observed.splittable);
+    model.settle();
+    (model.observed.splittable, model.observed.surplus_nodes) = (splittable, 3);
+    assert_eq!(model.split_as_needed(), 6);
+    model.settle();
+    assert_eq!((model.replicas(), model.leaders()), (vec![3; 6], vec![1; 6]));
+}
+
+#[test]
 fn a_single_new_node_causes_a_split_only_if_it_replaces_none() {
     for (nodes, is_replacement) in [(3, true), (3, false), (6, true), (6, false)] {
         let mut model = Model::grown_by(nodes - 3);
