@@ -1,4 +1,4 @@
-//! Internal topics. Each has a partition in every broker group that needs one, so a leader can always write locally.
+//! Internal topics. Each has a queue on every broker that needs one, so a leader can write locally until its group splits.
 
 use std::time::Duration;
 
@@ -56,12 +56,12 @@ impl Controller {
     }
 }
 
-/// Returns a partition of the topic in this broker group. Creates the topic with `configs`, or opens a queue, if
+/// Returns the first partition of the topic on a broker. Creates the topic with `configs`, or opens a queue, if
 /// needed.
 ///
 /// # Errors
 /// The operation timed out, or the existing topic cannot grow.
-pub(crate) async fn ensure_colocated_partition(
+pub(crate) async fn ensure_queue(
     controller: &Controller,
     topic: &str,
     configs: &[(&str, &str)],
@@ -70,7 +70,7 @@ pub(crate) async fn ensure_colocated_partition(
     let deadline = deadline(TIMEOUT);
     let name = TopicRef::Name(topic.to_owned());
     while Instant::now() < deadline {
-        let groups = controller.metadata.wait_data_groups(deadline).await?;
+        controller.metadata.wait_data_groups(deadline).await?;
         let found = match controller.metadata.catalog().find(&name) {
             Ok(found) => Some(found.clone()),
             Err(BrokerError::UnknownTopic(_)) => None,
@@ -79,13 +79,14 @@ pub(crate) async fn ensure_colocated_partition(
         let changed = match found {
             Some(found) => {
                 if let Some(beside) = found.open_queue(group, 0) {
+                    let host = found.row.partitions[beside.partition.partition as usize];
                     // Another request may have just created it.
-                    wait_hosted_in(controller, group, found.id, found.row.version, deadline).await?;
+                    wait_hosted_in(controller, host, found.id, found.row.version, deadline).await?;
                     return Ok(beside.partition.partition.cast_signed());
                 }
                 open(controller, &found, group).await
             }
-            None => create(controller, topic, configs, groups.len()).await,
+            None => create(controller, topic, configs, controller.metadata.brokers()?.len()).await,
         };
         match changed {
             Ok(()) => {}
@@ -110,9 +111,9 @@ async fn create(controller: &Controller, topic: &str, configs: &[(&str, &str)], 
     controller.create_topic_in_all(new, TIMEOUT).await.map(drop)
 }
 
-/// Opens the topic's closed queues in the broker group, or adds its first one there.
+/// Opens the topic's closed queues on a broker, or adds its first one there.
 async fn open(controller: &Controller, topic: &Topic, group: BrokerGroupId) -> ItemResult<()> {
-    let count = topic.partition_counts().find(|(host, _)| *host == group).map_or(1, |(_, count)| count);
+    let count = topic.broker_counts().find(|(broker, _)| *broker == group).map_or(1, |(_, count)| count);
     let permission = topic.row.config.queue_settings(group, count).permission;
     let settings = QueueSettings { read_count: count, write_count: count, permission };
     tracing::info!(topic = topic.row.name, broker_group = %group, "adding a queue to an internal topic");

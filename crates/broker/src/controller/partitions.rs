@@ -161,7 +161,7 @@ mod tests {
         };
         let assignments = assignments.iter().map(|list| list.to_vec()).collect();
         let request = NewPartitions { topic: "t".to_owned(), count, assignments };
-        let all = assigned(&Topic::new(TopicId([1; 16]), row, Arc::default()), &request, &groups)?;
+        let all = assigned(&Topic::new(TopicId([1; 16]), row, Arc::default(), Arc::default()), &request, &groups)?;
         Ok(all.into_iter().map(|group| group.0).collect())
     }
 

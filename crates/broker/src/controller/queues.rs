@@ -1,6 +1,6 @@
-//! Changes of a topic in one broker group, as RocketMQ's tools request them (ADR 0052).
+//! Changes of a topic on one broker, as RocketMQ's tools request them (ADR 0052).
 //!
-//! Each command names the version of the topic that it is based on. So requests for several broker groups may run at the same time.
+//! Each command names the version of the topic that it is based on. So requests for several brokers may run at the same time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 
 use crate::clock::deadline;
 use crate::controller::hosting::wait_hosted;
-use crate::controller::{Controller, configs, unexpected};
+use crate::controller::{Controller, configs, spread, unexpected};
 use crate::error::{BrokerError, ItemResult};
 use crate::metadata::image::Topic;
 
@@ -25,7 +25,7 @@ impl Controller {
         Box::pin(self.metadata.catch_up_catalog(deadline(timeout)))
     }
 
-    /// Sets the queues of an existing topic in a data group. Missing partitions are added at the end of the topic.
+    /// Sets the queues of an existing topic on a broker. Missing partitions are added at the end of the topic.
     ///
     /// # Errors
     /// `UnknownTopic`, `InvalidPartitions`, `RequestTimedOut`.
@@ -36,10 +36,12 @@ impl Controller {
         settings: QueueSettings,
         timeout: Duration,
     ) -> BoxFuture<'a, ItemResult<()>> {
-        Box::pin(async move { converge(self, topic, &|topic| next_to_set(topic, group, settings), timeout).await })
+        Box::pin(
+            async move { converge(self, topic, &|topic| next_to_set(self, topic, group, settings), timeout).await },
+        )
     }
 
-    /// Closes the queues of a topic in a broker group, or deletes the topic if no other group has it.
+    /// Closes the queues of a topic on a broker, or deletes the topic if no other broker has it.
     /// [`crate::PartitionService::purge_deleted_queues`] then deletes the records of the closed queues.
     ///
     /// # Errors
@@ -120,10 +122,10 @@ async fn converge(
 }
 
 /// The configs change first, so that a new partition never has a wider permission than the requested one.
-fn next_to_set(topic: &Topic, group: BrokerGroupId, settings: QueueSettings) -> Step {
+fn next_to_set(controller: &Controller, topic: &Topic, group: BrokerGroupId, settings: QueueSettings) -> Step {
     let (id, expected_version, config) = (topic.id, topic.row.version, &topic.row.config);
-    let mut hosts: BTreeMap<BrokerGroupId, u32> = topic.partition_counts().collect();
-    let old = hosts.get(&group).copied().unwrap_or(0);
+    let mut brokers: BTreeMap<BrokerGroupId, u32> = topic.broker_counts().collect();
+    let old = brokers.get(&group).copied().unwrap_or(0);
     let new = settings.open_count().max(old).max(1);
     let (missing, max) = ((new - old) as usize, limits::PARTITIONS_PER_TOPIC_MAX);
     if missing > 0 {
@@ -136,11 +138,11 @@ fn next_to_set(topic: &Topic, group: BrokerGroupId, settings: QueueSettings) -> 
         )));
     }
     if config.is_deleted_in(group) || config.queue_settings(group, new) != settings {
-        hosts.insert(group, new);
-        let config = config.with_queue_settings(&hosts, group, Some(settings)).map_err(configs::invalid)?;
+        brokers.insert(group, new);
+        let config = config.with_queue_settings(&brokers, group, Some(settings)).map_err(configs::invalid)?;
         return Ok(Some((CatalogCommand::AlterTopicConfig { id, config, expected_version }, missing == 0)));
     }
-    let added = vec![group; missing];
+    let added = spread::on_brokers(controller, &topic.row.name, &topic.row.partitions, vec![group; missing])?;
     Ok((missing > 0).then_some((CatalogCommand::AddPartitions { id, added, expected_version }, true)))
 }
 
@@ -149,13 +151,13 @@ fn next_to_delete(topic: &Topic, group: BrokerGroupId) -> Step {
     if config.is_protected() {
         return Err(BrokerError::TopicProtected(topic.row.name.clone()));
     }
-    let hosts: BTreeMap<BrokerGroupId, u32> = topic.partition_counts().collect();
-    if hosts.keys().all(|host| *host == group || config.is_deleted_in(*host)) {
+    let brokers: BTreeMap<BrokerGroupId, u32> = topic.broker_counts().collect();
+    if brokers.keys().all(|broker| *broker == group || config.is_deleted_in(*broker)) {
         return Ok(Some((CatalogCommand::DeleteUnchangedTopic { id, expected_version }, true)));
     }
-    if !hosts.contains_key(&group) || config.is_deleted_in(group) {
+    if !brokers.contains_key(&group) || config.is_deleted_in(group) {
         return Ok(None);
     }
-    let config = config.with_queue_settings(&hosts, group, None).map_err(configs::invalid)?;
+    let config = config.with_queue_settings(&brokers, group, None).map_err(configs::invalid)?;
     Ok(Some((CatalogCommand::AlterTopicConfig { id, config, expected_version }, true)))
 }

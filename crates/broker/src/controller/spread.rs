@@ -41,8 +41,46 @@ pub(super) fn former_groups(controller: &Controller, name: &str) -> ItemResult<V
     Ok(deleted.map(|deleted| deleted.partitions).unwrap_or_default())
 }
 
+/// Places a new topic with an equal share of `count` on each broker. The share of a broker without a quorum is omitted.
+pub(super) fn on_all_brokers(controller: &Controller, name: &str, count: usize) -> ItemResult<Vec<BrokerGroupId>> {
+    let (mut by_broker, mut chosen) = (Counts::new(), Vec::new());
+    let (available, catalog) = (counts(&controller.metadata), controller.metadata.catalog());
+    for (group, partitions) in available {
+        *by_broker.entry(catalog.splits.root(group)).or_default() += partitions;
+    }
+    let brokers = catalog.brokers().count();
+    let (share, omitted) = (count / brokers, brokers.saturating_sub(by_broker.len()));
+    let former = former_groups(controller, name)?.into_iter().map(|group| catalog.splits.root(group)).collect();
+    extend(&mut by_broker, name, &mut chosen, count - share * omitted, &within_share(former, share));
+    on_brokers(controller, name, &[], chosen)
+}
+
+/// Places the partitions that follow `existing`. Each gets one of the groups of its broker.
+pub(super) fn on_brokers(
+    controller: &Controller,
+    name: &str,
+    existing: &[BrokerGroupId],
+    brokers: Vec<BrokerGroupId>,
+) -> ItemResult<Vec<BrokerGroupId>> {
+    let splits = controller.metadata.catalog().splits.clone();
+    if splits.children.is_empty() {
+        return Ok(brokers);
+    }
+    let (available, former) = (counts(&controller.metadata), former_groups(controller, name)?);
+    let mut partitions = existing.to_vec();
+    for run in brokers.chunk_by(|a, b| a == b) {
+        let (mut hosts, count) = (available.clone(), partitions.len() + run.len());
+        hosts.retain(|group, _| splits.root(*group) == run[0]);
+        if hosts.is_empty() {
+            hosts.insert(run[0], 0);
+        }
+        extend(&mut hosts, name, &mut partitions, count, &former);
+    }
+    Ok(partitions.split_off(existing.len()))
+}
+
 /// The longest prefix of a placement in which no group has more than `share` partitions.
-pub(super) fn within_share(partitions: Vec<BrokerGroupId>, share: usize) -> Vec<BrokerGroupId> {
+fn within_share(partitions: Vec<BrokerGroupId>, share: usize) -> Vec<BrokerGroupId> {
     let mut counts = Counts::new();
     let fits = |group: &BrokerGroupId| *counts.entry(*group).and_modify(|count| *count += 1).or_insert(1) <= share;
     partitions.into_iter().take_while(fits).collect()

@@ -14,7 +14,7 @@ use crate::clock::deadline;
 use crate::controller::batch::{self, Plan, Scope, TopicChange};
 use crate::controller::configs::{self, ConfigEdit};
 use crate::controller::hosting::wait_hosted;
-use crate::controller::spread::{Spread, former_groups, within_share};
+use crate::controller::spread::{Spread, former_groups, on_all_brokers, on_brokers};
 use crate::controller::{Controller, placement, unexpected};
 use crate::error::{BrokerError, ItemResult};
 use crate::metadata::describe::{self, TopicView};
@@ -221,7 +221,7 @@ impl Controller {
         Box::pin(batch::run(scope, topics.into_iter().map(creation).collect()))
     }
 
-    /// As [`Self::create_topics`], for one topic with all partitions in one data group.
+    /// As [`Self::create_topics`], for one topic with all partitions on one broker.
     pub fn create_topic_in(
         &self,
         group: BrokerGroupId,
@@ -231,7 +231,7 @@ impl Controller {
         self.create_one(Creation { topic, hosts: Hosts::Only(group), mirror: None }, timeout)
     }
 
-    /// As [`Self::create_topics`], for one topic that needs an equal share of its partitions in every data group.
+    /// As [`Self::create_topics`], for one topic that needs an equal share of its partitions on every broker.
     pub fn create_topic_in_all(&self, topic: NewTopic, timeout: Duration) -> BoxFuture<'_, ItemResult<CreatedTopic>> {
         self.create_one(Creation { topic, hosts: Hosts::All, mirror: None }, timeout)
     }
@@ -295,8 +295,9 @@ struct Creation {
 /// The data groups that get the partitions of a new topic.
 enum Hosts {
     Any(Arc<Spread>),
-    /// Each gets an equal share, even if a deleted topic of this name had other groups. The share of a group without a quorum is omitted.
+    /// Each broker gets an equal share, even if a deleted topic of this name had other brokers.
     All,
+    /// Those of one broker.
     Only(BrokerGroupId),
     /// That of each coordinator slot.
     Coordinators,
@@ -323,15 +324,8 @@ impl TopicChange for Creation {
                     let former = former_groups(controller, &topic.name)?;
                     spread.extend(&controller.metadata, &topic.name, &mut partitions, count, &former);
                 }
-                Hosts::All => {
-                    let share = count / catalog.data_groups.len();
-                    let former = within_share(former_groups(controller, &topic.name)?, share);
-                    let omitted =
-                        catalog.data_groups.len().saturating_sub(controller.metadata.available_groups().len());
-                    let count = count - share * omitted;
-                    Spread::default().extend(&controller.metadata, &topic.name, &mut partitions, count, &former);
-                }
-                Hosts::Only(group) => partitions.resize(count, *group),
+                Hosts::All => partitions = on_all_brokers(controller, &topic.name, count)?,
+                Hosts::Only(broker) => partitions = on_brokers(controller, &topic.name, &[], vec![*broker; count])?,
                 Hosts::Coordinators => partitions.clone_from(&catalog.coordinator_slots),
             }
             let created = CreatedTopic {

@@ -39,7 +39,6 @@ pub(crate) use cleanup::clean_up;
 pub(crate) use delivery::deliver;
 pub use describe::{Delayed, Transaction, TransactionState};
 pub(crate) use publication::publish;
-pub(crate) use send::{Origin, send_one};
 
 /// Maximum decompressed size of a record.
 const RECORD_BYTES_MAX: usize = 64 << 20;

@@ -3,24 +3,27 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_cluster::TimeEstimate;
+use duolog_cluster::{Call, CallOptions, CallResult, TimeEstimate, Traffic};
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{CodecCost, RecordBatch, ValidationRules};
 use duolog_types::{Offset, ProducerId, TimestampMs, TopicPartition};
 use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::transaction_check::AGE_MAX;
+use crate::controller::internal_topics::TIMEOUT;
 use crate::deferred::DeferredService;
 use crate::error::{BrokerError, ItemResult};
 use crate::message::DeferredHandle;
 use crate::metadata::image::TopicRef;
 use crate::monitoring::activity::Volume;
+use crate::partition::append::{read_bytes, write_bytes};
 use crate::partition::produce::{Acks, ExtraReplicas, effective_durability, submit_batch, validate_batch, wait};
 use crate::partition::split::{Part, delayed};
 use crate::partition::validator::rocketmq_rules;
 use crate::partition::{PartitionService, codecs, light_flags};
-use crate::replica::{AckLease, Sequenced};
+use crate::replica::{AckLease, Sequenced, outcome_unknown};
 
 /// A message to store.
 #[derive(Debug, Clone)]
@@ -38,7 +41,7 @@ pub struct SendMessage {
 }
 
 /// When consumers may see a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Delivery {
     /// As soon as it is stored.
     Now,
@@ -66,7 +69,7 @@ pub struct Sent {
 
 /// The source of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
+enum Origin {
     /// A client. The topic's permission, and its size and timestamp limits apply.
     Producer,
     /// The broker itself. A record that one topic accepted must not be rejected by another topic's limits.
@@ -81,8 +84,51 @@ impl DeferredService {
     }
 }
 
+/// Stores a retry or a dead letter. After a split, its queue may have another leader than the original.
+pub(crate) async fn send_copy(service: &PartitionService, message: SendMessage) -> ItemResult<Sent> {
+    let location = service.metadata.locate(&message.topic, message.partition)?;
+    let (partition, broker) = (location.partition, location.topic.broker_of(location.partition.partition));
+    if service.metadata.hosts_of(broker).len() == 1 {
+        return send_one(service, message, Origin::Broker, TIMEOUT).await;
+    }
+    let call = SendCopy { partition, batch: message.batch, delivery: message.delivery };
+    let (offset, handle) = service.call_host(partition, call).await?;
+    Ok(Sent { partition, offset, handle, lease: None })
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct SendCopy {
+    partition: TopicPartition,
+    #[serde(serialize_with = "write_bytes", deserialize_with = "read_bytes")]
+    batch: Bytes,
+    delivery: Delivery,
+}
+
+impl Call for SendCopy {
+    const NAME: &'static str = "partitions.send_copy";
+    type Service = PartitionService;
+    type Response = (Option<Offset>, Option<DeferredHandle>);
+
+    fn options(&self) -> CallOptions {
+        CallOptions::at_most_once(TIMEOUT).with_traffic(Traffic::Messages)
+    }
+
+    async fn serve(self, service: &PartitionService) -> CallResult<Self> {
+        let Self { partition, batch, delivery } = self;
+        // The caller may have just created the queue.
+        let reader = service.reader_by_id(partition).map_err(|_| BrokerError::LeaderNotAvailable)?;
+        let (topic, partition) = (TopicRef::Id(partition.topic), partition.partition.cast_signed());
+        let message = SendMessage { topic, partition, batch, delivery, has_light_queues: false };
+        let sent = send_one(service, message, Origin::Broker, TIMEOUT).await?;
+        match sent.lease {
+            Some(lease) if !reader.replica.group().can_replicate(lease.term) => Err(outcome_unknown()),
+            Some(_) | None => Ok((sent.offset, sent.handle)),
+        }
+    }
+}
+
 /// Stores a message. The topic's limits apply only to a producer's. No header defers it: only its [`Delivery`] does.
-pub(crate) async fn send_one(
+async fn send_one(
     service: &PartitionService,
     message: SendMessage,
     origin: Origin,
@@ -110,6 +156,15 @@ pub(crate) async fn send_one(
     }
     let batch = codecs::run(reservation, || validate_batch(service, &replica, message.batch, &rules))?;
     check_batch(&batch, message.delivery)?;
+    if message.has_light_queues
+        && service.metadata.light_queue_partition(location.partition) != Some(location.partition)
+    {
+        return Err(BrokerError::PolicyViolation(format!(
+            "a split has separated partition {} of topic {} from the light message queues of its broker: send single messages, and \
+             add queues to the topic if that fails too",
+            message.partition, location.topic.row.name
+        )));
+    }
     let light_flags = light_flags::of_message(&location, &batch, message.has_light_queues)?;
     let extra_replicas = ExtraReplicas::required(&location, &replica)?;
     let (acks, volume) = (Acks::All { timeout }, Volume::of_batch(batch.bytes()));

@@ -59,13 +59,13 @@ impl GroupCoordinator {
         self.call_coordinator(group, DeleteGroup(group.clone()))
     }
 
-    /// Deletes the committed offsets of a consumer group in the partitions of one broker group. A group without other
+    /// Deletes the committed offsets of a consumer group in the queues of one broker. A group without other
     /// offsets is deleted.
     ///
     /// # Errors
     /// `GroupError::NonEmptyGroup` or `GroupSubscribedToTopic` because of Kafka members; `GroupIdNotFound`.
-    pub fn delete_in_broker_group(&self, group: &GroupId, host: BrokerGroupId) -> BoxFuture<'_, ItemResult<()>> {
-        self.call_coordinator(group, DeleteHostedOffsets(group.clone(), host))
+    pub fn delete_on_broker(&self, group: &GroupId, broker: BrokerGroupId) -> BoxFuture<'_, ItemResult<()>> {
+        self.call_coordinator(group, DeleteHostedOffsets(group.clone(), broker))
     }
 
     pub(crate) fn call_coordinator<C: Call<Service: CallService<Error = BrokerError>>>(
@@ -212,10 +212,10 @@ impl Call for DeleteHostedOffsets {
     }
 
     async fn serve(self, service: &GroupCoordinator) -> CallResult<Self> {
-        let Self(group, host) = self;
+        let Self(group, broker) = self;
         let offsets = FetchOffsets(group.clone(), None).serve(service).await?;
         let is_hosted =
-            |at: &TopicPartition| service.metadata.locate_by_id(*at).is_ok_and(|location| location.group == host);
+            |at: &TopicPartition| service.metadata.queue_of(*at).is_some_and(|queue| queue.broker == broker);
         let hosted: Vec<_> = offsets.iter().map(|(at, _)| *at).filter(is_hosted).map(by_id).collect();
         if hosted.len() == offsets.len() {
             return service.delete_group(group).await;

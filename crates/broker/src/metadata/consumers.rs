@@ -37,12 +37,12 @@ impl MetadataCache {
         self.catalog().group(&group.0).map(|row| row.config.share()).unwrap_or_default()
     }
 
-    /// Checks that the RocketMQ consumers of a group may get the messages of a broker group.
+    /// Checks that the RocketMQ consumers of a group may get the messages of a broker.
     ///
     /// # Errors
     /// `GroupPaused`.
-    pub fn check_not_paused(&self, group: &GroupId, broker_group: BrokerGroupId) -> ItemResult<()> {
-        match self.catalog().group(&group.0).is_some_and(|row| row.config.paused().is_on(broker_group)) {
+    pub fn check_not_paused(&self, group: &GroupId, broker: BrokerGroupId) -> ItemResult<()> {
+        match self.catalog().group(&group.0).is_some_and(|row| row.config.paused().is_on(broker)) {
             true => Err(BrokerError::GroupPaused(group.0.clone())),
             false => Ok(()),
         }

@@ -51,6 +51,8 @@ pub struct PartitionView {
     pub partition: u32,
     /// The broker group that holds it.
     pub broker_group: BrokerGroupId,
+    /// Its broker for classic RocketMQ clients, which a split does not change.
+    pub broker: BrokerGroupId,
     /// The leader, if known and reachable.
     pub leader: Option<NodeId>,
     /// The leader's term.
@@ -212,6 +214,7 @@ fn hosted_by(metadata: &MetadataCache, group: BrokerGroupId) -> PartitionView {
     PartitionView {
         partition: 0,
         broker_group: group,
+        broker: metadata.broker_of(group),
         leader,
         leader_epoch: term.leader_epoch(),
         unreachable_replicas: replicas.iter().copied().filter(|id| !metadata.is_alive(*id)).collect(),

@@ -11,6 +11,7 @@ use duolog_state::rows::{CatalogGroup, CatalogTopic, CatalogUser, TopicDefaultsR
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::limits::OFFSETS_TOPIC;
 use duolog_types::link::{Link, Mirror};
+use duolog_types::split::Splits;
 use duolog_types::{
     Acl, BrokerGroupId, ClientQuotas, Durability, FlushPolicy, GroupHash, MessageType, PartitionAccess, QueueSettings,
     TimestampType, TopicId, TopicPartition, TopicPermission,
@@ -60,8 +61,12 @@ pub(crate) struct Topic {
     pub(crate) counters: Arc<TopicCounters>,
     /// The row's name, which a [`Queue`] shares.
     name: Arc<str>,
-    /// The partitions in each broker group that has any, ascending. A position is a queue id.
-    queues: BTreeMap<BrokerGroupId, Vec<u32>>,
+    /// At least as new as the row.
+    splits: Arc<Splits>,
+    /// The partitions in each broker group that hosts any, ascending.
+    hosts: Arc<BTreeMap<BrokerGroupId, Vec<u32>>>,
+    /// The partitions of each broker that has any, ascending. A position is a queue id.
+    queues: Arc<BTreeMap<BrokerGroupId, Vec<u32>>>,
     /// By partition. Empty if no partition is restricted.
     access: Vec<PartitionAccess>,
     /// The partitions that routes offer to RocketMQ producers, ascending. `None` if no partition is restricted.
@@ -69,11 +74,12 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
-    pub(crate) fn new(id: TopicId, row: CatalogTopic, counters: Arc<TopicCounters>) -> Self {
-        let mut queues = BTreeMap::<BrokerGroupId, Vec<u32>>::new();
-        for (group, partition) in row.partitions.iter().zip(0_u32..) {
-            queues.entry(*group).or_default().push(partition);
-        }
+    pub(crate) fn new(id: TopicId, row: CatalogTopic, counters: Arc<TopicCounters>, splits: Arc<Splits>) -> Self {
+        let hosts = by_group(row.partitions.iter().copied());
+        let queues = match hosts.keys().any(|host| splits.children.contains_key(host)) {
+            true => by_group(row.partitions.iter().map(|host| splits.root(*host))),
+            false => hosts.clone(),
+        };
         let access = restrictions(&row, &queues);
         let written = access.iter().zip(0_u32..).filter(|(access, _)| access.rocketmq.may_write);
         let write_partitions = (!access.is_empty()).then(|| written.map(|(_, partition)| partition).collect());
@@ -85,6 +91,8 @@ impl Topic {
             produce_config,
             mirror,
             counters,
+            splits,
+            hosts,
             queues,
             access,
             write_partitions,
@@ -151,26 +159,36 @@ impl Topic {
         }
     }
 
-    /// The settings in each broker group that has the topic, by broker group.
+    /// The settings on each broker that has the topic, by broker.
     pub(crate) fn queue_settings(&self) -> impl Iterator<Item = (BrokerGroupId, QueueSettings)> {
         let config = &self.row.config;
-        let hosts = self.partition_counts().filter(move |(group, _)| !config.is_deleted_in(*group));
-        hosts.map(move |(group, count)| (group, config.queue_settings(group, count)))
+        let brokers = self.broker_counts().filter(move |(group, _)| !config.is_deleted_in(*group));
+        brokers.map(move |(group, count)| (group, config.queue_settings(group, count)))
     }
 
-    /// The number of open queues in each broker group that has any, by broker group.
+    /// The number of open queues on each broker that has any, by broker.
     pub(crate) fn queue_counts(&self) -> impl Iterator<Item = (BrokerGroupId, u32)> {
         self.queue_settings().map(|(group, settings)| (group, settings.open_count())).filter(|(_, count)| *count > 0)
     }
 
+    /// The number of open and closed queues on each broker that has any, by broker.
+    pub(crate) fn broker_counts(&self) -> impl Iterator<Item = (BrokerGroupId, u32)> {
+        self.queues.iter().map(|(broker, partitions)| (*broker, u32::try_from(partitions.len()).unwrap_or(u32::MAX)))
+    }
+
     /// The number of partitions in each broker group that has any, by broker group.
     pub(crate) fn partition_counts(&self) -> impl Iterator<Item = (BrokerGroupId, u32)> {
-        self.queues.iter().map(|(group, partitions)| (*group, u32::try_from(partitions.len()).unwrap_or(u32::MAX)))
+        self.hosts.iter().map(|(group, partitions)| (*group, u32::try_from(partitions.len()).unwrap_or(u32::MAX)))
     }
 
     /// The partitions in a broker group, if it has any.
     pub(crate) fn hosted_by(&self, group: BrokerGroupId) -> Option<&[u32]> {
-        self.queues.get(&group).map(Vec::as_slice)
+        self.hosts.get(&group).map(Vec::as_slice)
+    }
+
+    /// The broker of a partition, which must exist.
+    pub(crate) fn broker_of(&self, partition: u32) -> BrokerGroupId {
+        self.splits.root(self.row.partitions[partition as usize])
     }
 
     /// Each partition with its cluster-wide number.
@@ -179,13 +197,13 @@ impl Topic {
         self.row.numbers.iter().copied().zip((0_u32..).map(move |partition| TopicPartition { topic, partition }))
     }
 
-    /// A queue by broker group and queue id.
-    pub(crate) fn queue(&self, broker_group: BrokerGroupId, id: u32) -> Option<Queue> {
-        let partition = *self.queues.get(&broker_group)?.get(id as usize)?;
+    /// A queue by broker and queue id.
+    pub(crate) fn queue(&self, broker: BrokerGroupId, id: u32) -> Option<Queue> {
+        let partition = *self.queues.get(&broker)?.get(id as usize)?;
         Some(Queue {
             topic: self.name.clone(),
             head: self.head(),
-            broker_group,
+            broker,
             id,
             partition: TopicPartition { topic: self.id, partition },
             number: *self.row.numbers.get(partition as usize)?,
@@ -193,16 +211,25 @@ impl Topic {
     }
 
     /// As [`Self::queue`], unless the queue is closed.
-    pub(crate) fn open_queue(&self, broker_group: BrokerGroupId, id: u32) -> Option<Queue> {
-        self.queue(broker_group, id).filter(|queue| self.access(queue.partition.partition).is_open)
+    pub(crate) fn open_queue(&self, broker: BrokerGroupId, id: u32) -> Option<Queue> {
+        self.queue(broker, id).filter(|queue| self.access(queue.partition.partition).is_open)
     }
 
     /// The queue of a partition.
     pub(crate) fn queue_of(&self, partition: u32) -> Option<Queue> {
-        let broker_group = *self.row.partitions.get(partition as usize)?;
-        let id = self.queues.get(&broker_group)?.binary_search(&partition).ok()?;
-        self.queue(broker_group, u32::try_from(id).ok()?)
+        let broker = self.splits.root(*self.row.partitions.get(partition as usize)?);
+        let id = self.queues.get(&broker)?.binary_search(&partition).ok()?;
+        self.queue(broker, u32::try_from(id).ok()?)
     }
+}
+
+/// Inverts a list with the group of each partition.
+fn by_group(groups: impl Iterator<Item = BrokerGroupId>) -> Arc<BTreeMap<BrokerGroupId, Vec<u32>>> {
+    let mut partitions = BTreeMap::<BrokerGroupId, Vec<u32>>::new();
+    for (group, partition) in groups.zip(0_u32..) {
+        partitions.entry(group).or_default().push(partition);
+    }
+    Arc::new(partitions)
 }
 
 /// The access to each partition; empty if none is restricted.
@@ -230,6 +257,8 @@ fn restrictions(row: &CatalogTopic, queues: &BTreeMap<BrokerGroupId, Vec<u32>>) 
 pub(crate) struct MetadataImage {
     pub(crate) version: u64,
     pub(crate) data_groups: Vec<BrokerGroupId>,
+    /// Has the origin of every group that this image names. Its intent may be outdated.
+    pub(crate) splits: Arc<Splits>,
     pub(crate) coordinator_slots: Vec<BrokerGroupId>,
     pub(crate) initialized: bool,
     pub(crate) topic_defaults: TopicDefaultsRow,
@@ -259,7 +288,9 @@ impl MetadataImage {
             catalog.initialized = true;
         }
         catalog.topic_defaults = reader::topic_defaults(tables)?;
-        for (id, row) in reader::topics(tables)? {
+        let topics = reader::topics(tables)?;
+        catalog.read_splits(tables)?;
+        for (id, row) in topics {
             catalog.put_topic(id, row, previous);
         }
         let rest = CatalogDelta { has_group_configs: true, has_access: true, ..CatalogDelta::default() };
@@ -276,7 +307,12 @@ impl MetadataImage {
         let mut catalog = Self { version, ..self.clone() };
         for &id in &delta.topics {
             match reader::topic_by_id(tables, id)? {
-                Some(row) => catalog.put_topic(id, row, self),
+                Some(row) => {
+                    if row.partitions.iter().any(|host| !self.data_groups.contains(host)) {
+                        catalog.read_splits(tables)?;
+                    }
+                    catalog.put_topic(id, row, self);
+                }
                 None => catalog.remove_topic(id),
             }
         }
@@ -292,9 +328,20 @@ impl MetadataImage {
         Ok(catalog)
     }
 
+    /// Call it after the read of the topics. A queue in a child that the splits lack would get another name.
+    fn read_splits(&mut self, tables: &dyn TableReader) -> Result<(), StateError> {
+        self.splits = Arc::new(reader::topology(tables)?.splits);
+        Ok(())
+    }
+
+    /// The data groups that no split has created, ascending.
+    pub(crate) fn brokers(&self) -> impl Iterator<Item = BrokerGroupId> {
+        self.data_groups.iter().copied().filter(|group| !self.splits.children.contains_key(group))
+    }
+
     fn put_topic(&mut self, id: TopicId, row: CatalogTopic, previous: &Self) {
         let counters = previous.by_id(id).map(|topic| topic.counters.clone()).unwrap_or_default();
-        let topic = Arc::new(Topic::new(id, row, counters));
+        let topic = Arc::new(Topic::new(id, row, counters, self.splits.clone()));
         for (number, partition) in topic.numbered() {
             self.by_number.insert_mut(number, partition);
         }
@@ -443,7 +490,8 @@ impl PartitionLocation {
             Some(TopicRow::Deleted { .. }) => None,
             Some(TopicRow::Live { catalog_version, config, .. }) if catalog_version > self.topic.row.version => {
                 let row = CatalogTopic { config, version: catalog_version, ..self.topic.row.clone() };
-                Some(Self { topic: Arc::new(Topic::new(self.topic.id, row, self.topic.counters.clone())), ..self })
+                let topic = Topic::new(self.topic.id, row, self.topic.counters.clone(), self.topic.splits.clone());
+                Some(Self { topic: Arc::new(topic), ..self })
             }
             _ => Some(self),
         })
@@ -526,7 +574,7 @@ mod tests {
             };
             let partition = TopicPartition { topic: id, partition: 0 };
             let location = PartitionLocation {
-                topic: Arc::new(Topic::new(id, row, Arc::default())),
+                topic: Arc::new(Topic::new(id, row, Arc::default(), Arc::default())),
                 partition,
                 group: BrokerGroupId(1),
                 is_settled: true,

@@ -1,4 +1,7 @@
 //! Lookups of queues, by which RocketMQ's classic clients address partitions.
+//!
+//! Those clients know a *broker*: a data group that no split has created, together with its descendants. A split changes the
+//! *host* of a queue, but neither its broker nor its id.
 
 use std::sync::Arc;
 
@@ -6,7 +9,7 @@ use duolog_types::{BrokerGroupId, Partitioner, QueueSettings, TopicId, TopicPart
 
 use crate::error::{BrokerError, ItemResult};
 use crate::metadata::cache::MetadataCache;
-use crate::metadata::image::{Topic, TopicHead};
+use crate::metadata::image::{Topic, TopicHead, TopicRef};
 
 /// A partition as a classic client addresses it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,9 +18,9 @@ pub struct Queue {
     pub topic: Arc<str>,
     /// The topic's metadata.
     pub head: TopicHead,
-    /// The broker group that hosts it.
-    pub broker_group: BrokerGroupId,
-    /// Its position among the topic's partitions in that broker group.
+    /// Its broker. [`MetadataCache::host_of`] finds the broker group that hosts it.
+    pub broker: BrokerGroupId,
+    /// Its position among the topic's partitions on that broker.
     pub id: u32,
     /// The partition.
     pub partition: TopicPartition,
@@ -35,10 +38,54 @@ impl MetadataCache {
         catalog.initialized.then(|| catalog.data_groups.clone()).ok_or(BrokerError::LeaderNotAvailable)
     }
 
+    /// The brokers of classic clients, ascending.
+    ///
+    /// # Errors
+    /// As [`Self::data_groups`].
+    pub fn brokers(&self) -> ItemResult<Vec<BrokerGroupId>> {
+        let catalog = self.catalog();
+        catalog.initialized.then(|| catalog.brokers().collect()).ok_or(BrokerError::LeaderNotAvailable)
+    }
+
+    /// The broker that a broker group is part of.
+    pub fn broker_of(&self, group: BrokerGroupId) -> BrokerGroupId {
+        self.catalog().splits.root(group)
+    }
+
+    /// The broker groups of a broker, ascending.
+    pub fn hosts_of(&self, broker: BrokerGroupId) -> Vec<BrokerGroupId> {
+        let catalog = self.catalog();
+        catalog.data_groups.iter().copied().filter(|group| catalog.splits.root(*group) == broker).collect()
+    }
+
+    /// The broker group that hosts a partition now.
+    ///
+    /// # Errors
+    /// `UnknownTopicId` or `UnknownPartition`.
+    pub fn host_of(&self, partition: TopicPartition) -> ItemResult<BrokerGroupId> {
+        Ok(self.catalog().partition(&TopicRef::Id(partition.topic), partition.partition.cast_signed())?.group)
+    }
+
+    /// The partition that takes the place of `chosen` for a message with light message queues. A broker's first group has those
+    /// queues, and indexes only its own records. `None` if the topic has no write queue that stays there.
+    pub fn light_queue_partition(&self, chosen: TopicPartition) -> Option<TopicPartition> {
+        let (topology, catalog) = (self.replicas.cluster.topology(), self.catalog());
+        let topic = catalog.by_id(chosen.topic)?;
+        let hosted = topic.hosted_by(topic.queue_of(chosen.partition)?.broker)?;
+        let moving = topology.splits.intent.as_ref().map(|intent| intent.partitions.as_slice()).unwrap_or_default();
+        let staying = hosted.iter().map(|&partition| TopicPartition { partition, ..chosen });
+        let staying = staying.filter(|partition| moving.binary_search(partition).is_err());
+        if staying.clone().any(|partition| partition == chosen) {
+            return Some(chosen);
+        }
+        let written: Vec<_> = staying.filter(|at| topic.access(at.partition).rocketmq.may_write).collect();
+        Some(written[(chosen.partition as usize).checked_rem(written.len())?])
+    }
+
     /// One open queue. The cost is independent of the partition count.
     ///
     /// # Errors
-    /// `UnknownTopic`, also if the broker group has no open queue; `UnknownPartition` with the queue id;
+    /// `UnknownTopic`, also if the broker has no open queue; `UnknownPartition` with the queue id;
     /// `LeaderNotAvailable` while the catalog is loading.
     pub fn queue(&self, topic: &str, group: BrokerGroupId, id: u32) -> ItemResult<Queue> {
         let catalog = self.catalog();
@@ -50,7 +97,7 @@ impl MetadataCache {
         self.retriable_if_loading(&catalog, queue)
     }
 
-    /// All open queues of a topic, by broker group and id.
+    /// All open queues of a topic, by broker and id.
     ///
     /// # Errors
     /// `UnknownTopic`; `LeaderNotAvailable` while the catalog is loading.
@@ -63,7 +110,7 @@ impl MetadataCache {
         Ok(queues)
     }
 
-    /// The number of open queues in each broker group that has any, by broker group.
+    /// The number of open queues on each broker that has any, by broker.
     ///
     /// # Errors
     /// As [`Self::queues`].
@@ -72,7 +119,7 @@ impl MetadataCache {
         Ok(topic.queue_counts().collect())
     }
 
-    /// The settings in each broker group that has the topic, by broker group.
+    /// The settings on each broker that has the topic, by broker.
     ///
     /// # Errors
     /// As [`Self::queues`].

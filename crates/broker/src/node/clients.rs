@@ -195,8 +195,9 @@ pub fn deliver(
         let (Role::PushConsumer, Some(group), Some(node)) = (role, group, nodes.first().copied()) else {
             return Err(BrokerError::InvalidRequest(format!("client {client_id} is not a push consumer")));
         };
-        let broker_group = queue_of(broker, &message)?.broker_group;
-        let message = broker.calls().call_leader(broker_group, Encode(protocol, message)).await?;
+        let broker_group = queue_of(broker, &message)?.broker;
+        let host = broker.metadata().host_of(message.partition)?;
+        let message = broker.calls().call_leader(host, Encode(protocol, message)).await?;
         let delivery =
             DirectDelivery { group: GroupId(group), client_id, principal: session.principal, broker_group, message };
         broker.calls().call(node, Deliver(protocol, delivery)).await

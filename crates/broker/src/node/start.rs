@@ -14,6 +14,7 @@ use crate::controller::Controller;
 use crate::controller::access::create_bootstrap_user;
 use crate::controller::hosting::WaitReconciled;
 use crate::deferred::DeferredService;
+use crate::deferred::send::SendCopy;
 use crate::delivery::locks::LockService;
 use crate::delivery::pop::trace::{self, Traces};
 use crate::delivery::share::progress::{DescribeShares, ResetShares};
@@ -220,6 +221,7 @@ impl Broker {
         let partitions = Arc::new(self.partitions().clone());
         calls.register::<AppendBatch>(&partitions);
         calls.register::<FindBoundary>(&partitions);
+        calls.register::<SendCopy>(&partitions);
         leader_query::register::<FindFencedEnds>(&partitions);
         leader_query::register::<MeasurePartitions>(&partitions);
         leader_query::register::<FindStarts>(&partitions);

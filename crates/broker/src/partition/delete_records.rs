@@ -46,7 +46,7 @@ impl PartitionService {
         advance(&reader, offset, log_start::LATE_MAX, timeout).await
     }
 
-    /// Deletes all records of a topic in a broker group that this node leads, if the topic is deleted in that group.
+    /// Deletes all records of a topic in a broker group that this node leads, if the topic is deleted on its broker.
     ///
     /// # Errors
     /// `UnknownTopic` or `UnknownTopicId`, `NotLeader`, `RequestTimedOut`.
@@ -69,7 +69,9 @@ impl PartitionService {
         let end = self.reader_by_id(partition)?.check_leader().await?.high_watermark;
         // The configs are read after the end, so a record that follows a new creation of the queue is kept.
         let reader = self.reader_by_id(partition)?;
-        if reader.topic.row.config.is_deleted_in(reader.replica.id()) && reader.log_start()? < end {
+        if reader.topic.row.config.is_deleted_in(reader.topic.broker_of(partition.partition))
+            && reader.log_start()? < end
+        {
             advance(&reader, end, late_max, timeout).await?;
         }
         Ok(())

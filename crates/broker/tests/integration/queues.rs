@@ -72,11 +72,11 @@ fn queues_are_numbered_per_broker_group_and_found_by_every_address() {
     let (one, two) = (BrokerGroupId(1), BrokerGroupId(2));
     assert_eq!(node.broker.metadata().queue_counts("u"), Ok(vec![(one, 2), (two, 2)]));
     let queues = node.broker.metadata().queues("u").unwrap();
-    let addresses: Vec<_> = queues.iter().map(|queue| (queue.broker_group, queue.id)).collect();
+    let addresses: Vec<_> = queues.iter().map(|queue| (queue.broker, queue.id)).collect();
     assert_eq!(addresses, [(one, 0), (one, 1), (two, 0), (two, 1)]);
     for queue in queues {
         assert_eq!((queue.number, queue.id), (2 + queue.partition.partition, queue.partition.partition / 2));
-        assert_eq!(node.broker.metadata().queue("u", queue.broker_group, queue.id).as_ref(), Ok(&queue));
+        assert_eq!(node.broker.metadata().queue("u", queue.broker, queue.id).as_ref(), Ok(&queue));
         assert_eq!(node.broker.metadata().queue_of(queue.partition).as_ref(), Some(&queue));
         assert_eq!(node.broker.metadata().queue_by_number(queue.number), Some(queue));
     }
@@ -174,7 +174,7 @@ fn message_is_retried_until_the_limit_and_then_becomes_a_dead_letter() {
     {
         let due = after(delay_ms);
         send_back(&node, &queue, offset).unwrap();
-        (queue, offset) = (node.broker.metadata().queue(topic, queue.broker_group, 0).unwrap(), at);
+        (queue, offset) = (node.broker.metadata().queue(topic, queue.broker, 0).unwrap(), at);
         let copy = pull(&node, &queue, offset, usize::MAX).records.remove(0);
         assert!(now() >= due, "retry {retries} is early");
         assert_eq!((copy.key.as_deref(), copy.value.as_deref()), (Some(b"key".as_slice()), Some(value.as_bytes())));
@@ -212,7 +212,7 @@ fn resent_message_is_a_dead_letter_beyond_the_limit_or_from_an_orderly_group() {
         let request = Resend { group: group(), broker_group, batch, retries, retries_max, deliver_at };
         let sent = node.runtime.block_on(node.broker.pop().resend(request)).unwrap();
         let queue = node.broker.metadata().queue_of(sent.partition).unwrap();
-        assert_eq!((queue.broker_group, sent.handle.is_some()), (broker_group, &*queue.topic == RETRIES));
+        assert_eq!((queue.broker, sent.handle.is_some()), (broker_group, &*queue.topic == RETRIES));
         queue.topic.to_string()
     };
     assert_eq!([resend(2, Some(2)), resend(3, Some(2))], [RETRIES, DEAD_LETTERS]);

@@ -16,7 +16,7 @@ fn traffic_counts_for_its_broker_group_topic_and_consumer_group() {
     let mut queues = node.broker.metadata().queues("t").unwrap();
     queues.sort_by_key(|queue| queue.partition);
     let (partition, puller) = (queues[0].partition, GroupId("puller".to_owned()));
-    let (topic, first, second) = (partition.topic, queues[0].broker_group, queues[1].broker_group);
+    let (topic, first, second) = (partition.topic, queues[0].broker, queues[1].broker);
     node.send_each(&["a", "b", "c"]);
     node.send_to(1, TimestampMs(1), "d", None, &[]);
     assert_eq!(node.receive(16, HOUR_MS).len(), 4);

@@ -2,13 +2,18 @@
 //!
 //! Clients refresh their routes only every 30 s, so every node serves every request. A forwarded request is served
 //! locally or rejected, and the forwarding node retries it.
+//!
+//! After a split, a broker has several broker groups. A request for one queue goes to the leader of its host. A request for a
+//! whole broker goes to the leader of its first group, which calls the other hosts.
 
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Duration;
 
 use duolog_broker::{Backoff, BrokerError, Call};
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_record::light::lock_host;
+use duolog_types::{BrokerGroupId, NodeId, TopicPartition};
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -17,32 +22,61 @@ use super::protocol::error::{RemotingError, Result};
 use super::request::{Origin, Request};
 use super::server_state::{LEADER_WAIT, Server};
 
-/// Runs `serve_locally` if this node leads the broker group, and otherwise forwards the request to the leader.
+/// Whose leader serves a request.
+#[derive(Clone, Copy)]
+pub(super) enum Target {
+    Group(BrokerGroupId),
+    /// The host of a partition, which may change between two attempts.
+    Partition(TopicPartition),
+}
+
+impl Target {
+    pub(super) fn host(self, server: &Server) -> Result<BrokerGroupId> {
+        match self {
+            Self::Group(group) => Ok(group),
+            Self::Partition(partition) => Ok(server.broker.metadata().host_of(partition)?),
+        }
+    }
+}
+
+impl From<BrokerGroupId> for Target {
+    fn from(group: BrokerGroupId) -> Self {
+        Self::Group(group)
+    }
+}
+
+impl From<TopicPartition> for Target {
+    fn from(partition: TopicPartition) -> Self {
+        Self::Partition(partition)
+    }
+}
+
+/// Runs `serve_locally` if this node leads the target, and otherwise forwards the request to the leader.
 pub(super) async fn at_leader<F: Future<Output = Result<Command>>>(
     server: &Server,
     request: &Request,
-    group: BrokerGroupId,
+    target: impl Into<Target>,
     serve_locally: impl Fn() -> F,
 ) -> Result<Command> {
-    poll_at_leader(server, request, group, Duration::ZERO, serve_locally).await
+    poll_at_leader(server, request, target, Duration::ZERO, serve_locally).await
 }
 
 /// As [`at_leader`], for a request that the leader may hold for `hold`.
 pub(super) async fn poll_at_leader<F: Future<Output = Result<Command>>>(
     server: &Server,
     request: &Request,
-    group: BrokerGroupId,
+    target: impl Into<Target>,
     hold: Duration,
     serve_locally: impl Fn() -> F,
 ) -> Result<Command> {
-    poll_at_leader_with(server, request, group, hold, || request.command.clone(), serve_locally).await
+    poll_at_leader_with(server, request, target, hold, || request.command.clone(), serve_locally).await
 }
 
 /// As [`poll_at_leader`]. Another node gets the result of `forwarded_command` instead of the request's own command.
 pub(super) async fn poll_at_leader_with<F: Future<Output = Result<Command>>>(
     server: &Server,
     request: &Request,
-    group: BrokerGroupId,
+    target: impl Into<Target>,
     hold: Duration,
     forwarded_command: impl Fn() -> Command,
     serve_locally: impl Fn() -> F,
@@ -50,8 +84,9 @@ pub(super) async fn poll_at_leader_with<F: Future<Output = Result<Command>>>(
     if request.is_forwarded() {
         return serve_locally().await;
     }
-    let until = Instant::now() + hold;
+    let (target, until): (Target, _) = (target.into(), Instant::now() + hold);
     let attempt = || async {
+        let group = target.host(server)?;
         let node = server.broker.calls().leader(group).ok_or(BrokerError::LeaderNotAvailable)?;
         if node == server.broker.node_id() {
             return serve_locally().await;
@@ -63,6 +98,33 @@ pub(super) async fn poll_at_leader_with<F: Future<Output = Result<Command>>>(
     };
     let is_transient = |error: &RemotingError| error.is_transient() && !server.stop.is_cancelled();
     Backoff::until(until + LEADER_WAIT).retry(attempt, is_transient).await
+}
+
+/// Serves the part of a request that belongs to one host, once. The caller runs within [`at_leader`], which retries the request.
+///
+/// The part of a broker's first group is served on this node. So no call reaches a node that is too old for splits.
+pub(super) fn call_host<C: Call<Service = Server>>(
+    server: &Server,
+    host: BrokerGroupId,
+    call: C,
+) -> BoxFuture<'_, Result<C::Response>> {
+    if server.broker.metadata().broker_of(host) == host {
+        return Box::pin(call.serve(server));
+    }
+    server.broker.calls().call_leader_once(host, call)
+}
+
+/// Groups partitions and the lock keys of light queues by their hosts.
+pub(super) fn by_host(
+    server: &Server,
+    partitions: &[TopicPartition],
+) -> Result<BTreeMap<BrokerGroupId, Vec<TopicPartition>>> {
+    let mut hosted = BTreeMap::<BrokerGroupId, Vec<TopicPartition>>::new();
+    for &partition in partitions {
+        let target = lock_host(partition).map_or(Target::Partition(partition), Target::Group);
+        hosted.entry(target.host(server)?).or_default().push(partition);
+    }
+    Ok(hosted)
 }
 
 /// Calls all reachable nodes at the same time, including this one. Returns the successful responses.

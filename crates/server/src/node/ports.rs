@@ -78,7 +78,10 @@ async fn open_added_groups(
 ) {
     let mut unopened = Vec::new();
     loop {
-        let added: Vec<_> = topology.borrow_and_update().data_groups().filter(|group| Some(*group) > last).collect();
+        let current = topology.borrow_and_update().clone();
+        // Clients reach the child of a split at the ports of its broker.
+        let brokers = current.data_groups().filter(|group| !current.splits.children.contains_key(group));
+        let added: Vec<_> = brokers.filter(|group| Some(*group) > last).collect();
         for &group in &added {
             last = Some(group);
             unopened.extend((0..listeners.len()).map(|listener| (group, listener)));

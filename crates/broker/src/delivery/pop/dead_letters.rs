@@ -8,9 +8,8 @@ use duolog_record::{BatchBuilder, BuildError, MESSAGE_ID_HEADER, Record, RecordH
 use duolog_types::{BrokerGroupId, TimestampMs, limits};
 
 use super::ack::{LedQueue, acknowledge_partition, led};
-use crate::controller::internal_topics::{self, ensure_colocated_partition};
-use crate::deferred::send::{Delivery, SendMessage};
-use crate::deferred::{Origin, send_one};
+use crate::controller::internal_topics::ensure_queue;
+use crate::deferred::send::{Delivery, SendMessage, send_copy};
 use crate::delivery::pop::trace::TraceKind;
 use crate::delivery::{PopService, bad_receipt};
 use crate::error::{BrokerError, ItemResult};
@@ -65,7 +64,8 @@ async fn move_to_dead_letters(
 ) -> ItemResult<()> {
     let origin = service.partitions.reader_by_id(receipt.partition)?;
     let (name, _) = consumers::configured(&service.metadata.catalog(), group);
-    let (topic, partition) = ensure_partition(service, &name, origin.replica.id()).await?;
+    let (topic, partition) =
+        ensure_partition(service, &name, origin.topic.broker_of(receipt.partition.partition)).await?;
     add_origin(&mut record, &origin);
     keep_id(&mut record, &origin);
     let message = SendMessage {
@@ -75,23 +75,23 @@ async fn move_to_dead_letters(
         delivery: Delivery::Now,
         has_light_queues: false,
     };
-    send_one(&service.partitions, message, Origin::Broker, internal_topics::TIMEOUT).await?;
+    send_copy(&service.partitions, message).await?;
     acknowledge_partition(service, group, receipt.partition, &[receipt]).await?;
     service.trace(&name, receipt, || TraceKind::DeadLetter);
     Ok(())
 }
 
-/// A consumer group's dead-letter topic and its partition in a broker group. Creates them if needed.
+/// A consumer group's dead-letter topic and its partition on a broker. Creates them if needed.
 pub(crate) async fn ensure_partition(
     service: &PopService,
     group: &GroupId,
-    broker_group: BrokerGroupId,
+    broker: BrokerGroupId,
 ) -> ItemResult<(TopicRef, i32)> {
     let topic = dead_letter_topic(group);
     check_capacity(&service.metadata.catalog(), &topic, limits::DEAD_LETTER_TOPIC_PREFIX)?;
     // Compaction as a cluster default would reject dead letters without a key, and remove others.
     let configs = [("cleanup.policy", "delete")];
-    let partition = ensure_colocated_partition(&service.controller, &topic, &configs, broker_group).await?;
+    let partition = ensure_queue(&service.controller, &topic, &configs, broker).await?;
     Ok((TopicRef::Name(topic), partition))
 }
 

@@ -219,7 +219,7 @@ fn without_paused(
 ) -> ItemResult<Vec<PartitionReader>> {
     let paused = service.metadata.catalog().group(&group.0).map(|row| row.config.paused());
     let Some(paused) = paused.filter(|paused| paused.is_on_anywhere()) else { return Ok(readers) };
-    readers.retain(|reader| !paused.is_on(reader.replica.id()));
+    readers.retain(|reader| !paused.is_on(reader.topic.broker_of(reader.partition.partition)));
     if readers.is_empty() { Err(BrokerError::GroupPaused(group.0.clone())) } else { Ok(readers) }
 }
 

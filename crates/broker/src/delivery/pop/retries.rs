@@ -1,7 +1,7 @@
 //! Retries of classic consumers. A failed message is copied to the group's retry topic, and the consumer commits past
 //! the original. After the last retry, the copy goes to the dead-letter topic.
 //!
-//! A copy stays in the broker group of its original, so one leader reads the one and writes the other.
+//! A copy stays on the broker of its original. Until that splits, one leader reads the one and writes the other.
 
 use bytes::Bytes;
 use duolog_record::group::GroupId;
@@ -12,9 +12,8 @@ use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition, limits};
 use super::dead_letters;
 use crate::clock::deadline;
 use crate::controller::hosting::wait_hosted;
-use crate::controller::internal_topics::{TIMEOUT, ensure_colocated_partition};
-use crate::deferred::send::{Delivery, SendMessage, Sent};
-use crate::deferred::{Origin, send_one};
+use crate::controller::internal_topics::{TIMEOUT, ensure_queue};
+use crate::deferred::send::{Delivery, SendMessage, Sent, send_copy};
 use crate::delivery::PopService;
 use crate::error::{BrokerError, ItemResult};
 use crate::message::properties::{
@@ -63,7 +62,7 @@ pub struct SendBack {
 pub struct Resend {
     /// The consumer group.
     pub group: GroupId,
-    /// The broker group that stores it.
+    /// The broker that stores it.
     pub broker_group: BrokerGroupId,
     /// A record batch of one record. Its headers already count this retry.
     pub batch: Bytes,
@@ -76,7 +75,7 @@ pub struct Resend {
 }
 
 impl PopService {
-    /// Creates a consumer group's [retry topic](retry_topic), with a queue in each available data group, unless it has one. Works
+    /// Creates a consumer group's [retry topic](retry_topic), with a queue on each available broker, unless it has one. Works
     /// on any node.
     ///
     /// # Errors
@@ -84,20 +83,20 @@ impl PopService {
     pub async fn ensure_retry_topic(&self, group: &GroupId) -> ItemResult<()> {
         let (catalog, deadline) = (self.metadata.catalog(), deadline(TIMEOUT));
         if let Ok(topic) = catalog.by_name(&retry_topic(group))
-            && topic.queue_counts().count() == catalog.data_groups.len()
+            && topic.queue_counts().count() == catalog.brokers().count()
         {
             // Another request may have just created it.
             return wait_hosted(&self.controller, topic.id, topic.row.version, deadline).await;
         }
         self.metadata.wait_data_groups(deadline).await?;
-        for broker_group in self.metadata.available_groups() {
-            ensure_partition(self, group, broker_group).await?;
+        for host in self.metadata.available_groups() {
+            ensure_partition(self, group, self.metadata.broker_of(host)).await?;
         }
         Ok(())
     }
 
     /// Stores a delayed copy of a message in the group's retry topic. After the last retry, it stores a dead letter
-    /// instead. Both are in the broker group of the message, which this node must lead.
+    /// instead. Both are on the broker of the message. This node must lead the partition of the message.
     ///
     /// # Errors
     /// `NotLeader`, `LeaderNotAvailable`, `RequestTimedOut`; `OffsetOutOfRange` if the message is not stored. The consumer
@@ -119,16 +118,17 @@ impl PopService {
         let level =
             next_level(retries, limit(self, &group, retries_max), delay_level).map(|level| levels.nearest(level));
         record.headers.extend(level.map(|level| RecordHeader::text(DELAY_LEVEL_HEADER, level.to_string())));
+        let broker = origin.topic.broker_of(partition.partition);
         let (topic, partition) = match level {
-            Some(_) => ensure_partition(self, &group, origin.replica.id()).await?,
-            None => dead_letters::ensure_partition(self, &group, origin.replica.id()).await?,
+            Some(_) => ensure_partition(self, &group, broker).await?,
+            None => dead_letters::ensure_partition(self, &group, broker).await?,
         };
         let now = self.replicas.clock().now();
         let delivery = level.map_or(Delivery::Now, |level| Delivery::At(TimestampMs(now.0 + levels.delay_ms(level))));
         let (catalog, volume) = (self.metadata.catalog(), Volume::of_record(&record));
         let original = text(&record, ORIGIN_TOPIC_HEADER).and_then(|name| catalog.by_name(name).ok());
-        store(
-            self,
+        send_copy(
+            &self.partitions,
             SendMessage {
                 topic,
                 partition,
@@ -144,7 +144,7 @@ impl PopService {
     }
 
     /// Stores a message in the group's retry topic or dead-letter topic. It is always a dead letter if the group holds
-    /// the lock of that retry queue, because an orderly consumer resends only after its last retry.
+    /// the lock of that retry queue, because an orderly consumer resends only after its last retry. This node must lead that queue.
     ///
     /// # Errors
     /// As [`crate::DeferredService::send_messages`].
@@ -156,11 +156,11 @@ impl PopService {
             false => (ensure_partition(self, &group, broker_group).await?, deliver_at),
         };
         let delivery = deliver_at.map_or(Delivery::Now, Delivery::At);
-        store(self, SendMessage { topic, partition, batch, delivery, has_light_queues: false }).await
+        send_copy(&self.partitions, SendMessage { topic, partition, batch, delivery, has_light_queues: false }).await
     }
 }
 
-/// A consumer group's retry topic and its first partition in a broker group. Creates them if needed.
+/// A consumer group's retry topic and its first partition on a broker. Creates them if needed.
 async fn ensure_partition(
     service: &PopService,
     group: &GroupId,
@@ -168,13 +168,8 @@ async fn ensure_partition(
 ) -> ItemResult<(TopicRef, i32)> {
     let topic = retry_topic(group);
     dead_letters::check_capacity(&service.metadata.catalog(), &topic, limits::RETRY_TOPIC_PREFIX)?;
-    let partition = ensure_colocated_partition(&service.controller, &topic, CONFIGS, broker_group).await?;
+    let partition = ensure_queue(&service.controller, &topic, CONFIGS, broker_group).await?;
     Ok((TopicRef::Name(topic), partition))
-}
-
-/// The topic's limits do not apply: a message that one topic accepted must not be rejected by another.
-async fn store(service: &PopService, message: SendMessage) -> ItemResult<Sent> {
-    send_one(&service.partitions, message, Origin::Broker, TIMEOUT).await
 }
 
 /// The most retries of a message. As in RocketMQ 5.5.0, the group's limit applies only if the client sends none.
@@ -183,13 +178,15 @@ fn limit(service: &PopService, group: &GroupId, of_client: Option<u32>) -> u32 {
     of_client.or(attempts_max.map(|attempts| attempts - 1)).unwrap_or(RETRIES_MAX_DEFAULT)
 }
 
-/// Whether a consumer group holds the lock of its retry queue in a broker group. Only orderly consumers lock queues.
+/// Whether a consumer group holds the lock of its retry queue on a broker. Only orderly consumers lock queues.
 fn is_orderly(service: &PopService, group: &GroupId, broker_group: BrokerGroupId) -> ItemResult<bool> {
     let catalog = service.metadata.catalog();
     let queue = catalog.by_name(&retry_topic(group)).ok().and_then(|topic| topic.queue(broker_group, 0));
     let Some(queue) = queue else { return Ok(false) };
-    let tables = service.replicas.get(broker_group)?.tables();
-    Ok(reader::queue_lock(&*tables, queue.partition, group)?.is_some())
+    let replica = service.partitions.reader_by_id(queue.partition)?.replica;
+    let lock = reader::queue_lock(&*replica.tables(), queue.partition, group)?;
+    replica.check_not_moved(queue.partition)?;
+    Ok(lock.is_some())
 }
 
 /// Gives a record the headers of its next retry. Returns the number of earlier retries.

@@ -18,11 +18,12 @@ use duolog_types::limits::{TRACE_TOPIC, TRACE_TOPIC_CONFIGS};
 use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 use tokio::sync::mpsc;
 
-use crate::controller::internal_topics::{TIMEOUT, ensure_colocated_partition};
+use crate::controller::internal_topics::{TIMEOUT, ensure_queue};
 use crate::delivery::PopService;
 use crate::error::{BrokerError, ItemResult};
 use crate::message::ReceiptHandle;
 use crate::metadata::image::TopicRef;
+use crate::partition::append::append;
 use crate::partition::produce::{Acks, ProducePartition};
 
 /// Capacity of the event queue.
@@ -118,11 +119,21 @@ pub(crate) async fn run(service: PopService, mut queue: mpsc::Receiver<Event>) {
 }
 
 async fn write(service: &PopService, group: BrokerGroupId, events: &[(String, Event)]) -> ItemResult<()> {
-    let partition = ensure_colocated_partition(&service.controller, TRACE_TOPIC, TRACE_TOPIC_CONFIGS, group).await?;
+    let broker = service.metadata.broker_of(group);
+    let partition = ensure_queue(&service.controller, TRACE_TOPIC, TRACE_TOPIC_CONFIGS, broker).await?;
+    let target = service.metadata.locate(&TopicRef::Name(TRACE_TOPIC.to_owned()), partition)?;
     let mut batches = Vec::new();
     for events in events.chunks(BATCH_RECORDS) {
         let records = batch(events).map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
         batches.push(ProducePartition { topic: TopicRef::Name(TRACE_TOPIC.to_owned()), partition, records });
+    }
+    // After a split, the queue may have another leader.
+    if target.group != group {
+        target.topic.check_send(target.partition.partition)?;
+        for batch in batches {
+            append(&service.partitions, target.partition, batch.records).await?;
+        }
+        return Ok(());
     }
     service
         .partitions

@@ -1,10 +1,11 @@
 //! The offset lookup that any node offers. It calls the partition's leader, and retries while there is none.
 
-use duolog_cluster::{Call, CallResult, CallService};
+use duolog_cluster::{Backoff, Call, CallResult, CallService};
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
+use crate::clock::deadline;
 use crate::error::{BrokerError, ItemResult};
 use crate::metadata::queues::Queue;
 use crate::partition::PartitionService;
@@ -26,7 +27,29 @@ pub enum Boundary {
 impl PartitionService {
     /// Finds an offset at the queue's leader.
     pub fn boundary(&self, queue: &Queue, boundary: Boundary) -> BoxFuture<'_, ItemResult<Offset>> {
-        self.replicas.cluster.calls().call_leader(queue.broker_group, FindBoundary(queue.partition, boundary))
+        self.call_host(queue.partition, FindBoundary(queue.partition, boundary))
+    }
+
+    /// Calls the leader of a partition, and retries after transient errors. The retries follow a split.
+    pub(crate) fn call_host<C: Call<Service = Self> + Clone>(
+        &self,
+        partition: TopicPartition,
+        call: C,
+    ) -> BoxFuture<'_, ItemResult<C::Response>> {
+        Box::pin(async move {
+            let mut backoff = Backoff::until(deadline(Self::RETRY_TIME));
+            loop {
+                let host = self.metadata.host_of(partition)?;
+                let attempt = self.replicas.cluster.calls().call_leader_once(host, call.clone());
+                let error = match attempt.await {
+                    Err(error) if error.is_transient() => error,
+                    result => return result,
+                };
+                if !backoff.wait().await {
+                    return Err(error);
+                }
+            }
+        })
     }
 }
 
@@ -38,7 +61,7 @@ impl CallService for PartitionService {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct FindBoundary(TopicPartition, Boundary);
 
 impl Call for FindBoundary {

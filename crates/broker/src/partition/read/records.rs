@@ -359,7 +359,7 @@ mod tests {
             version: 1,
         };
         let reader = PartitionReader {
-            topic: Topic::new(partition.topic, row, Arc::default()).into(),
+            topic: Topic::new(partition.topic, row, Arc::default(), Arc::default()).into(),
             partition,
             replica,
             tiered_cache: TieredCache::new(0).into(),

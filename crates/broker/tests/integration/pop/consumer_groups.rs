@@ -124,7 +124,7 @@ fn paused_group_only_acknowledges_and_deleted_progress_starts_over() {
     assert_eq!(node.receive_with(|_| {}).err(), Some(BrokerError::GroupPaused("g".to_owned())));
     node.acknowledge(first.receipt).unwrap();
 
-    let host = node.broker.metadata().queue_of(first.partition).unwrap().broker_group;
+    let host = node.broker.metadata().queue_of(first.partition).unwrap().broker;
     node.configure(&[("consumption.paused", (host.0 + 1).to_string().as_str())]).unwrap();
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["b"]);
     node.runtime.block_on(node.broker.pop().delete_progress(&group(), host)).unwrap();

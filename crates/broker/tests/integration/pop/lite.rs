@@ -31,7 +31,7 @@ fn start(group_configs: &[(&str, &str)]) -> Node {
 
 fn first_partition(node: &Node) -> (BrokerGroupId, TopicPartition) {
     let partition = node.runtime.block_on(node.broker.partitions().pull(pull_request(Offset(0)))).unwrap().partition;
-    (node.broker.metadata().queue_of(partition).unwrap().broker_group, partition)
+    (node.broker.metadata().queue_of(partition).unwrap().broker, partition)
 }
 
 fn offsets(node: &Node, host: BrokerGroupId, queue: &LightQueue) -> Range<i64> {

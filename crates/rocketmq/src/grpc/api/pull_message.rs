@@ -61,7 +61,7 @@ pub(crate) async fn handle(
 
 fn check_not_paused(server: &ServerState, group: &GroupId, queue: &Queue) -> Result<(), BrokerError> {
     let metadata = server.broker.metadata();
-    metadata.queue_of(queue.partition).map_or(Ok(()), |queue| metadata.check_not_paused(group, queue.broker_group))
+    metadata.queue_of(queue.partition).map_or(Ok(()), |queue| metadata.check_not_paused(group, queue.broker))
 }
 
 async fn pull_locally(

@@ -295,6 +295,7 @@ mod tests {
         let view = |(partition, leader): (u32, Option<u64>)| PartitionView {
             partition,
             broker_group: BrokerGroupId(1),
+            broker: BrokerGroupId(1),
             leader: leader.map(NodeId),
             leader_epoch: LeaderEpoch(1),
             replicas: Vec::new(),

@@ -106,7 +106,11 @@ fn prepare(
         let preferred = preferred_partition(system, topic.partitions, context.is_forwarded, own).unwrap_or(turn);
         PlaceBy::Any { preferred, turn }
     });
-    let partition = server.broker.metadata().partitioner(&topic).choose(by);
+    let mut partition = server.broker.metadata().partitioner(&topic).choose(by);
+    if message.user_properties.contains_key(LIGHT_QUEUES_HEADER) {
+        let chosen = TopicPartition { topic: topic.id, partition };
+        partition = server.broker.metadata().light_queue_partition(chosen).unwrap_or(chosen).partition;
+    }
     // Pin the choice, so that a remote leader selects the same partition.
     system.queue_id = i32::try_from(partition).unwrap_or(i32::MAX);
     let now = server.broker.clock().now();

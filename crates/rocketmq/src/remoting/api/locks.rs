@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use duolog_broker::BrokerError;
 use duolog_broker::api::queues::retry_topic;
+use duolog_broker::{BrokerError, Call, CallOptions, CallResult};
 use duolog_record::group::GroupId;
 use duolog_record::light::{is_light_queue_name, lock_key};
 use duolog_types::{AclOperation, BrokerGroupId, TopicPartition};
-use serde::Deserialize;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::remoting::access;
@@ -15,8 +16,8 @@ use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::Result;
 use crate::remoting::protocol::json::{MessageQueue, broker_group_of};
 use crate::remoting::request::{Request, check_client_id, group_named};
-use crate::remoting::routing::at_leader;
-use crate::remoting::server_state::Server;
+use crate::remoting::routing::{at_leader, by_host, call_host};
+use crate::remoting::server_state::{LEADER_WAIT, Server};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -53,7 +54,7 @@ impl Locks {
             let broker_group = broker_group_of(&broker_name).unwrap_or(request.origin.broker_group);
             if queue_id == 0
                 && is_light_queue_name(&topic)
-                && server.broker.metadata().data_groups()?.contains(&broker_group)
+                && server.broker.metadata().brokers()?.contains(&broker_group)
             {
                 let key = lock_key(broker_group, &topic);
                 queues.insert(key, (broker_group, MessageQueue { broker_name, queue_id, topic }));
@@ -63,7 +64,7 @@ impl Locks {
                 Err(BrokerError::UnknownTopic(_) | BrokerError::UnknownPartition { .. }) => {}
                 queue => {
                     let queue = queue?;
-                    queues.insert(queue.partition, (queue.broker_group, MessageQueue::from(&queue)));
+                    queues.insert(queue.partition, (queue.broker, MessageQueue::from(&queue)));
                 }
             }
         }
@@ -71,8 +72,17 @@ impl Locks {
         Ok(Self { group, owner, queues })
     }
 
-    fn partitions(&self) -> Vec<TopicPartition> {
-        self.queues.keys().copied().collect()
+    /// Returns the keys of the locks that were granted.
+    async fn change(&self, server: &Server, operation: Operation) -> Result<Vec<TopicPartition>> {
+        let (mut calls, mut granted) = (Vec::new(), Vec::new());
+        for (host, keys) in by_host(server, &Vec::from_iter(self.queues.keys().copied()))? {
+            let call = ChangeLocks { operation, group: self.group.clone(), owner: self.owner.clone(), keys };
+            calls.push(call_host(server, host, call));
+        }
+        for keys in join_all(calls).await {
+            granted.extend(keys?);
+        }
+        Ok(granted)
     }
 }
 
@@ -85,11 +95,7 @@ pub(super) async fn lock(server: &Server, request: &Request) -> Result<Command> 
         Command::success().with_json(&json!({ "lockOKMQSet": queues }))
     };
     let Some(&(broker_group, _)) = locks.queues.values().next() else { return Ok(response(&[])) };
-    let serve_locally = || async {
-        Ok(response(
-            &server.broker.locks().lock_queues(locks.group.clone(), locks.owner.clone(), locks.partitions()).await?,
-        ))
-    };
+    let serve_locally = || async { Ok(response(&locks.change(server, Operation::Lock).await?)) };
     at_leader(server, request, broker_group, serve_locally).await
 }
 
@@ -99,8 +105,41 @@ pub(super) async fn unlock(server: &Server, request: &Request) -> Result<Command
     let locks = &Locks::of(server, request).await?;
     let Some(&(broker_group, _)) = locks.queues.values().next() else { return Ok(Command::success()) };
     let serve_locally = || async {
-        server.broker.locks().unlock_queues(locks.group.clone(), locks.owner.clone(), locks.partitions()).await?;
+        locks.change(server, Operation::Unlock).await?;
         Ok(Command::success())
     };
     at_leader(server, request, broker_group, serve_locally).await
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+enum Operation {
+    Lock,
+    Unlock,
+}
+
+/// Changes the locks in one broker group. Returns those that were granted.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ChangeLocks {
+    operation: Operation,
+    group: GroupId,
+    owner: String,
+    keys: Vec<TopicPartition>,
+}
+
+impl Call for ChangeLocks {
+    const NAME: &'static str = "remoting.change_locks";
+    type Service = Server;
+    type Response = Vec<TopicPartition>;
+
+    fn options(&self) -> CallOptions {
+        CallOptions::at_most_once(2 * LEADER_WAIT)
+    }
+
+    async fn serve(self, server: &Server) -> CallResult<Self> {
+        let (Self { operation, group, owner, keys }, locks) = (self, server.broker.locks());
+        Ok(match operation {
+            Operation::Lock => locks.lock_queues(group, owner, keys).await?,
+            Operation::Unlock => locks.unlock_queues(group, owner, keys).await.map(|()| Vec::new())?,
+        })
+    }
 }

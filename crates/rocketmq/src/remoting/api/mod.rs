@@ -186,6 +186,14 @@ pub(super) fn register_calls(server: &Server) {
     calls.register::<members::Unregister>(server);
     calls.register::<transaction::SendCheck>(server);
     calls.register::<reply::PushReply>(server);
+    calls.register::<locks::ChangeLocks>(server);
+    calls.register::<query::FindMessages>(server);
+    calls.register::<light::ReadLightOffsets>(server);
+    calls.register::<light::ReadLightTime>(server);
+    calls.register::<light::ListLightQueues>(server);
+    calls.register::<admin::progress::ReadStoreTime>(server);
+    calls.register::<admin::topics::PurgeQueues>(server);
+    calls.register::<admin::groups::DeleteProgress>(server);
     calls.register::<admin::statistics::ReadStatistics>(server);
     calls.register::<admin::groups::FindGroups>(server);
     calls.register::<admin::connections::FindProducers>(server);

@@ -35,7 +35,7 @@ pub(super) async fn route(server: &Server, request: &Request) -> Result<Command>
         (Some(count), Err(BrokerError::UnknownTopic(_))) => server
             .broker
             .metadata()
-            .data_groups()?
+            .brokers()?
             .into_iter()
             .map(|group| (group, QueueSettings::unrestricted(count)))
             .collect(),
@@ -123,20 +123,20 @@ fn queues_of_virtual_topic(server: &Server, topic: &str) -> Option<u32> {
 }
 
 fn broker_named(server: &Server, name: &str) -> Option<BrokerGroupId> {
-    server.broker.metadata().data_groups().ok()?.into_iter().find(|group| broker_name(*group) == name)
+    server.broker.metadata().brokers().ok()?.into_iter().find(|group| broker_name(*group) == name)
 }
 
 /// The names that tools do not show as topics of applications. The list is complete, so it names no broker to ask next.
 pub(super) async fn system_topics(server: &Server, _: &Request) -> Result<Command> {
     let cluster = &server.config.cluster_name;
-    let mut topics: Vec<String> = server.broker.metadata().data_groups()?.into_iter().map(broker_name).collect();
+    let mut topics: Vec<String> = server.broker.metadata().brokers()?.into_iter().map(broker_name).collect();
     topics.extend([cluster.clone(), format!("{cluster}{REPLY_TOPIC_SUFFIX}")]);
     topics.extend([TEMPLATE_TOPIC, limits::TRACE_TOPIC].map(str::to_owned));
     Ok(Command::success().with_json(&json!({ "topicList": topics })))
 }
 
 pub(super) async fn cluster_info(server: &Server, request: &Request) -> Result<Command> {
-    let brokers = brokers(server, request, server.broker.metadata().data_groups()?)?;
+    let brokers = brokers(server, request, server.broker.metadata().brokers()?)?;
     let clusters = BTreeMap::from([(&server.config.cluster_name, brokers.keys().collect::<Vec<_>>())]);
     Ok(Command::success().with_json(&json!({ "brokerAddrTable": brokers, "clusterAddrTable": clusters })))
 }

@@ -48,8 +48,7 @@ pub(super) async fn query_consumer_offset(server: &Server, request: &Request) ->
     let (group, queue) = match consumed_queue(server, request).await? {
         (group, Source::Queue(queue)) => (group, queue),
         (group, Source::Light(light)) => {
-            return at_leader(server, request, light.broker_group, || query_light(server, request, &group, &light))
-                .await;
+            return at_leader(server, request, light.target(), || query_light(server, request, &group, &light)).await;
         }
     };
     let mut offset =
@@ -111,10 +110,10 @@ pub(super) async fn update_consumer_offset(server: &Server, request: &Request) -
         }
         Source::Light(light) => {
             let serve_locally = || async {
-                server.broker.pop().commit_light(light.broker_group, &light.queue, &group, Offset(offset)).await?;
+                server.broker.pop().commit_light(light.host(server)?, &light.queue, &group, Offset(offset)).await?;
                 Ok(Command::success())
             };
-            Box::pin(at_leader(server, request, light.broker_group, serve_locally)).await
+            Box::pin(at_leader(server, request, light.target(), serve_locally)).await
         }
     }
 }
@@ -144,7 +143,7 @@ pub(super) async fn earliest_time(server: &Server, request: &Request) -> Result<
             let first = light.offsets(server).await?.start;
             Ok(Command::success().with("timestamp", light.time_at(server, first).await?.unwrap_or(-1)))
         };
-        return at_leader(server, request, light.broker_group, serve_locally).await;
+        return at_leader(server, request, light.target(), serve_locally).await;
     }
     let queue = request.queue(server)?;
     let serve_locally = || async {
@@ -153,7 +152,7 @@ pub(super) async fn earliest_time(server: &Server, request: &Request) -> Result<
         let first = server.broker.partitions().list_offset(topic, number, query, EpochCheck::default()).await?;
         Ok(Command::success().with("timestamp", first.timestamp.0))
     };
-    at_leader(server, request, queue.broker_group, serve_locally).await
+    at_leader(server, request, queue.partition, serve_locally).await
 }
 
 async fn queue_offset(server: &Server, request: &Request, boundary: Boundary) -> Result<Command> {
@@ -161,7 +160,7 @@ async fn queue_offset(server: &Server, request: &Request, boundary: Boundary) ->
     access::require_topic(server, request, AclOperation::Describe, topic)?;
     if let Some(light) = Light::named(server, topic, request.broker_group())? {
         let serve_locally = || async { light.boundary(server, boundary).await.map(with_offset) };
-        return at_leader(server, request, light.broker_group, serve_locally).await;
+        return at_leader(server, request, light.target(), serve_locally).await;
     }
     match request.queue(server) {
         // As in RocketMQ. A retry topic has a route before it exists.

@@ -27,7 +27,7 @@ use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::{SQL92, Subscription, filter_of};
 use crate::remoting::protocol::message::Message;
 use crate::remoting::request::Request;
-use crate::remoting::routing::poll_at_leader_with;
+use crate::remoting::routing::{Target, poll_at_leader_with};
 use crate::remoting::server_state::Server;
 use crate::remoting::{access, convert, members, quotas};
 
@@ -51,7 +51,7 @@ const MESSAGE_OVERHEAD_BYTES: usize = 256;
 pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> {
     let (group, source) = consumed_queue(server, request).await?;
     let (broker_group, partition) = match &source {
-        Source::Queue(queue) => (queue.broker_group, Some(queue.partition)),
+        Source::Queue(queue) => (queue.broker, Some(queue.partition)),
         Source::Light(light) => (light.broker_group, light.queue.parent),
     };
     let check_switches = || {
@@ -86,7 +86,8 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
         return Ok(response(codes::PULL_NOT_FOUND, offset, offset..offset));
     }
     let forwarded = || with_subscription(request.command.clone(), subscription.as_ref(), flags);
-    let polled = poll_at_leader_with(server, request, broker_group, hold, forwarded, || async {
+    let target = partition.map_or(Target::Group(broker_group), Target::Partition);
+    let polled = poll_at_leader_with(server, request, target, hold, forwarded, || async {
         let subscription = subscription.as_ref();
         match &source {
             Source::Queue(queue) => read(server, request, &group, subscription, queue, offset, until).await,
@@ -244,7 +245,7 @@ async fn read_light(
     let pull = LightPull {
         group: group.clone(),
         broadcasting_client: request.command.optional_text(BROADCASTING_CLIENT).map(str::to_owned),
-        broker_group: source.broker_group,
+        broker_group: source.host(server)?,
         queue: source.queue.clone(),
         offset,
         count_max,

@@ -1,15 +1,19 @@
 //! Queries for messages: by key, by unique key, and by commit-log offset.
 
+use std::cmp::Reverse;
+use std::net::SocketAddr;
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use duolog_broker::Boundary;
 use duolog_broker::api::properties::derived_id;
 use duolog_broker::api::queues::Queue;
 use duolog_broker::api::search::{Criterion, Search};
+use duolog_broker::{Boundary, Call, CallOptions, CallResult, Traffic};
 use duolog_record::Record;
 use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::Semaphore;
 
@@ -19,7 +23,7 @@ use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::message::property;
 use crate::remoting::protocol::offset_id::Position;
 use crate::remoting::request::Request;
-use crate::remoting::routing::{at_leader, poll_at_leader};
+use crate::remoting::routing::{at_leader, by_host, call_host, poll_at_leader};
 use crate::remoting::server_state::Server;
 use crate::remoting::{access, convert, quotas};
 
@@ -40,10 +44,10 @@ pub(super) async fn query(server: &Server, request: &Request) -> Result<Command>
     let (topic, broker_group) = (request.command.text("topic")?, request.broker_group());
     access::require_topic(server, request, AclOperation::Read, topic)?;
     let mut queues = server.broker.metadata().queues(topic)?;
-    queues.retain(|queue| queue.broker_group == broker_group);
+    queues.retain(|queue| queue.broker == broker_group);
     let search = search_of(&request.command, queues.iter().map(|queue| queue.partition).collect())?;
     admit(server, request).await?;
-    let serve_locally = || find(server, request, &queues, &search);
+    let serve_locally = || find(server, request, &search);
     let response = poll_at_leader(server, request, broker_group, TIME_MAX, serve_locally).await?;
     quotas::charge_poll(server, request, response.body.len());
     Ok(response)
@@ -69,31 +73,81 @@ fn times_of(command: &Command) -> Result<Option<RangeInclusive<TimestampMs>>> {
     Ok((begin > 0 || end < i64::MAX).then_some(TimestampMs(begin.max(0))..=TimestampMs(end)))
 }
 
-/// Serves a query at the leader.
-async fn find(server: &Server, request: &Request, queues: &[Queue], search: &Search) -> Result<Command> {
-    let Ok(_permit) = tokio::time::timeout(TIME_MAX, SEARCHES.acquire()).await else {
-        return Err(RemotingError::new(codes::SYSTEM_BUSY, "too many queries are running: try again later"));
-    };
-    let mut found = server.broker.partitions().search(search).await?;
-    if let (Criterion::Id(id), true) = (&search.criterion, found.records.is_empty()) {
-        found.records.extend(find_derived(server, queues, id).await?);
+/// Joins the newest matches of all hosts.
+async fn find(server: &Server, request: &Request, search: &Search) -> Result<Command> {
+    let (mut calls, mut messages, mut is_late) = (Vec::new(), Vec::new(), false);
+    for (host, partitions) in by_host(server, &search.partitions)? {
+        let call = FindMessages { query: request.command.clone(), store_host: request.origin.store_host, partitions };
+        calls.push(call_host(server, host, call));
     }
-    if found.records.is_empty() {
-        let remark = match found.is_late {
+    for matches in try_join_all(calls).await? {
+        is_late |= matches.is_late;
+        messages.extend(matches.messages);
+    }
+    if messages.is_empty() {
+        let remark = match is_late {
             true => "no recent message matches, and the time ran out: query by key with a narrower time range",
             false => "no message matches",
         };
         return Err(RemotingError::new(codes::QUERY_NOT_FOUND, remark));
     }
-    let locations = found
-        .records
-        .iter()
-        .filter_map(|(partition, record)| Some((queues.iter().find(|queue| queue.partition == *partition)?, record)));
+    messages.sort_by_key(|(arrival, _)| Reverse(*arrival));
+    let mut body = BytesMut::new();
+    for (_, message) in messages.iter().take(search.count_max) {
+        if !body.is_empty() && body.len() + message.len() > BYTES_MAX {
+            break;
+        }
+        body.extend_from_slice(message);
+    }
     // There is no separate index that could lag.
     let response = Command::success()
         .with("indexLastUpdateTimestamp", server.broker.clock().now().0)
         .with("indexLastUpdatePhyoffset", 0);
-    Ok(response.with_body(encode(request, locations)))
+    Ok(response.with_body(body))
+}
+
+/// Serves a query in the partitions of one broker group.
+#[derive(Serialize, Deserialize)]
+pub(super) struct FindMessages {
+    query: Command,
+    store_host: SocketAddr,
+    partitions: Vec<TopicPartition>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Matches {
+    /// The encoded messages with their arrival times, newest first.
+    messages: Vec<(TimestampMs, Bytes)>,
+    /// Whether the time ran out.
+    is_late: bool,
+}
+
+impl Call for FindMessages {
+    const NAME: &'static str = "remoting.find_messages";
+    type Service = Server;
+    type Response = Matches;
+
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(2 * TIME_MAX).with_traffic(Traffic::LongPolls)
+    }
+
+    async fn serve(self, server: &Server) -> CallResult<Self> {
+        let Ok(_permit) = tokio::time::timeout(TIME_MAX, SEARCHES.acquire()).await else {
+            return Err(RemotingError::new(codes::SYSTEM_BUSY, "too many queries are running: try again later"));
+        };
+        let queues: Vec<Queue> =
+            self.partitions.iter().filter_map(|at| server.broker.metadata().queue_of(*at)).collect();
+        let search = search_of(&self.query, self.partitions)?;
+        let mut found = server.broker.partitions().search(&search).await?;
+        if let (Criterion::Id(id), true) = (&search.criterion, found.records.is_empty()) {
+            found.records.extend(find_derived(server, &queues, id).await?);
+        }
+        let messages = found.records.iter().filter_map(|(partition, record)| {
+            let queue = queues.iter().find(|queue| queue.partition == *partition)?;
+            Some((record.arrival, encode(record, queue, self.store_host)))
+        });
+        Ok(Matches { messages: messages.collect(), is_late: found.is_late })
+    }
 }
 
 /// Finds a Kafka record by the id that consumers see. That id is a hash of its position and is not stored.
@@ -153,9 +207,9 @@ pub(super) async fn view(server: &Server, request: &Request) -> Result<Command> 
     admit(server, request).await?;
     let serve_locally = || async {
         let record = server.broker.partitions().message_at(queue.partition, offset).await?.ok_or_else(unknown)?;
-        Ok(Command::success().with_body(encode(request, [(&queue, &record)])))
+        Ok(Command::success().with_body(encode(&record, &queue, request.origin.store_host)))
     };
-    let response = at_leader(server, request, queue.broker_group, serve_locally).await?;
+    let response = at_leader(server, request, queue.partition, serve_locally).await?;
     quotas::charge_poll(server, request, response.body.len());
     Ok(response)
 }
@@ -164,7 +218,7 @@ pub(super) async fn view(server: &Server, request: &Request) -> Result<Command> 
 pub(super) async fn consume_queue(server: &Server, request: &Request) -> Result<Command> {
     access::require_topic(server, request, AclOperation::Read, request.command.text("topic")?)?;
     let queue = request.queue(server)?;
-    at_leader(server, request, queue.broker_group, || queue_entries(server, request, &queue)).await
+    at_leader(server, request, queue.partition, || queue_entries(server, request, &queue)).await
 }
 
 async fn queue_entries(server: &Server, request: &Request, queue: &Queue) -> Result<Command> {
@@ -200,11 +254,9 @@ async fn admit(server: &Server, request: &Request) -> Result<()> {
     }
 }
 
-fn encode<'a>(request: &Request, records: impl IntoIterator<Item = (&'a Queue, &'a Record)>) -> Bytes {
+fn encode(record: &Record, queue: &Queue, store_host: SocketAddr) -> Bytes {
     let mut body = BytesMut::new();
-    for (queue, record) in records {
-        convert::to_message(record, queue, request.origin.store_host).encode(&mut body);
-    }
+    convert::to_message(record, queue, store_host).encode(&mut body);
     body.freeze()
 }
 

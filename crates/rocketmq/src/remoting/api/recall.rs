@@ -36,12 +36,12 @@ pub(super) async fn recall(server: &Server, request: &Request) -> Result<Command
         server.broker.deferred().recall(handle).await?;
         Ok(Command::success().with("msgId", message_id))
     };
-    at_leader(server, request, queue.broker_group, serve_locally).await
+    at_leader(server, request, queue.partition, serve_locally).await
 }
 
 /// The recall handle of a delayed message.
 pub(super) fn write(queue: &Queue, handle: &DeferredHandle, deliver_at: TimestampMs, message_id: &str) -> String {
-    let (broker, handle) = (broker_name(queue.broker_group), handles::write_deferred(handle, ""));
+    let (broker, handle) = (broker_name(queue.broker), handles::write_deferred(handle, ""));
     URL_SAFE.encode(format!("v1 {} {broker} {} {message_id} {handle}", queue.topic, deliver_at.0))
 }
 

@@ -28,5 +28,5 @@ pub(super) async fn send_back(server: &Server, request: &Request) -> Result<Comm
         server.broker.pop().send_back(send_back.clone()).await?;
         Ok(Command::success())
     };
-    at_leader(server, request, queue.broker_group, serve_locally).await
+    at_leader(server, request, queue.partition, serve_locally).await
 }

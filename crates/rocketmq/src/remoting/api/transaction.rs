@@ -52,7 +52,7 @@ pub(super) async fn end_transaction(server: &Server, request: &Request) -> Resul
         server.broker.deferred().end_transaction(handle, resolution).await?;
         Ok(Command::success())
     };
-    at_leader(server, request, queue.broker_group, serve_locally).await
+    at_leader(server, request, queue.partition, serve_locally).await
 }
 
 /// The classic producers of all nodes.
@@ -99,7 +99,7 @@ impl SendCheck {
         message.encode(&mut body);
         let command = Command::new(Kind::OneWay, to_client::CHECK_TRANSACTION_STATE)
             .with("topic", &check.topic)
-            .with("bname", broker_name(queue.broker_group))
+            .with("bname", broker_name(queue.broker))
             .with("commitLogOffset", message.commit_log_offset)
             .with("tranStateTableOffset", message.queue_offset)
             .with("msgId", id)

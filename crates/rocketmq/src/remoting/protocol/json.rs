@@ -38,7 +38,7 @@ pub(crate) struct MessageQueue {
 impl From<&Queue> for MessageQueue {
     fn from(queue: &Queue) -> Self {
         let queue_id = i32::try_from(queue.id).unwrap_or(i32::MAX);
-        Self { broker_name: broker_name(queue.broker_group), queue_id, topic: queue.topic.to_string() }
+        Self { broker_name: broker_name(queue.broker), queue_id, topic: queue.topic.to_string() }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_broker::api::{ConfigChange, ConfigEdit, GroupError, TopicRef};
-use duolog_broker::{BrokerError, Call, CallResult, GroupOverview};
+use duolog_broker::{BrokerError, Call, CallOptions, CallResult, GroupOverview};
 use duolog_record::group::GroupId;
 use duolog_types::{
     AclOperation, BrokerGroupId, BrokerSwitch, ConfigSource, ConsumptionOrder, GroupConfig, RetryPolicy, TopicPartition,
@@ -16,8 +16,8 @@ use crate::remoting::access;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::request::{Request, group_named};
-use crate::remoting::routing::{at_leader, call_reachable};
-use crate::remoting::server_state::Server;
+use crate::remoting::routing::{at_leader, call_host, call_reachable};
+use crate::remoting::server_state::{LEADER_WAIT, Server};
 
 /// Tools send this when the operator gave no limit. It is not stored, because it would override that of gRPC consumers.
 const RETRIES_DEFAULT: i64 = 16;
@@ -177,7 +177,7 @@ async fn store(server: &Server, request: &Request, list: Vec<Settings>) -> Resul
         access::require_group(server, request, AclOperation::AlterConfigs, &group_named(&settings.group_name)?)?;
         settings.check()?;
     }
-    let (broker, all) = (data_group(server, request)?, server.broker.metadata().data_groups()?);
+    let (broker, all) = (data_group(server, request)?, server.broker.metadata().brokers()?);
     for settings in list {
         let group = GroupId(settings.group_name.clone());
         let status = if settings.consume_enable == Some(false) { Status::Paused } else { Status::Enabled };
@@ -210,9 +210,12 @@ async fn delete_at_leader(
 ) -> Result<Command> {
     // Version 4 has another name for the field.
     if command.flag("cleanOffset") || command.flag("removeOffset") {
+        let hosts = server.broker.metadata().hosts_of(broker);
         // First, because pop's progress would be committed again.
-        server.broker.pop().delete_progress(group, broker).await?;
-        match server.broker.groups().delete_in_broker_group(group, broker).await {
+        for &host in &hosts {
+            call_host(server, host, DeleteProgress(group.clone(), host)).await?;
+        }
+        match server.broker.groups().delete_on_broker(group, broker).await {
             Err(BrokerError::Group(GroupError::GroupIdNotFound)) => {}
             Err(BrokerError::Group(GroupError::NonEmptyGroup | GroupError::GroupSubscribedToTopic)) => {
                 return Err(RemotingError::invalid(format!(
@@ -221,10 +224,12 @@ async fn delete_at_leader(
             }
             result => result?,
         }
-        server.broker.pop().delete_light_commits(group, broker).await?;
+        for host in hosts {
+            server.broker.pop().delete_light_commits(group, host).await?;
+        }
     }
     if !server.broker.metadata().group_config(group).is_empty() {
-        let all = server.broker.metadata().data_groups()?;
+        let all = server.broker.metadata().brokers()?;
         let edit = |config: &GroupConfig| match presence(config).with(broker, false, &all).is_on_anywhere() {
             true => ConfigEdit::Changes(switches(config, broker, &all, Status::Deleted)),
             false => ConfigEdit::Replacement(Vec::new()),
@@ -232,6 +237,24 @@ async fn delete_at_leader(
         server.broker.controller().update_group_config(group.clone(), Box::new(edit), false).await?;
     }
     Ok(Command::success())
+}
+
+/// Deletes a group's cursors and deliveries in one broker group.
+#[derive(Serialize, Deserialize)]
+pub(in crate::remoting) struct DeleteProgress(GroupId, BrokerGroupId);
+
+impl Call for DeleteProgress {
+    const NAME: &'static str = "remoting.delete_progress";
+    type Service = Server;
+    type Response = ();
+
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(2 * LEADER_WAIT)
+    }
+
+    async fn serve(self, server: &Server) -> CallResult<Self> {
+        Ok(server.broker.pop().delete_progress(&self.0, self.1).await?)
+    }
 }
 
 /// An unknown group has the defaults, as in a RocketMQ broker that creates groups on first use.
@@ -262,7 +285,7 @@ fn has_offsets_on(server: &Server, group: &GroupOverview, broker: BrokerGroupId)
         let Ok(head) = server.broker.metadata().topic_head(&TopicRef::Name(topic.clone())) else { return false };
         offsets.iter().any(|&(partition, _)| {
             let queue = server.broker.metadata().queue_of(TopicPartition { topic: head.id, partition });
-            queue.is_some_and(|queue| queue.broker_group == broker)
+            queue.is_some_and(|queue| queue.broker == broker)
         })
     })
 }

@@ -132,9 +132,10 @@ pub(in crate::remoting) async fn trigger_dispatch(server: &Server, request: &Req
 }
 
 async fn progress(server: &Server, light: &Light, group: &GroupId) -> Result<Value> {
-    let LightQueue { parent, name } = &light.queue;
-    let found = server.broker.pop().light_queues(light.broker_group, *parent, name, 1, Some(group)).await?.pop();
-    let Some(view) = found.filter(|view| view.name == *name) else { return Ok(json!({ "totalLagCount": -1 })) };
+    let found = light.list(server, 1, Some(group)).await?.pop();
+    let Some(view) = found.filter(|view| view.name == light.queue.name) else {
+        return Ok(json!({ "totalLagCount": -1 }));
+    };
     let (consumed, end) = (view.consumed.unwrap_or(view.offsets.start), view.offsets.end);
     let (last_ms, next_ms) = (light.time_before(server, consumed).await?, light.time_at(server, consumed).await?);
     Ok(json!({
@@ -181,13 +182,14 @@ async fn scan(
     mut visit: impl FnMut(Option<TopicPartition>, LightQueueView),
 ) -> Result<()> {
     let partitions = parent.map_or(vec![None], |parent| {
-        let hosted = parent.partitions.iter().filter(|view| view.broker_group == broker);
+        let hosted = parent.partitions.iter().filter(|view| view.broker == broker);
         hosted.map(|view| Some(TopicPartition { topic: parent.id, partition: view.partition })).collect()
     });
     for partition in partitions {
         let mut next = Some(String::new());
         while let Some(from) = next {
-            let mut views = server.broker.pop().light_queues(broker, partition, &from, PAGE + 1, group).await?;
+            let first = Light { broker_group: broker, queue: LightQueue { parent: partition, name: from } };
+            let mut views = first.list(server, PAGE + 1, group).await?;
             next = views.get(PAGE).map(|view| view.name.clone());
             views.truncate(PAGE);
             views.into_iter().for_each(|view| visit(partition, view));
@@ -255,7 +257,7 @@ fn may_describe(server: &Server, request: &Request, group: &GroupId) -> bool {
 fn is_at(server: &Server, parent: &TopicView, name: &str, broker: BrokerGroupId) -> bool {
     server.broker.metadata().topic_head(&TopicRef::Id(parent.id)).is_ok_and(|head| {
         let partition = lite::partition_of(&server.broker, &head, name);
-        parent.partitions.get(partition as usize).is_some_and(|view| view.broker_group == broker)
+        parent.partitions.get(partition as usize).is_some_and(|view| view.broker == broker)
     })
 }
 

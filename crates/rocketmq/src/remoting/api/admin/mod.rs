@@ -49,7 +49,7 @@ impl<T: Copy + PartialEq> Names<T> {
 /// The broker of a request that the name server's port cannot serve.
 fn data_group(server: &Server, request: &Request) -> Result<BrokerGroupId> {
     let group = request.broker_group();
-    if !server.broker.metadata().data_groups()?.contains(&group) {
+    if !server.broker.metadata().brokers()?.contains(&group) {
         return Err(RemotingError::invalid(
             "this address is only a name server: use a broker's address, which `mqadmin clusterList` shows",
         ));
@@ -60,7 +60,7 @@ fn data_group(server: &Server, request: &Request) -> Result<BrokerGroupId> {
 /// The queues of a topic on one broker, by id.
 fn queues_in(server: &Server, topic: &str, group: BrokerGroupId) -> Result<Vec<Queue>> {
     let mut queues = server.broker.metadata().queues(topic)?;
-    queues.retain(|queue| queue.broker_group == group);
+    queues.retain(|queue| queue.broker == group);
     Ok(queues)
 }
 

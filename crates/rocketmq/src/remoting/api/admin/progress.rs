@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_broker::Boundary;
 use duolog_broker::activity::Subject;
 use duolog_broker::api::queues::Queue;
 use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
+use duolog_broker::{Boundary, Call, CallResult};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, BrokerGroupId, MessageType, Offset, TopicId, TopicPartition};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{data_group, offset_table, queues_in, statistics};
@@ -18,7 +19,7 @@ use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::{MessageQueue, broker_name, queue_map};
 use crate::remoting::request::Request;
-use crate::remoting::routing::at_leader;
+use crate::remoting::routing::{at_leader, call_host};
 use crate::remoting::server_state::Server;
 
 pub(in crate::remoting) async fn topic_stats(server: &Server, request: &Request) -> Result<Command> {
@@ -40,7 +41,7 @@ async fn topic_table(server: &Server, topic: &str, broker_group: BrokerGroupId) 
     for queue in queues {
         let first = server.broker.partitions().boundary(&queue, Boundary::First).await?;
         let end = server.broker.partitions().boundary(&queue, Boundary::End).await?;
-        let time_ms = last_store_time(server, &queue, end).await?;
+        let time_ms = ReadStoreTime { partition: queue.partition, next: end, is_end: true }.call(server).await?;
         entries.push((MessageQueue::from(&queue), topic_offset(first, end, time_ms)));
     }
     Ok(table_with_rate(entries, "topicPutTps", statistics::message_rate(server, broker_group, subjects).await))
@@ -58,18 +59,6 @@ pub(super) fn topic_offset(first: Offset, end: Offset, time_ms: i64) -> Value {
 /// The queue by which clients name a light message queue.
 pub(super) fn only_queue(topic: &str, broker_group: BrokerGroupId) -> MessageQueue {
     MessageQueue { broker_name: broker_name(broker_group), queue_id: 0, topic: topic.to_owned() }
-}
-
-/// In milliseconds; 0 for an empty queue.
-async fn last_store_time(server: &Server, queue: &Queue, end: Offset) -> Result<i64> {
-    if let Some(time_ms) = time_before(server, queue, end).await {
-        return Ok(time_ms);
-    }
-    // The queue may end with the marker of a Kafka transaction, whose timestamp is the broker's.
-    let (id, partition) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
-    let latest =
-        server.broker.partitions().list_offset(id, partition, OffsetQuery::MaxTimestamp, EpochCheck::default());
-    Ok(latest.await?.timestamp.0.max(0))
 }
 
 /// The progress in the named topics, or else in those with a committed offset that the client may describe.
@@ -166,7 +155,7 @@ async fn progress(server: &Server, queue: &Queue, committed: Option<Offset>) -> 
         None => server.broker.partitions().boundary(queue, Boundary::First).await?,
     };
     let end = server.broker.partitions().boundary(queue, Boundary::End).await?;
-    let time_ms = time_before(server, queue, consumed).await.unwrap_or(0);
+    let time_ms = ReadStoreTime { partition: queue.partition, next: consumed, is_end: false }.call(server).await?;
     Ok(offset_wrapper(consumed, end, time_ms))
 }
 
@@ -175,9 +164,37 @@ pub(super) fn offset_wrapper(consumed: Offset, end: Offset, time_ms: i64) -> Val
     json!({ "brokerOffset": end.0, "consumerOffset": consumed.0, "pullOffset": consumed.0, "lastTimestamp": time_ms })
 }
 
-/// The store time of the message just before an offset, in milliseconds; `None` if it cannot be read.
-async fn time_before(server: &Server, queue: &Queue, next: Offset) -> Option<i64> {
-    let arrival =
-        server.broker.partitions().arrival_at(queue.partition, Offset(next.0.checked_sub(1)?)).await.ok()??;
-    Some(arrival.0.max(0))
+/// Returns the store time of the message just before an offset, in milliseconds; 0 if it cannot be read.
+#[derive(Serialize, Deserialize)]
+pub(in crate::remoting) struct ReadStoreTime {
+    partition: TopicPartition,
+    next: Offset,
+    /// Whether `next` is the end of the queue.
+    is_end: bool,
+}
+
+impl ReadStoreTime {
+    async fn call(self, server: &Server) -> Result<i64> {
+        call_host(server, server.broker.metadata().host_of(self.partition)?, self).await
+    }
+}
+
+impl Call for ReadStoreTime {
+    const NAME: &'static str = "remoting.read_store_time";
+    type Service = Server;
+    type Response = i64;
+
+    async fn serve(self, server: &Server) -> CallResult<Self> {
+        let (Self { partition, next, is_end }, partitions) = (self, server.broker.partitions());
+        if let Ok(Some(arrival)) = partitions.arrival_at(partition, Offset(next.0.saturating_sub(1))).await {
+            return Ok(arrival.0.max(0));
+        }
+        if !is_end {
+            return Ok(0);
+        }
+        // The queue may end with the marker of a Kafka transaction, whose timestamp is the broker's.
+        let (id, number) = (TopicRef::Id(partition.topic), partition.partition.cast_signed());
+        let latest = partitions.list_offset(id, number, OffsetQuery::MaxTimestamp, EpochCheck::default());
+        Ok(latest.await?.timestamp.0.max(0))
+    }
 }

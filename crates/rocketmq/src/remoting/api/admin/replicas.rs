@@ -75,7 +75,7 @@ pub(in crate::remoting) async fn controller(server: &Server, request: &Request) 
 pub(in crate::remoting) async fn sync_state(server: &Server, request: &Request) -> Result<Command> {
     access::require_cluster(server, request, AclOperation::Describe)?;
     let (names, mut table): (BTreeSet<String>, _) = (request.command.json()?, BTreeMap::new());
-    for group in server.broker.metadata().data_groups()? {
+    for group in server.broker.metadata().brokers()? {
         let name = broker_name(group);
         if !names.contains(&name) {
             continue;

@@ -61,6 +61,10 @@ pub(in crate::remoting) async fn reset(server: &Server, request: &Request) -> Re
     let (group, topic) = (request.group("group")?, request.command.text("topic")?);
     access::require_consumer(server, request, &group, topic)?;
     let (reset, broker_group) = (Reset::of(&request.command)?, data_group(server, request)?);
+    if let Some(light) = Light::named(server, topic, broker_group)? {
+        let serve_locally = || apply_light(server, &group, topic, &light, reset);
+        return Box::pin(at_leader(server, request, light.target(), serve_locally)).await;
+    }
     at_leader(server, request, broker_group, || apply(server, &group, topic, broker_group, reset)).await
 }
 
@@ -72,9 +76,6 @@ async fn apply(
     broker_group: BrokerGroupId,
     reset: Reset,
 ) -> Result<Command> {
-    if let Some(light) = Light::named(server, topic, broker_group)? {
-        return Box::pin(apply_light(server, group, topic, &light, reset)).await;
-    }
     let queues = match reset.queue_id {
         Some(id) => vec![server.broker.metadata().queue(topic, broker_group, id)?],
         None => queues_in(server, topic, broker_group)?,
@@ -113,7 +114,7 @@ async fn apply_light(server: &Server, group: &GroupId, topic: &str, light: &Ligh
     let new = reset.limited(target, light.committed(server, group).await?);
     if new == target {
         let running = running(server, group, topic).await;
-        server.broker.pop().reset_light(light.broker_group, &light.queue, group, new, &running).await?;
+        server.broker.pop().reset_light(light.host(server)?, &light.queue, group, new, &running).await?;
     }
     Ok(offset_table(vec![(only_queue(topic, light.broker_group), new.0)]))
 }
@@ -142,7 +143,7 @@ pub(in crate::remoting) async fn clone_offsets(server: &Server, request: &Reques
     for (partition, offset) in server.broker.groups().fetch_at_coordinator(&source, None).await? {
         let Some(queue) = server.broker.metadata().queue_of(partition) else { continue };
         let is_selected = topic.map_or_else(|| *queue.topic != retry_topic(&source), |topic| *queue.topic == *topic);
-        if queue.broker_group == broker_group && is_selected {
+        if queue.broker == broker_group && is_selected {
             access::require_consumer(server, request, &target, &queue.topic)?;
             offsets.push((partition, offset));
         }

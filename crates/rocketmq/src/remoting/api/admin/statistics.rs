@@ -120,6 +120,13 @@ impl Call for ReadStatistics {
     type Response = Vec<Option<Statistic>>;
 
     async fn serve(self, server: &Server) -> CallResult<Self> {
-        Ok(self.subjects.iter().map(|subject| server.broker.statistic(self.broker_group, subject)).collect())
+        let hosts = server.broker.metadata().hosts_of(self.broker_group);
+        let total = |subject: &Subject| {
+            hosts.iter().filter_map(|host| server.broker.statistic(*host, subject)).reduce(|mut sum, part| {
+                sum += part;
+                sum
+            })
+        };
+        Ok(self.subjects.iter().map(total).collect())
     }
 }

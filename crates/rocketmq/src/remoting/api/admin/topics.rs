@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use duolog_broker::BrokerError;
 use duolog_broker::api::{ConfigChange, ConfigEdit, ItemResult, NewTopic, TopicRef, TopicView};
+use duolog_broker::{BrokerError, Call, CallOptions, CallResult};
 use duolog_types::{
     AclOperation, Action, BrokerGroupId, MessageType, QueueSettings, TopicConfig, TopicPermission, limits,
 };
 use futures_util::future::try_join_all;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::data_group;
@@ -22,7 +22,7 @@ use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::broker_name;
 use crate::remoting::quotas;
 use crate::remoting::request::Request;
-use crate::remoting::routing::at_leader;
+use crate::remoting::routing::{at_leader, call_host};
 use crate::remoting::server_state::Server;
 
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -211,7 +211,7 @@ async fn change(server: &Server, request: &Request, group: BrokerGroupId, spec: 
 /// `mqadmin updateTopic -c` creates a topic broker by broker, so CREATE covers a further broker. It does not cover a topic
 /// without a `message.type`, which no RocketMQ tool created: more partitions would move the keys of its Kafka producers.
 fn operations_to_set(topic: &TopicView, group: BrokerGroupId, new: QueueSettings) -> Vec<AclOperation> {
-    let partitions = topic.partitions.iter().filter(|partition| partition.broker_group == group).count() as u32;
+    let partitions = topic.partitions.iter().filter(|partition| partition.broker == group).count() as u32;
     let is_deleted = topic.config.is_deleted_in(group);
     if (partitions == 0 || is_deleted) && topic.config.explicit().any(|(key, _)| key == MESSAGE_TYPE) {
         return vec![AclOperation::Create];
@@ -237,7 +237,28 @@ pub(in crate::remoting) async fn delete(server: &Server, request: &Request) -> R
 }
 
 async fn purge(server: &Server, topic: &str, group: BrokerGroupId) -> Result<Command> {
-    deleted(server.broker.partitions().purge_deleted_queues(topic, group, CHANGE_TIMEOUT).await)
+    for host in server.broker.metadata().hosts_of(group) {
+        call_host(server, host, PurgeQueues(topic.to_owned(), host)).await?;
+    }
+    Ok(Command::success())
+}
+
+/// Deletes the messages of a topic's deleted queues in one broker group.
+#[derive(Serialize, Deserialize)]
+pub(in crate::remoting) struct PurgeQueues(String, BrokerGroupId);
+
+impl Call for PurgeQueues {
+    const NAME: &'static str = "remoting.purge_queues";
+    type Service = Server;
+    type Response = ();
+
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(CHANGE_TIMEOUT)
+    }
+
+    async fn serve(self, server: &Server) -> CallResult<Self> {
+        deleted(server.broker.partitions().purge_deleted_queues(&self.0, self.1, CHANGE_TIMEOUT).await).map(drop)
+    }
 }
 
 fn deleted(result: ItemResult<()>) -> Result<Command> {
@@ -358,6 +379,7 @@ mod tests {
         let partition = PartitionView {
             partition: 0,
             broker_group: BrokerGroupId(1),
+            broker: BrokerGroupId(1),
             leader: None,
             leader_epoch: LeaderEpoch(1),
             replicas: Vec::new(),

@@ -57,7 +57,7 @@ pub(in crate::remoting) async fn query_assignment(server: &Server, request: &Req
     let counts: Vec<(BrokerGroupId, u32)> = match server.broker.metadata().queue_settings(topic) {
         // The first pull creates it.
         Err(BrokerError::UnknownTopic(_)) if topic == retry_topic(&group) => {
-            server.broker.metadata().data_groups()?.into_iter().map(|broker_group| (broker_group, 1)).collect()
+            server.broker.metadata().brokers()?.into_iter().map(|broker_group| (broker_group, 1)).collect()
         }
         settings => settings?
             .into_iter()

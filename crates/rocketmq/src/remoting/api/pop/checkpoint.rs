@@ -47,7 +47,7 @@ impl Invisibility {
 /// The client sends its acknowledgement to the broker named here, which need not be the one that it polled.
 pub(super) fn write(queue: &Queue, receipt: &ReceiptHandle, invisibility: Invisibility) -> String {
     let (offset, since, duration_ms) = (receipt.offset.0, invisibility.since.0, invisibility.duration_ms);
-    let (broker, receipt) = (broker_name(queue.broker_group), write_receipt(receipt));
+    let (broker, receipt) = (broker_name(queue.broker), write_receipt(receipt));
     format!("{offset} {since} {duration_ms} 0 0 {broker} {} {offset} {receipt}", queue.id)
 }
 
@@ -79,7 +79,7 @@ mod tests {
             timestamp_type: TimestampType::CreateTime,
             group_hash: duolog_types::GroupHash::Murmur2,
         };
-        let queue = Queue { topic: "t".into(), head, broker_group: BrokerGroupId(2), id: 3, partition, number: 9 };
+        let queue = Queue { topic: "t".into(), head, broker: BrokerGroupId(2), id: 3, partition, number: 9 };
         let receipt = ReceiptHandle { partition, offset: Offset(41), delivery: DeliveryId(u128::MAX) };
         let text = write(&queue, &receipt, MINUTE);
         let (words, _) = text.rsplit_once(' ').unwrap();

@@ -3,6 +3,7 @@
 //! The broker releases the messages of a request that is dropped. Those of a lost response become visible again after
 //! their invisible time.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -10,8 +11,9 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::TopicRef;
 use duolog_broker::api::lite::LIGHT_QUEUE_PREFIX;
 use duolog_broker::api::messages::{Consumer, DeliveredMessage, Receive};
+use duolog_broker::api::queues::Queue;
 use duolog_broker::resources::Client;
-use duolog_types::{ConsumptionMode, ConsumptionOrder, GroupConfig};
+use duolog_types::{ConsumptionMode, ConsumptionOrder, GroupConfig, TopicPartition};
 use tokio::time::Instant;
 
 use super::checkpoint::{self, Invisibility};
@@ -22,12 +24,14 @@ use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::filter_of;
 use crate::remoting::request::Request;
-use crate::remoting::routing::poll_at_leader;
+use crate::remoting::routing::poll_at_leader_with;
 use crate::remoting::server_state::Server;
 use crate::remoting::{access, convert, quotas};
 
 /// A held pop for any queue does not follow a new leader while its node leads other queues of the topic.
 const HOLD_MAX: Duration = Duration::from_secs(5);
+/// How long a pop for any queue waits at one leader of its broker, before the others are polled again.
+const SLICE: Duration = Duration::from_millis(250);
 /// RocketMQ's limit.
 const MESSAGES_MAX: u32 = 32;
 /// Clients close the connection at a frame of 16 MiB. Only a single message may exceed this size.
@@ -64,8 +68,7 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
             Invisibility { since: server.broker.clock().now(), duration_ms: receive.invisible_ms }.popped(Bytes::new())
         );
     }
-    let polled =
-        poll_at_leader(server, request, queue.broker_group, hold, || deliver(server, request, &receive, until));
+    let polled = poll_leaders(server, request, &receive, &queue, until);
     let response = match server.stop.run_until_cancelled(polled).await {
         Some(response) => response?,
         None => return Err(RemotingError::new(codes::SERVICE_NOT_AVAILABLE, "the node is shutting down")),
@@ -74,6 +77,62 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
     access::require_consumer(server, request, &group, topic)?;
     quotas::charge_poll(server, request, response.body.len());
     Ok(response)
+}
+
+/// Polls the leaders in turn. Concurrent polls could take more messages than the response holds.
+async fn poll_leaders(
+    server: &Server,
+    request: &Request,
+    receive: &Receive,
+    queue: &Queue,
+    until: Instant,
+) -> Result<Command> {
+    loop {
+        let mut others = one_per_leader(server, request, receive, queue)?;
+        let last = others.pop().unwrap_or(queue.partition);
+        for &partition in &others {
+            // A leader that fails does not block the others.
+            if let Ok(response) = Box::pin(poll(server, request, receive, partition, Instant::now())).await
+                && !response.body.is_empty()
+            {
+                return Ok(response);
+            }
+        }
+        let slice_end = if others.is_empty() { until } else { until.min(Instant::now() + SLICE) };
+        let response = poll(server, request, receive, last, slice_end).await?;
+        if !response.body.is_empty() || slice_end == until {
+            return Ok(response);
+        }
+    }
+}
+
+/// For a pop of any queue on a broker that has split: a partition of each node that leads some. Otherwise empty.
+fn one_per_leader(server: &Server, request: &Request, receive: &Receive, queue: &Queue) -> Result<Vec<TopicPartition>> {
+    let metadata = server.broker.metadata();
+    if receive.partition.is_some() || request.is_forwarded() || metadata.hosts_of(queue.broker).len() == 1 {
+        return Ok(Vec::new());
+    }
+    let views = metadata.topic(&receive.topic)?.into_readable()?.partitions;
+    let own = views.iter().filter(|view| view.broker == queue.broker);
+    let led: BTreeMap<_, u32> = own.filter_map(|view| Some((view.leader?, view.partition))).collect();
+    let mut partitions: Vec<_> =
+        led.into_values().map(|partition| TopicPartition { partition, ..queue.partition }).collect();
+    // A client's request numbers may have a fixed stride, which would put the same leader first each time.
+    let turn = crc32fast::hash(&request.command.opaque.to_be_bytes()) as usize % partitions.len().max(1);
+    partitions.rotate_left(turn);
+    Ok(partitions)
+}
+
+async fn poll(
+    server: &Server,
+    request: &Request,
+    receive: &Receive,
+    partition: TopicPartition,
+    until: Instant,
+) -> Result<Command> {
+    let hold = until.saturating_duration_since(Instant::now());
+    let forwarded = || request.command.clone().with("pollTime", hold.as_millis());
+    poll_at_leader_with(server, request, partition, hold, forwarded, || deliver(server, request, receive, until)).await
 }
 
 /// The field `initMode` is ignored: the group's `consumption.start` applies.

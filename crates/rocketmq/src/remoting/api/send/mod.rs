@@ -26,7 +26,7 @@ use crate::remoting::protocol::message::{find_property, property};
 use crate::remoting::protocol::offset_id::{Position, deferred_queue_offset};
 use crate::remoting::protocol::send_header::SendHeader;
 use crate::remoting::request::{Request, group_named};
-use crate::remoting::routing::at_leader;
+use crate::remoting::routing::{Target, at_leader};
 use crate::remoting::server_state::Server;
 use crate::remoting::{access, quotas};
 
@@ -49,13 +49,17 @@ pub(super) async fn send(server: &Server, request: &Request) -> Result<Command> 
             access::require_topic(server, request, AclOperation::Read, origin)?;
         }
         let serve_locally = || resend(server, request, &header, &group);
-        return Box::pin(at_leader(server, request, request.broker_group(), serve_locally)).await;
+        let broker = request.broker_group();
+        let retry_queue = server.broker.metadata().queue(header.topic, broker, 0);
+        let target = retry_queue.map_or(Target::Group(broker), |queue| Target::Partition(queue.partition));
+        return Box::pin(at_leader(server, request, target, serve_locally)).await;
     }
     let queue = match queue::find(server, request, &header)? {
         Some(queue) => queue,
         None => Box::pin(queue::find_missing(server, request, &header)).await?,
     };
-    at_leader(server, request, queue.broker_group, || store(server, request, &header, &queue, deadline)).await
+    let queue = queue::for_light_queues(server, &header, &queue).unwrap_or(queue);
+    at_leader(server, request, queue.partition, || store(server, request, &header, &queue, deadline)).await
 }
 
 /// Stores the messages at the queue's leader.

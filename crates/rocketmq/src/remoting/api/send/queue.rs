@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use duolog_broker::BrokerError;
+use duolog_broker::api::lite::LIGHT_QUEUES_HEADER;
 use duolog_broker::api::properties::SHARDING_KEY;
 use duolog_broker::api::queues::Queue;
 use duolog_broker::api::{CreatedTopic, ItemResult, NewTopic};
@@ -46,8 +47,8 @@ pub(super) async fn find_missing(server: &Server, request: &Request, header: &Se
     let has_template = header.template == TEMPLATE_TOPIC && server.broker.settings().auto_create_topics;
     let (group, id) = (request.broker_group(), header.queue_id.unwrap_or(0));
     // A producer that was rejected may still have a route to the name server's port. Any queue would break its order.
-    let is_broker = server.broker.metadata().data_groups()?.contains(&group);
-    let topic = new_topic(header, server.broker.metadata().data_groups()?.len());
+    let is_broker = server.broker.metadata().brokers()?.contains(&group);
+    let topic = new_topic(header, server.broker.metadata().brokers()?.len());
     // Validating the creation also updates this node's catalog, which may lag behind the producer's route.
     if !exists(server, topic.clone()).await? {
         // Tools probe a broker by sending to its name.
@@ -101,10 +102,16 @@ fn by_properties(server: &Server, header: &SendHeader<'_>, queue: &Queue) -> Opt
     server.broker.metadata().queue_of(TopicPartition { topic: queue.head.id, partition })
 }
 
-/// One of a topic's queues, in this broker group if it has any.
+/// The queue that replaces any other choice for a message with light message queues.
+pub(super) fn for_light_queues(server: &Server, header: &SendHeader<'_>, queue: &Queue) -> Option<Queue> {
+    find_property(header.properties, LIGHT_QUEUES_HEADER)?;
+    server.broker.metadata().queue_of(server.broker.metadata().light_queue_partition(queue.partition)?)
+}
+
+/// One of a topic's queues, on this broker if it has any.
 fn any_of(mut queues: Vec<Queue>, group: BrokerGroupId, turn: u32) -> Option<Queue> {
-    if queues.iter().any(|queue| queue.broker_group == group) {
-        queues.retain(|queue| queue.broker_group == group);
+    if queues.iter().any(|queue| queue.broker == group) {
+        queues.retain(|queue| queue.broker == group);
     }
     let position = (turn as usize).checked_rem(queues.len())?;
     Some(queues.swap_remove(position))
