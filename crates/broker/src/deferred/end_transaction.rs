@@ -66,7 +66,7 @@ impl DeferredService {
                             .to_owned(),
                     ));
                 }
-                return Ok(());
+                return replica.check_not_moved(handle.partition);
             }
         }
         recalled
@@ -98,7 +98,11 @@ pub(super) async fn end_deferred(
     // Locate again to get the current configs.
     let location = locate(service, &handle)?;
     let response = submit_end(&replica, &location, &handle, end)?;
-    match wait(&replica, response, deadline).await?.lease {
+    let sequenced = wait(&replica, response, deadline).await;
+    if matches!(sequenced, Err(BrokerError::InvalidReceipt(_))) {
+        replica.check_not_moved(handle.partition)?;
+    }
+    match sequenced?.lease {
         Some(lease) if !replica.group().can_replicate(lease.term) => Err(outcome_unknown()),
         Some(_) | None => Ok(()),
     }
@@ -145,6 +149,7 @@ pub(super) async fn wait_applied(replica: &Arc<Replica>, handle: &DeferredHandle
     if is_applied(handle.index) {
         return Ok(());
     }
+    replica.check_not_moved(handle.partition)?;
     // All earlier terms are applied, so an unapplied message must be in this term and in this leader's log.
     let last = replica.group().log().last().map(|(_, index)| index);
     if handle.term != term || last.is_none_or(|last| last < handle.index) {

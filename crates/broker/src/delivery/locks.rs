@@ -11,6 +11,7 @@
 //! - A proposal with an unknown outcome is repeated until it is applied or the term ends. No round starts before then.
 //! - A response needs the leader's lease, so it precedes the next leader's term. That leader knows the owner, and waits
 //!   for a full lock period.
+//! - A response also precedes the apply of a split that takes one of its queues, and thus the first term of the child.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::clock::POLL_INTERVAL;
+use crate::delivery::has_left;
 use crate::error::{BrokerError, ItemResult};
 use crate::partition::PartitionService;
 use crate::replica::PARK_MAX;
@@ -171,8 +173,10 @@ impl Driver {
             }
             if self.term.has_lease() {
                 for (request, granted) in round.into_iter().zip(granted) {
-                    // The caller may have given up.
-                    let _ = request.reply.send(granted);
+                    if !request.partitions.iter().any(|partition| has_left(&self.term.replica, *partition)) {
+                        // The caller may have given up.
+                        let _ = request.reply.send(granted);
+                    }
                 }
             }
         }
@@ -206,8 +210,9 @@ impl Driver {
 
     /// Proposes changes until they are applied. They are idempotent, and a repetition follows its original in the log.
     async fn replicate(&self, changes: &[LockChange]) {
-        let command = Command::Locks(changes.to_vec());
-        while self.term.propose(&command).await.is_err() {
+        let mut changes = changes.to_vec();
+        while !changes.is_empty() && self.term.propose(&Command::Locks(changes.clone())).await.is_err() {
+            changes.retain(|change| !has_left(&self.term.replica, change.partition));
             sleep(POLL_INTERVAL).await;
         }
     }

@@ -130,6 +130,7 @@ impl PopService {
             let mut memory = ReadMemory::new(&pull.client);
             if offset < end && memory.wait().await {
                 let filled = disk_read::cold(|| fill(self, &replica, term, &pull, &filter, &mut pulled)).await;
+                check_hosted(&replica, pull.queue.parent)?;
                 // Return the messages before an unreadable one.
                 if pulled.messages.is_empty()
                     && let Err(error) = filled
@@ -201,7 +202,9 @@ impl PopService {
         group: &GroupId,
     ) -> ItemResult<Option<Offset>> {
         let (replica, _) = led(self, broker_group).await?;
-        Ok(committed(&*replica.tables(), queue, group)?.map(|commit| commit.offset))
+        let commit = committed(&*replica.tables(), queue, group)?;
+        check_hosted(&replica, queue.parent)?;
+        Ok(commit.map(|commit| commit.offset))
     }
 
     /// Commits the offset of a group of pull consumers. It stores nothing for a queue that does not exist, and ignores an
@@ -217,7 +220,7 @@ impl PopService {
         offset: Offset,
     ) -> ItemResult<()> {
         let (replica, _) = led(self, broker_group).await?;
-        let row = reader::light_queue(&*replica.tables(), queue)?;
+        let row = find_row(&replica, queue)?;
         let Some(seen) = row.filter(|row| (Offset(0)..=row.end).contains(&offset)) else { return Ok(()) };
         let (now, retention) = (replica.clock().now(), self.settings.offsets_retention);
         let fresh_from = now - REFRESH_INTERVAL.min(retention / 4);
@@ -244,7 +247,7 @@ impl PopService {
         running: &RunningConsumers,
     ) -> ItemResult<()> {
         let (replica, _) = led(self, broker_group).await?;
-        let Some(seen) = reader::light_queue(&*replica.tables(), queue)? else { return Ok(()) };
+        let Some(seen) = find_row(&replica, queue)? else { return Ok(()) };
         let (holders, redirects) = holders_of(group, running);
         let new = Some(LightCommit { offset, at: replica.clock().now(), redirects: Some(redirects) });
         let mut changes = Vec::new();
@@ -292,14 +295,17 @@ impl PopService {
         group: Option<&'a GroupId>,
     ) -> BoxFuture<'a, ItemResult<Vec<LightQueueView>>> {
         Box::pin(async move {
-            let tables = led(self, broker_group).await?.0.tables();
+            let (replica, _) = led(self, broker_group).await?;
+            let tables = replica.tables();
             let list = || -> Result<Vec<LightQueueView>, StateError> {
                 let queues = reader::light_queues(&*tables, &LightQueue { parent, name: from.to_owned() }, limit)?;
                 let queues = queues.into_iter().take_while(|(queue, _)| queue.parent == parent);
                 let progress = group.map(|group| Progress::read(&*tables, parent, group)).transpose()?;
                 queues.map(|(queue, row)| view(&*tables, queue, row, progress.as_ref())).collect()
             };
-            Ok(disk_read::cold(list).await?)
+            let views = disk_read::cold(list).await?;
+            check_hosted(&replica, parent)?;
+            Ok(views)
         })
     }
 }
@@ -338,7 +344,7 @@ async fn advance_reset(service: &PopService, replica: &Replica, pull: &LightPull
     let group = own.as_ref().unwrap_or(&pull.group);
     let expected = committed(&*replica.tables(), &pull.queue, group)?;
     let Some(LightCommit { offset, at, redirects: Some(count) }) = expected else { return Ok(None) };
-    let Some(seen) = reader::light_queue(&*replica.tables(), &pull.queue)? else { return Ok(None) };
+    let Some(seen) = find_row(replica, &pull.queue)? else { return Ok(None) };
     let redirect = redirect_of(offset, count, pull.offset);
     let redirects = redirect.map(|_| count + 1);
     // A broadcasting consumer never commits, so its offset goes with the reset.
@@ -351,8 +357,19 @@ async fn advance_reset(service: &PopService, replica: &Replica, pull: &LightPull
     }
 }
 
+/// Call it after a read. A lite topic that a split has taken looks empty.
+fn check_hosted(replica: &Replica, parent: Option<TopicPartition>) -> ItemResult<()> {
+    parent.map_or(Ok(()), |parent| replica.check_not_moved(parent))
+}
+
+fn find_row(replica: &Replica, queue: &LightQueue) -> ItemResult<Option<LightQueueRow>> {
+    let row = reader::light_queue(&*replica.tables(), queue)?;
+    check_hosted(replica, queue.parent)?;
+    Ok(row)
+}
+
 fn offsets(replica: &Replica, queue: &LightQueue) -> ItemResult<Range<Offset>> {
-    let row = reader::light_queue(&*replica.tables(), queue)?.unwrap_or_default();
+    let row = find_row(replica, queue)?.unwrap_or_default();
     Ok(row.start..row.end)
 }
 

@@ -12,6 +12,7 @@ use duolog_state::command::Command;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
+use crate::delivery::has_left;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::queues::QueueUpdate;
 
@@ -28,10 +29,11 @@ pub(crate) async fn run(term: Arc<LeaderTerm>, mut submitted: mpsc::UnboundedRec
     let (queues, mut left_over) = (&term.queues, None);
     while let Some(first) = next(&mut left_over, &mut submitted).await {
         let queue_epoch = first.queue_epoch;
-        let (updates, replies) = gather(first, &mut left_over, &mut submitted);
+        let (updates, mut replies) = gather(first, &mut left_over, &mut submitted);
+        let count = replies.len();
         // A failed update ends its queue epoch: no update decided after it may be proposed.
-        let is_applied = queues.is_alive(queue_epoch) && propose(&term, updates).await;
-        queues.ended(queue_epoch, replies.len(), is_applied);
+        let is_applied = queues.is_alive(queue_epoch) && propose(&term, updates, &mut replies).await;
+        queues.ended(queue_epoch, count, is_applied);
         for reply in replies.into_iter().filter(|_| is_applied) {
             // The receiver may be gone.
             let _ = reply.send(());
@@ -39,18 +41,27 @@ pub(crate) async fn run(term: Arc<LeaderTerm>, mut submitted: mpsc::UnboundedRec
     }
 }
 
-/// Returns whether the updates were applied.
-async fn propose(term: &LeaderTerm, updates: Vec<PopUpdate>) -> bool {
-    let proposal = term.replica.group().proposal(&Command::Pop(updates));
+/// Returns whether the updates were applied. Those of partitions that a split has taken fail alone: their replies are dropped.
+async fn propose(term: &LeaderTerm, updates: Vec<PopUpdate>, replies: &mut Replies) -> bool {
+    let mut command = Command::Pop(updates);
     let retry_until = Instant::now() + RETRY_MAX;
     loop {
-        let submitted = term.submit(proposal.clone()).await;
+        let submitted = term.submit(term.replica.group().proposal(&command)).await;
         if term.replica.group().injected_bugs().deliveries() {
             return true;
         }
         match submitted.applied().await {
-            // The leader briefly lost its lease. Retry, because dropping the queues would lose their consumer state.
+            // The leader briefly lost its lease, or its group has split. Retry, because dropping the queues would lose their consumer state.
             Err(ProposeError::NotLeader { leader: None }) if Instant::now() < retry_until => {
+                if let Command::Pop(updates) = &mut command {
+                    let all = std::mem::take(updates).into_iter().zip(std::mem::take(replies));
+                    let kept: (Vec<PopUpdate>, Replies) =
+                        all.filter(|(update, _)| !has_left(&term.replica, update.partition)).unzip();
+                    (*updates, *replies) = kept;
+                }
+                if replies.is_empty() {
+                    return true;
+                }
                 sleep(RETRY_PAUSE).await;
             }
             applied => return applied.is_ok(),

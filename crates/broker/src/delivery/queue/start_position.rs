@@ -155,6 +155,7 @@ impl LeaderQuery for FindStarts {
                 // This node's catalog may be behind the caller's.
                 let reader = leader.partitions.reader_by_id(partition).map_err(|_| BrokerError::LeaderNotAvailable)?;
                 starts.push(start_offset(reader, self.start)?);
+                leader.replica.check_not_moved(partition)?;
             }
             Ok(Some(starts))
         };
@@ -194,6 +195,7 @@ fn load(
 ) -> ItemResult<(PopQueue, PublishedOffset, Option<PopUpdate>)> {
     let (replica, partition) = (&reader.replica, reader.partition);
     let state = reader::pop_state(&*replica.tables(), partition, group)?;
+    replica.check_not_moved(partition)?;
     let now = replica.clock().now();
     let queue = |start, state| PopQueue::load(group.clone(), partition, start, state);
     let Some(cursor) = state.cursor else {

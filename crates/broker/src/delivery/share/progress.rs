@@ -116,6 +116,7 @@ fn load(replica: &Replica, term: Term, group: &GroupId, partition: TopicPartitio
         return Err(BrokerError::InvalidRequest(format!("a group id may have at most {} bytes", i16::MAX)));
     }
     let state = reader::share_state(&*replica.tables(), partition, group)?;
+    replica.check_not_moved(partition)?;
     Ok(PopQueue::load_share(group.clone(), partition, state, term))
 }
 
