@@ -16,7 +16,7 @@ use crate::support::{
 };
 use crate::telemetry::due_check;
 
-async fn send(client: &mut Client, messages: Vec<Message>) -> Vec<Code> {
+pub async fn send(client: &mut Client, messages: Vec<Message>) -> Vec<Code> {
     let sent = client.send_message(SendMessageRequest { messages }).await.unwrap().into_inner();
     sent.entries.iter().map(|entry| code(&entry.status)).collect()
 }
@@ -33,7 +33,7 @@ fn receive_request(topic: &str, id: i32, broker: &str, wait_ms: u64) -> ReceiveM
     }
 }
 
-async fn receive(client: &mut Client, topic: &str, id: i32, broker: &str) -> (Code, Vec<Message>) {
+pub async fn receive(client: &mut Client, topic: &str, id: i32, broker: &str) -> (Code, Vec<Message>) {
     let (status, messages) = receive_all(client, receive_request(topic, id, broker, 200)).await;
     (status.code(), messages)
 }

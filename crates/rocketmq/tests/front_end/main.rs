@@ -7,6 +7,7 @@ mod listener;
 mod lite;
 mod quotas;
 mod rpcs;
+mod splits;
 mod support;
 mod telemetry;
 mod tiering;
