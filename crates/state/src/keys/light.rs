@@ -69,6 +69,9 @@ pub fn deferred(tp: TopicPartition, address: Address) -> Vec<u8> {
     [vec![b'd', 1], super::deferred(tp, address)].concat()
 }
 
+/// The keys of all [`deferred`] rows.
+pub const DEFERRED: Range<&[u8]> = b"d".as_slice()..b"e".as_slice();
+
 /// The keys that are deleted with a topic.
 #[must_use]
 pub fn of_topic(topic: TopicId) -> [Range<Vec<u8>>; 4] {

@@ -5,7 +5,7 @@ use duolog_record::light::LightQueue;
 use duolog_types::{Offset, TopicPartition};
 
 use super::{for_each, get};
-use crate::rows::{LightCommitsRow, LightMessageRow, LightQueueRow, LiteCursorRow};
+use crate::rows::{DeferredQueuesRow, LightCommitsRow, LightMessageRow, LightQueueRow, LiteCursorRow};
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
 
@@ -87,6 +87,20 @@ pub fn light_queues_of_group(
         Ok(())
     })?;
     Ok(queues)
+}
+
+/// Whether a light message queue exists, or a half or delayed message names one.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn has_light_message_queues(tables: &dyn TableReader) -> Result<bool, StateError> {
+    let first = light_queues(tables, &LightQueue { parent: None, name: String::new() }, 1)?;
+    let (mut exists, range) = (first.iter().any(|(queue, _)| queue.parent.is_none()), keys::light::DEFERRED);
+    for_each(tables, TableId::LightQueues, range.start.to_vec(), Some(range.end), |_, value| {
+        exists |= codec::decode::<DeferredQueuesRow>(value)?.0.iter().any(|queue| queue.parent.is_none());
+        Ok(())
+    })?;
+    Ok(exists)
 }
 
 /// A group's pop cursor in a lite topic, as an offset of the partition.

@@ -38,8 +38,8 @@ pub use groups::{
     stored_group,
 };
 pub use light::{
-    light_commits, light_message, light_messages, light_queue, light_queues, light_queues_of_group, lite_cursor,
-    lite_messages, lite_offset,
+    has_light_message_queues, light_commits, light_message, light_messages, light_queue, light_queues,
+    light_queues_of_group, lite_cursor, lite_messages, lite_offset,
 };
 pub use links::{hosted_mirror, links, mirror_row, promotions};
 pub use live::{

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use duolog_cluster::admin::AdminError;
-use duolog_record::light::LightQueue;
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -66,8 +65,7 @@ fn positions(
 
 fn loads_since(replica: &Replica, before: Vec<(TopicPartition, u64)>, elapsed: Duration) -> ItemResult<Option<Loads>> {
     let (tables, mut loads) = (replica.tables(), Loads::new());
-    let first = reader::light_queues(&*tables, &LightQueue { parent: None, name: String::new() }, 1)?;
-    if first.iter().any(|(queue, _)| queue.parent.is_none()) {
+    if reader::has_light_message_queues(&*tables)? {
         return Ok(None);
     }
     for (partition, position_bytes) in before {
