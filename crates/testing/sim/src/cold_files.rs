@@ -12,6 +12,8 @@ use duolog_commit_log::{Disk, DiskFile, DiskUsage, SimDisk};
 use duolog_types::LogIndex;
 use parking_lot::Mutex;
 
+use crate::injected_bug::InjectedBug;
+
 /// What happened to the cold files of a node, across restarts.
 #[derive(Debug, Default)]
 pub struct ColdFiles {
@@ -52,6 +54,7 @@ fn summarized_range(path: &Path) -> Option<Range<LogIndex>> {
 pub struct WatchedDisk {
     pub disk: SimDisk,
     pub cold_files: Arc<Mutex<ColdFiles>>,
+    pub bug: Option<InjectedBug>,
 }
 
 impl WatchedDisk {
@@ -123,7 +126,7 @@ impl Disk for WatchedDisk {
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.before_change(to);
-        self.disk.link(from, to)
+        if self.bug == Some(InjectedBug::ForkWithoutFiles) { Ok(()) } else { self.disk.link(from, to) }
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {

@@ -71,12 +71,15 @@ pub fn start(broker: &Broker, host: &str, network: Network) -> Running {
     running
 }
 
-/// Opens the remoting ports of each broker group, as the topology gains them.
+/// Opens the remoting ports of each broker group, as the topology gains them. The child of a split has none.
 async fn open_group_ports(broker: &Broker, network: &Network, opened: mpsc::Sender<Port>) {
     let mut topology = broker.replication().watch_topology();
     for group in (0..).map(BrokerGroupId) {
         if topology.wait_for(|topology| topology.groups.contains_key(&group)).await.is_err() {
             return;
+        }
+        if topology.borrow().splits.children.contains_key(&group) {
+            continue;
         }
         let BrokerPorts { main, vip } = BrokerPorts::of(REMOTING_PORT, group);
         for port in [main, vip].into_iter().filter(|port| *port != REMOTING_PORT) {

@@ -138,6 +138,16 @@ pub enum InjectedBug {
     EarlyPromotion,
     /// A link copies group offsets beyond the mirror's end.
     UncappedOffsets,
+    /// The parent of a split keeps the child's partitions.
+    KeptPartitions,
+    /// The child of a split lacks the parent's log files.
+    ForkWithoutFiles,
+    /// The child of a split lacks the timers of half and delayed messages.
+    ForkWithoutTimers,
+    /// The child of a split lacks the cursors and deliveries of consumers.
+    ForkWithoutDeliveries,
+    /// The child of a split lacks the open and aborted transactions.
+    ForkWithoutTransactions,
 }
 
 impl InjectedBug {
@@ -197,6 +207,20 @@ impl InjectedBug {
         )
     }
 
+    /// Whether the bug has no effect without a split.
+    pub fn needs_split(self) -> bool {
+        matches!(self, Self::KeptPartitions | Self::ForkWithoutFiles) || self.table_lost_in_fork().is_some()
+    }
+
+    pub fn table_lost_in_fork(self) -> Option<TableId> {
+        match self {
+            Self::ForkWithoutTimers => Some(TableId::Timers),
+            Self::ForkWithoutDeliveries => Some(TableId::Pop),
+            Self::ForkWithoutTransactions => Some(TableId::Transactions),
+            _ => None,
+        }
+    }
+
     /// The switches for the bugs that are in the code of the broker.
     pub fn in_replication(bug: Option<Self>) -> InjectedBugs {
         InjectedBugs {
@@ -248,6 +272,20 @@ impl InjectedBug {
             bucket_turns: false,
         }
     }
+}
+
+/// Drops the changes of topics from the write set of a parent's split.
+pub fn keep_partitions(changes: &WriteSet) -> WriteSet {
+    let is_split =
+        changes.rows().any(|(table, key, value)| table == TableId::Meta && key == keys::LAST_SPLIT && value.is_some());
+    let mut left = without_rows(changes);
+    for (table, key, value) in changes.rows().filter(|(table, ..)| !is_split || *table != TableId::Topics) {
+        match value {
+            Some(value) => left.put(table, key.to_owned(), value.to_owned()),
+            None => left.delete(table, key.to_owned()),
+        }
+    }
+    left
 }
 
 /// Rewrites a write set so that some batches have no tags. Every replica picks the same batches.

@@ -128,8 +128,12 @@ impl Storage {
         entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok().map(BrokerGroupId)).collect()
     }
 
+    fn group_dir(&self, group: BrokerGroupId) -> PathBuf {
+        self.dir.join("data/groups").join(group.to_string())
+    }
+
     fn state_dir(&self, group: BrokerGroupId) -> PathBuf {
-        self.dir.join("data/groups").join(group.to_string()).join("state")
+        self.group_dir(group).join("state")
     }
 }
 
@@ -461,6 +465,10 @@ impl SimNode {
         self.inspect(|broker| broker.replication().group(group))?
     }
 
+    pub fn group_dir(&self, group: BrokerGroupId) -> PathBuf {
+        self.storage.lock().group_dir(group)
+    }
+
     /// The tables of its replica of a broker group.
     pub fn tables(&self, group: BrokerGroupId) -> Option<MemoryTables> {
         let storage = self.storage();
@@ -576,7 +584,11 @@ impl SimNode {
                 driver: self.timing.driver(),
                 ..LogOptions::default()
             },
-            disk: Arc::new(WatchedDisk { disk: disk.process(), cold_files: self.cold_files.clone() }),
+            disk: Arc::new(WatchedDisk {
+                disk: disk.process(),
+                cold_files: self.cold_files.clone(),
+                bug: self.setup.bug,
+            }),
             mapped_endpoints: Vec::new(),
             disk_free_bytes_min: DISK_FREE_BYTES_MIN,
             scrub: ScrubOptions { bytes_per_second: 1 << 20, interval_ms: 7_500 },

@@ -1,10 +1,10 @@
 //! Watches the running nodes, and checks what must hold while leaders change and replicas move:
 //!
 //! - No leader has a lease after the election of a successor.
-//! - No process announces a lower leader epoch than before.
+//! - No process announces a lower leader epoch than before, for a broker group or a partition.
 //! - No replica id returns, after its deletion or in another data directory.
 //! - No deleted replica is a voter.
-//! - No partition changes its broker group, which would rename the queues of classic RocketMQ clients.
+//! - No partition changes its broker, which would rename the queues of classic RocketMQ clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use duolog_broker::Broker;
 use duolog_broker::api::TopicRef;
 use duolog_cluster::{Leadership, RaftGroup};
 use duolog_types::topology::{Placement, ReplicaId, Topology};
-use duolog_types::{BrokerGroupId, LeaderEpoch, NodeId, Term};
+use duolog_types::{BrokerGroupId, LeaderEpoch, NodeId, Term, TopicPartition};
 
 type Replica = (BrokerGroupId, ReplicaId);
 
@@ -32,12 +32,14 @@ pub struct Observer {
     elected: BTreeMap<BrokerGroupId, Term>,
     /// The newest leader's term and membership in each group.
     memberships: BTreeMap<BrokerGroupId, (u64, Membership)>,
-    /// The broker group of each partition.
+    /// The broker of each partition.
     queues: BTreeMap<(String, u32), BrokerGroupId>,
     /// The open replicas of each process.
     open: BTreeMap<u32, BTreeSet<Replica>>,
     /// The last leader epochs that each process has announced.
     epochs: BTreeMap<(u32, BrokerGroupId), LeaderEpoch>,
+    /// The same for each partition, across splits.
+    partition_epochs: BTreeMap<(u32, TopicPartition), LeaderEpoch>,
 }
 
 /// The voter sets, and all replicas.
@@ -48,6 +50,7 @@ impl Observer {
     pub fn end_process(&mut self, node: u32) {
         self.open.remove(&node);
         self.epochs.retain(|(of, _), _| *of != node);
+        self.partition_epochs.retain(|(of, _), _| *of != node);
     }
 
     /// Checks a node, and its metadata of one topic.
@@ -140,9 +143,18 @@ impl Observer {
         let Ok(view) = broker.metadata().topic(&TopicRef::Name(topic.to_owned())) else { return };
         for partition in view.partitions {
             let (number, group, epoch) = (partition.partition, partition.broker_group, partition.leader_epoch);
-            let first = *self.queues.entry((topic.to_owned(), number)).or_insert(group);
-            if first != group {
-                self.violations.insert(format!("{topic}-{number} was renamed from broker-{first} to broker-{group}"));
+            let root = partition.broker;
+            let first = *self.queues.entry((topic.to_owned(), number)).or_insert(root);
+            if first != root {
+                self.violations.insert(format!("{topic}-{number} was renamed from broker-{first} to broker-{root}"));
+            }
+            // A node announces no leader and epoch 0 until it has heard of the child of a split.
+            let key = (node, TopicPartition { topic: view.id, partition: number });
+            if (partition.leader.is_some() || epoch.0 > 0)
+                && let Some(before) = self.partition_epochs.insert(key, epoch).filter(|before| *before > epoch)
+            {
+                self.violations
+                    .insert(format!("node {node} announced {epoch:?} after {before:?} for {topic}-{number}"));
             }
             if let Some(before) = self.epochs.insert((node, group), epoch).filter(|before| *before > epoch) {
                 let text = format!("node {node} announced {epoch:?} after {before:?} for broker group {group}");

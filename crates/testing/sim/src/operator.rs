@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use duolog_broker::Broker;
 use duolog_cluster::admin::{
-    AddNode, AdminError, BalanceReport, ChangeTopology, DescribeBalance, RaiseLevel, TopologyChange,
+    AddNode, AdminError, BalanceReport, ChangeTopology, DescribeBalance, RaiseLevel, SplitStatus, TopologyChange,
 };
 use duolog_simulator::Random;
 use duolog_types::topology::Topology;
@@ -35,15 +35,19 @@ pub enum Command {
     Remove(u32),
     /// Waits until a node has no replica that may vote.
     AwaitReplaced(u32),
-    /// Sets the number of broker groups.
+    /// Sets the number of broker groups, unless a split has reached it.
     SetGroups(u32),
+    /// Splits random data groups until this many splits have ended.
+    Split(usize),
+    /// Does nothing for this time.
+    Pause(Duration),
     /// Sets the replication factor.
     SetReplicationFactor(u32),
     /// Moves a random broker group to random nodes, and cancels that.
     CancelMove,
     /// Raises the feature level to that of the rehearsal.
     RaiseLevel,
-    /// Waits until the topology stays the same, no move is in progress or planned, and no node is silent or leaving.
+    /// Waits until the topology stays the same, no split or move is in progress or planned, and no node is silent or leaving.
     AwaitRest,
 }
 
@@ -111,6 +115,12 @@ impl Operator {
                 let mut replicas = topology.groups.values().flat_map(|placement| placement.all());
                 require(replicas.all(|replica| replica.node() != node_id(node)))
             }
+            Command::Split(count) => self.split(count).await,
+            Command::Pause(time) => {
+                sleep(time).await;
+                Ok(())
+            }
+            Command::SetGroups(count) if topology.groups.len() >= count as usize => Ok(()),
             Command::SetGroups(count) => self.change(TopologyChange::SetBrokerGroups(count)).await,
             Command::SetReplicationFactor(factor) => self.change(TopologyChange::SetReplicationFactor(factor)).await,
             Command::CancelMove => self.cancel_move(&topology).await,
@@ -126,8 +136,35 @@ impl Operator {
                     && moves.is_empty()
                     && planned.is_empty()
                     && topology.nodes.values().all(|node| !node.is_leaving),
-            ),
+            )
+            .and_then(|()| self.require_no_split()),
         }
+    }
+
+    /// Also fails if the topology has changed since the last report.
+    fn require_no_split(&self) -> Result<(), String> {
+        let nodes = self.cluster.nodes.iter();
+        let statuses: Vec<_> =
+            nodes.filter_map(|node| node.inspect(|broker| broker.replication().split_status())?).collect();
+        let is_current = !statuses.is_empty() && self.cluster.topology().version == self.version;
+        if is_current && statuses.iter().all(SplitStatus::is_at_rest) {
+            Ok(())
+        } else {
+            Err(format!("splits {statuses:?}"))
+        }
+    }
+
+    async fn split(&mut self, count: usize) -> Result<(), String> {
+        let topology = self.cluster.topology();
+        if let Some((parent, child)) = topology.running_split() {
+            return Err(format!("broker group {parent} is splitting off broker group {child}"));
+        }
+        if topology.splits.children.len() >= count {
+            return Ok(());
+        }
+        let group = BrokerGroupId(1 + self.random.below(topology.data_groups().count() as u64) as u32);
+        self.send_request(|broker| async move { broker.split(group, false).await }).await?;
+        Err(format!("the split of broker group {group} has begun"))
     }
 
     async fn cancel_move(&mut self, topology: &Topology) -> Result<(), String> {

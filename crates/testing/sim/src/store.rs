@@ -201,7 +201,9 @@ impl StateFiles for SimTables {
             bytes.extend_from_slice(&u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes());
             bytes.extend_from_slice(part);
         };
-        for table in TableId::ALL {
+        let is_fork = dir.ends_with("state/db-1") && dir.parent() != self.dir.parent();
+        let lost = self.store.bug.and_then(InjectedBug::table_lost_in_fork).filter(|_| is_fork);
+        for table in TableId::ALL.into_iter().filter(|table| Some(*table) != lost) {
             for (key, value) in self.tables.scan(table, &[], None, usize::MAX).map_err(io::Error::other)? {
                 put(&[table as u8]);
                 put(&key);
@@ -253,6 +255,7 @@ impl TableWriter for SimTables {
             Some(InjectedBug::ForgottenDecision) => self.tables.write(&injected_bug::forget_decisions(changes))?,
             Some(InjectedBug::EarlyLiteCursors) => self.tables.write(&injected_bug::advance_lite_cursors(changes))?,
             Some(InjectedBug::LostLiteMessages) => self.tables.write(&injected_bug::lose_lite_messages(changes))?,
+            Some(InjectedBug::KeptPartitions) => self.tables.write(&injected_bug::keep_partitions(changes))?,
             Some(InjectedBug::LostTags) => self.tables.write(&injected_bug::lose_tags(changes))?,
             Some(bug) if bug.extra() == Some(Extra::ShareGroup) => {
                 self.tables.write(&injected_bug::change_share_rows(bug, changes))?

@@ -44,7 +44,7 @@ pub async fn run(clients: Clients) {
     let Some(remoting) = cluster.message_topics.iter().find(|topic| topic.kind == Kind::Remoting) else { return };
     let address =
         |id| Node { grpc: format!("{}:{ROCKETMQ_PORT}", host(id)), remoting: format!("{}:{REMOTING_PORT}", host(id)) };
-    let groups = broker_groups(cluster, &remoting.name).expect("the topic was created");
+    let groups = brokers(cluster, &remoting.name).expect("the topic was created");
     clients.messages.replace(Some(MessageClients::start(Setup {
         recorder: clients.recorder.clone(),
         access: Access { network: cluster.links.network(Reader::MayStop), ..Access::default() },
@@ -70,11 +70,11 @@ pub async fn run(clients: Clients) {
     clients.messages.borrow().iter().for_each(MessageClients::end_load);
 }
 
-/// The broker group of each partition; `None` if no running node knows the topic.
-pub(super) fn broker_groups(cluster: &SimCluster, topic: &str) -> Option<Vec<u16>> {
+/// The broker of each partition for classic clients; `None` if no running node knows the topic.
+pub(super) fn brokers(cluster: &SimCluster, topic: &str) -> Option<Vec<u16>> {
     let name = TopicRef::Name(topic.to_owned());
     let view = cluster.nodes.iter().find_map(|node| node.inspect(|broker| broker.metadata().topic(&name).ok())?);
-    Some(view?.partitions.iter().map(|partition| partition.broker_group.0 as u16).collect())
+    Some(view?.partitions.iter().map(|partition| partition.broker.0 as u16).collect())
 }
 
 impl Clients {

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_broker::api::TopicRef;
 use duolog_broker::resources::{Limits, PoolKind};
 use duolog_frontend::frame_reader::UNADMITTED_BYTES_MAX;
 use duolog_net::{Network, Socket};
@@ -22,7 +23,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::messages::broker_groups;
+use super::messages::brokers;
 use crate::cluster::kafka::{decode, encode, fetch_partition, fetch_request, produce, split_batches, text};
 use crate::cluster::{PAUSE, SimCluster, new_topic};
 use crate::front_ends::{KAFKA_PORT, REMOTING_PORT};
@@ -72,7 +73,7 @@ enum Behaviour {
 pub struct Target {
     cluster: SimCluster,
     network: Network,
-    broker_group: BrokerGroupId,
+    broker: BrokerGroupId,
 }
 
 /// Creates the topic and its backlog.
@@ -92,8 +93,8 @@ impl Target {
     /// Waits for a node that knows the topic.
     pub async fn find(cluster: SimCluster, network: Network) -> Self {
         loop {
-            if let Some(groups) = broker_groups(&cluster, TOPIC) {
-                return Self { cluster, network, broker_group: BrokerGroupId(groups[0].into()) };
+            if let Some(groups) = brokers(&cluster, TOPIC) {
+                return Self { cluster, network, broker: BrokerGroupId(groups[0].into()) };
             }
             sleep(PAUSE).await;
         }
@@ -101,7 +102,7 @@ impl Target {
 
     /// Starts the neighbours. They end with the calling client.
     pub fn spawn_neighbours(&self, random: &mut Random) {
-        let remoting_port = BrokerPorts::of(REMOTING_PORT, self.broker_group).main;
+        let remoting_port = BrokerPorts::of(REMOTING_PORT, self.broker).main;
         let upload = frame(&produce::request(MISSING_TOPIC, 0, batch(UPLOAD_BYTES)));
         let send = Frame::send(MISSING_TOPIC, &"x".repeat(UPLOAD_BYTES)).encode();
         let fetches = frame(&fetch_from(0)).repeat(PIPELINED_READS);
@@ -181,7 +182,11 @@ impl Target {
     }
 
     fn leader(&self) -> io::Result<&SimNode> {
-        let leader = self.cluster.nodes.iter().find(|node| node.leads(self.broker_group));
+        let name = TopicRef::Name(TOPIC.to_owned());
+        let leader = self.cluster.nodes.iter().find(|node| {
+            let view = node.inspect(|broker| broker.metadata().topic(&name).ok()).flatten();
+            view.is_some_and(|view| node.leads(view.partitions[0].broker_group))
+        });
         leader.map(|node| &**node).ok_or_else(|| io::Error::other("the partition has no leader"))
     }
 }

@@ -1,6 +1,6 @@
 //! The store loses tiered objects whose records are all local. Those records must stay local until another object has them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_state::rows::TopicRow;
 use duolog_state::tables::MemoryTables;
@@ -15,6 +15,14 @@ impl World {
     pub(super) fn check_last_copies(&mut self) -> duolog_simulator::Result {
         let states: Vec<_> =
             self.observer.topology.data_groups().filter_map(|group| self.newest_state(group)).collect();
+        // Both sides of a split name the same objects, and either may have deleted its records.
+        let topology = self.clients.cluster.topology();
+        let knows_all = topology.running_split().is_none()
+            && (topology.splits.children.is_empty() || states.len() == topology.data_groups().count());
+        let mut needed = BTreeSet::new();
+        for (tables, _) in &states {
+            needed.extend(only_copies(tables)?.into_iter().filter_map(|(id, is_only_copy)| is_only_copy.then_some(id)));
+        }
         let cluster = self.clients.cluster.clone();
         for (tables, prefix) in states {
             for (id, is_only_copy) in only_copies(&tables)? {
@@ -26,7 +34,7 @@ impl World {
                     )
                     .into());
                 }
-                if !is_only_copy && self.has_faults && self.random.one_in(3) {
+                if knows_all && !needed.contains(&id) && self.has_faults && self.random.one_in(3) {
                     cluster.bucket().lose(&key);
                 }
             }

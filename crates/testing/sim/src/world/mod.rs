@@ -34,7 +34,7 @@ use crate::node::{LinkRole, NODES, Setup, SimNode, Storage};
 use crate::observer::Observer;
 use crate::theme::Theme;
 use crate::workload::{self, Clients, Phase};
-use faults::{Ending, LATENCY_MIN, LostDisk, Members, Skew};
+use faults::{Ending, LATENCY_MIN, LostDisk, Members, Skew, Splits};
 use link_source::LinkSource;
 
 /// The longest time from the last fault until every partition accepts records.
@@ -51,6 +51,8 @@ const LIMIT: Duration = Duration::from_secs(900);
 const SCALE_LOADS: u32 = 6;
 /// The nodes are observed once in this many steps.
 const OBSERVED_EVERY: u64 = 5;
+/// The partitions of the broker groups are compared once in this many steps.
+const HOSTS_CHECKED_EVERY: u64 = 100;
 /// The objects of the bucket are checked once in this many steps.
 const OBJECTS_CHECKED_EVERY: u64 = 500;
 
@@ -138,6 +140,7 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         disk_copy: None,
         has_faults: false,
         members: Members::default(),
+        splits: Splits::new(plan.seed),
         is_draining: Rc::default(),
         skew,
         endings: Vec::new(),
@@ -199,6 +202,7 @@ pub struct World {
     pub reach: Reach,
     pub observer: Observer,
     pub members: Members,
+    pub splits: Splits,
     pub lost_disk: Option<LostDisk>,
     /// A node, and the time and content of a snapshot of its disk.
     pub disk_copy: Option<(u32, Duration, Storage)>,
@@ -245,6 +249,7 @@ impl World {
         self.for_time(CALM)?;
         self.plan_changes();
         let upgrade = self.plan_upgrade(seed, load);
+        self.plan_splits(seed);
         self.has_faults = true;
         let begin = self.sim.elapsed();
         let is_scaling = |world: &World| world.theme == Theme::Scale && world.members.is_changing();
@@ -258,6 +263,7 @@ impl World {
         self.check_progress()?;
         self.finish_drain()?;
         self.finish_changes()?;
+        self.finish_splits()?;
         self.finish_upgrade(&upgrade)?;
         if let Some(stop) = &neighbours {
             self.finish_neighbours(stop)?;
@@ -285,6 +291,7 @@ impl World {
         self.count_cleaning();
         self.check_placement()?;
         self.faults.insert("moves of broker groups", self.move_count());
+        self.faults.insert("splits of broker groups", self.observer.topology.splits.children.len() as u64);
         self.faults.insert("replicas deleted", self.observer.deleted.len() as u64);
         if self.theme == Theme::Large { self.measure_traffic() } else { Ok(()) }
     }
@@ -374,6 +381,10 @@ impl World {
         if step.is_multiple_of(OBSERVED_EVERY) {
             self.observe(step / OBSERVED_EVERY);
             self.crash_at_steps();
+        }
+        self.crash_in_splits();
+        if step.is_multiple_of(HOSTS_CHECKED_EVERY) {
+            self.check_single_host()?;
         }
         if let Some(violation) = self.observer.violations.pop_first() {
             return Err(format!("at {} ms, {violation}", self.now_ms()).into());

@@ -1,5 +1,7 @@
 //! Faults around the log cleaner: requested cleanings, crashes within a step, and deleted or corrupt cold files.
 
+use std::path::PathBuf;
+
 use duolog_commit_log::Disk;
 
 use super::World;
@@ -74,7 +76,11 @@ impl World {
         }
         let path = paths.swap_remove(self.random.below(paths.len() as u64) as usize);
         self.node(node).cold_files.lock().is_corrupt = true;
-        let is_deleted = self.random.one_in(2);
+        // After a split, an archive may also be a segment of the parent. Only `flip_bit` corrupts segments.
+        let is_same_segment = |other: &PathBuf| {
+            other.extension().is_some_and(|name| name == "segment") && disk.file(other) == disk.file(&path)
+        };
+        let is_deleted = self.random.one_in(2) || disk.paths().iter().any(is_same_segment);
         // Only a start or a reader notices a missing archive.
         if is_deleted && !is_pack(&path) || self.random.one_in(2) {
             self.kill(node);

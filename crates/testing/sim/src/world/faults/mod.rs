@@ -10,6 +10,7 @@ mod lost_quorum;
 mod members;
 mod network;
 mod nodes;
+mod splits;
 mod witness;
 
 use std::path::PathBuf;
@@ -24,6 +25,7 @@ use crate::world::World;
 pub use clock::Skew;
 pub use lost_disks::LostDisk;
 pub use members::Members;
+pub use splits::Splits;
 
 /// The minimum latency of a link.
 pub const LATENCY_MIN: Duration = Duration::from_micros(200);
