@@ -77,6 +77,9 @@ pub struct TopicDetails {
 pub struct Partition {
     pub partition: u32,
     pub broker_group: u32,
+    /// The number of its broker for classic RocketMQ clients, if that differs from the broker group after a split.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub classic_broker: Option<u32>,
     /// What Kafka clients may do: `read-write`, `read-only`, `write-only` or `none`.
     pub kafka_access: String,
     /// What a route offers to RocketMQ clients, with the same values.

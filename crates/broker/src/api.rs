@@ -94,7 +94,7 @@ pub mod queues {
     //! The types of queues and retries, for RocketMQ's classic clients.
     //!
     //! These clients see each data broker group as one broker. A topic's *queues* on that broker are its partitions in that
-    //! group, numbered from 0 in the order of the partitions. Partitions never move between groups, so a queue is stable.
+    //! group, numbered from 0 in the order of the partitions. Both halves of a split stay one broker, so a queue is stable.
 
     pub use crate::delivery::pop::retries::{Resend, SendBack};
     pub use crate::message::retry_topic;

@@ -27,6 +27,7 @@ pub(super) async fn describe(context: &Context, name: &str, page: &Page) -> ApiR
         Partition {
             partition: partition.partition,
             broker_group: partition.broker_group.0,
+            classic_broker: (partition.broker != partition.broker_group).then_some(partition.broker.0),
             kafka_access: partition.access.kafka.name().to_owned(),
             rocketmq_access: partition.access.rocketmq.name().to_owned(),
             leader: ranges.leaders.get(&partition.broker_group).map(|node| node.0),
