@@ -65,8 +65,8 @@ struct Options {
     /// Comma-separated faults to inject. Default: all that this machine and node count support, or all of --commands.
     #[arg(long, value_delimiter = ',', value_name = "NAMES", long_help = faults_help())]
     faults: Vec<String>,
-    /// Run a scenario instead of random faults. Its steps add to the duration.
-    #[arg(long, conflicts_with_all = ["check", "faults", "upgrade_from", "nodes", "target"])]
+    /// Run a scenario, which decides when the faults occur. Its steps add to the duration.
+    #[arg(long, conflicts_with_all = ["check", "upgrade_from", "nodes", "target"])]
     scenario: Option<Scenario>,
     /// Run without consumer groups.
     #[arg(long)]
@@ -212,7 +212,7 @@ fn run_new(options: &Options) -> Result<Outcome> {
         tls: options.tls,
         workloads: workloads(options),
         with_bucket: !options.no_bucket,
-        faults: if options.scenario.is_some() { Vec::new() } else { chosen(options)? },
+        faults: chosen(options)?,
         scenario: options.scenario,
         keep: options.keep,
     };
@@ -307,6 +307,12 @@ fn chosen(options: &Options) -> Result<Vec<Kind>> {
     let mut kinds = if named.is_empty() { Kind::all().collect() } else { named.clone() };
     if options.no_bucket && options.faults.is_empty() {
         kinds.retain(|kind| *kind != Kind::Bucket);
+    }
+    if options.scenario.is_some() {
+        if named.contains(&Kind::Members) {
+            bail!("--faults members: the scenario changes the members itself");
+        }
+        kinds.retain(|kind| *kind != Kind::Members);
     }
     if options.nodes == 1 {
         let unsupported = named.iter().find(|kind| kind.needs_peers());

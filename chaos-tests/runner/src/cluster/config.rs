@@ -20,11 +20,10 @@ const PACK_AFTER_MS: u64 = 5_000;
 const SCRUB_INTERVAL: Duration = Duration::from_secs(2);
 pub const SCRUB_BYTES_PER_SECOND: u64 = 32 << 20;
 
+/// The default of the server.
 const BROKER_GROUPS: u32 = 4;
 /// Fewer groups send fewer heartbeats, and their partitions share more log entries.
 const BROKER_GROUPS_LIGHT: u32 = 3;
-/// Each node of the grown cluster gets two data replicas.
-const BROKER_GROUPS_SCALED: u32 = 5;
 /// The size to which the scenario `scale` grows.
 pub const SCALED_NODES: u32 = 6;
 
@@ -81,9 +80,8 @@ impl Plan {
             false => Config::joining("chaos", node, ports, founders),
         };
         let broker_groups = match self.load {
-            _ if self.scales => BROKER_GROUPS_SCALED,
-            Load::Light => BROKER_GROUPS_LIGHT,
-            Load::Full => BROKER_GROUPS,
+            Load::Light if !self.scales => BROKER_GROUPS_LIGHT,
+            Load::Light | Load::Full => BROKER_GROUPS,
         };
         config.merge(json!({
             "broker_groups": broker_groups,

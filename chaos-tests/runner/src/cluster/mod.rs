@@ -355,12 +355,12 @@ impl Cluster {
         self.spawn(id)
     }
 
-    /// Whether a data group is placed on the node; `None` unless the balancer is at rest.
-    pub fn holds_data(&self, node: u32) -> Option<bool> {
+    /// The nodes of each data group, the preferred leader first; `None` unless the balancer is at rest.
+    pub fn data_placements(&self) -> Option<Vec<Vec<u64>>> {
         let page = self.staying().next()?.local.get("/api/v1/balancer", PAGE_LIMIT).ok()?;
         let balance: Balance = serde_json::from_str(&page.body).ok()?;
-        let mut placements = balance.placements.iter().filter(|placement| placement.broker_group != 0);
-        balance.is_at_rest().then(|| placements.any(|placement| placement.nodes.contains(&u64::from(node))))
+        let placements = balance.placements.iter().filter(|placement| placement.broker_group != 0);
+        balance.is_at_rest().then(|| placements.map(|placement| placement.nodes.clone()).collect())
     }
 
     pub fn guest(&self) -> Option<&Guest> {

@@ -1,14 +1,15 @@
-//! The scenario `scale`: the cluster grows from three nodes to six, loses one for good, and shrinks to three.
+//! The scenario `scale`: the cluster grows from three nodes to six, splits its broker groups, loses a node for good, and shrinks to three.
 //!
-//! Two of the three first nodes go, so the clients must learn of the others. Only the lost node may lose `async/*` records.
+//! Two of the three first nodes go, so the clients must learn of the others.
 
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use duolog_checker::history::{Event, Fault};
 use rand::RngExt;
+use rand::seq::SliceRandom;
 
-use super::FaultContext;
+use super::{FaultContext, Kind};
 use crate::cluster::SCALED_NODES;
 
 /// The time limit for the moves of one step.
@@ -16,9 +17,11 @@ const STEP_LIMIT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Longer than a busy machine keeps a running node silent.
 const REPLACE_AFTER: &str = "10s";
+/// Groups never merge, and each one costs CPU.
+const FAULTS_PER_SPLIT: usize = 4;
 
-/// Runs the three steps. `duration` is divided among the pauses around them. A step that does not end is recorded as a violation.
-pub fn run(context: &mut FaultContext, duration: Duration) -> Result<()> {
+/// Runs the four steps. `duration` is divided among the pauses around them. A step that does not end is recorded as a violation.
+pub fn run(context: &mut FaultContext, kinds: &[Kind], duration: Duration) -> Result<()> {
     let founders = context.shuffled();
     let (lost, new) = (founders[0], context.random.random_range(context.node_count()..SCALED_NODES));
     let pause = duration / 4;
@@ -27,7 +30,7 @@ pub fn run(context: &mut FaultContext, duration: Duration) -> Result<()> {
         return Ok(());
     }
     context.wait(pause)?;
-    if !lose(context, lost)? {
+    if !split(context, kinds)? || !lose(context, lost)? {
         return Ok(());
     }
     context.wait(pause)?;
@@ -39,6 +42,7 @@ pub fn run(context: &mut FaultContext, duration: Duration) -> Result<()> {
     context.wait(pause)
 }
 
+/// The new nodes can lead only if the default groups split.
 fn grow(context: &mut FaultContext) -> Result<bool> {
     context.next_round();
     let new = context.node_count()..SCALED_NODES;
@@ -47,12 +51,51 @@ fn grow(context: &mut FaultContext) -> Result<bool> {
         context.cluster.join()?;
     }
     for node in new {
-        if !wait_for(context, node, "get replicas", |context| Ok(context.cluster.holds_data(node) == Some(true)))? {
+        let leads = |groups: &[Vec<u64>]| groups.iter().any(|nodes| nodes[0] == u64::from(node));
+        if !wait_for_rest(context, node, "get a data group to lead", leads)? {
             return Ok(false);
         }
         context.end(node);
     }
     Ok(true)
+}
+
+/// Injects each kind of fault once. Some of them directly follow the request for a split.
+fn split(context: &mut FaultContext, kinds: &[Kind]) -> Result<bool> {
+    let mut kinds = kinds.to_vec();
+    kinds.shuffle(&mut context.random);
+    for (count, round) in (SCALED_NODES..).zip(kinds.chunks(FAULTS_PER_SPLIT)) {
+        for (position, kind) in round.iter().enumerate() {
+            context.calm()?;
+            if !wait_healthy(context)? || position == 0 && !request_split(context, count)? {
+                return Ok(false);
+            }
+            context.next_round();
+            kind.inject(context)?;
+        }
+        if !wait_for_rest(context, 0, "report the end of the split", |groups| groups.len() > count as usize)? {
+            return Ok(false);
+        }
+    }
+    wait_healthy(context)
+}
+
+/// Starts the split of one of the first `count` data groups. A group that moves or has a single partition rejects it.
+fn request_split(context: &mut FaultContext, count: u32) -> Result<bool> {
+    wait_for(context, 0, "accept a split", |context| {
+        let group = context.random.random_range(1..=count).to_string();
+        let has_begun = context.cluster.operate(&["split", "--broker-group", &group, "--no-wait", "--yes"])?;
+        if has_begun {
+            context.note(&format!("broker group {group} splits"));
+        }
+        Ok(has_begun)
+    })
+}
+
+fn wait_healthy(context: &mut FaultContext) -> Result<bool> {
+    let Some(node) = context.wait_healthy_within(STEP_LIMIT, Instant::now() + STEP_LIMIT)? else { return Ok(true) };
+    context.shared.recorder.record(Event::NodeNotReady { node, waited_ms: STEP_LIMIT.as_millis() as u64 });
+    Ok(false)
 }
 
 fn lose(context: &mut FaultContext, node: u32) -> Result<bool> {
@@ -64,7 +107,7 @@ fn lose(context: &mut FaultContext, node: u32) -> Result<bool> {
     context.cluster.node(node).is_gone = true;
     context.cluster.node(node).local.kill();
     let is_replaced =
-        wait_for(context, node, "get replaced", |context| Ok(context.cluster.holds_data(node) == Some(false)));
+        wait_for_rest(context, node, "get replaced", |groups| !groups.concat().contains(&u64::from(node)));
     context.end(node);
     is_replaced
 }
@@ -88,6 +131,18 @@ fn remove(context: &mut FaultContext, node: u32) -> Result<bool> {
 /// Repeats a `duolog cluster` command until it succeeds.
 fn run_command(context: &mut FaultContext, node: u32, args: &[&str]) -> Result<bool> {
     wait_for(context, node, &format!("get past `{}`", args.join(" ")), |context| context.cluster.operate(args))
+}
+
+/// Waits until the balancer is at rest, and the nodes of the data groups meet the condition.
+fn wait_for_rest(
+    context: &mut FaultContext,
+    node: u32,
+    what: &str,
+    condition: impl Fn(&[Vec<u64>]) -> bool,
+) -> Result<bool> {
+    wait_for(context, node, what, |context| {
+        Ok(context.cluster.data_placements().is_some_and(|groups| condition(&groups)))
+    })
 }
 
 /// Returns whether the condition was met in time.

@@ -38,10 +38,10 @@ pub(crate) const STEP_LIMIT_BASE: Duration = Duration::from_secs(1_200);
 const COLLECTIONS_PER_RUN: u32 = 10;
 const COLLECT_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
-/// A fixed sequence of changes in place of random faults.
+/// A fixed sequence of changes, with faults in between.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Scenario {
-    /// The cluster grows from three nodes to six, loses one for good, and shrinks to three.
+    /// The cluster grows from three nodes to six, splits its broker groups, loses a node for good, and shrinks to three.
     Scale,
 }
 
@@ -62,7 +62,7 @@ pub struct Settings {
     pub workloads: Workloads,
     /// Whether to tier topics and write backups.
     pub with_bucket: bool,
-    /// The faults to choose from; empty only with a scenario.
+    /// The faults to choose from.
     pub faults: Vec<Kind>,
     pub scenario: Option<Scenario>,
     pub keep: bool,
@@ -123,7 +123,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let load_begin_ms = shared.recorder.now_ms();
     let mut context = FaultContext::new(&shared, &leaders, &mut cluster, settings.seed, progress, on_fault);
     match settings.scenario {
-        Some(Scenario::Scale) => scale::run(&mut context, settings.duration)?,
+        Some(Scenario::Scale) => scale::run(&mut context, &settings.faults, settings.duration)?,
         None if older.is_some() => faults::run_with_upgrade(&mut context, &settings.faults, settings.duration)?,
         None => faults::run(&mut context, &settings.faults, settings.duration)?,
     }

@@ -40,7 +40,10 @@ impl Messages {
             }
             if topic.kind == Kind::Remoting {
                 let details: TopicDetails = deployment.get(&format!("/topics/{}", topic.name), deployment::LIMIT)?;
-                let groups = details.partitions.iter().map(|partition| partition.broker_group as u16);
+                let groups = details
+                    .partitions
+                    .iter()
+                    .map(|partition| partition.classic_broker.unwrap_or(partition.broker_group) as u16);
                 remoting_groups.insert(topic.name.clone(), groups.collect());
             }
         }

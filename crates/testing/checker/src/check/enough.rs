@@ -8,7 +8,7 @@ use crate::history::{Event, Fault, Subject};
 /// The faults that last about a second, so that many rounds are expected.
 pub const SHORT_FAULTS: [&str; 3] = ["kill", "kill-all", "pause"];
 
-/// What a run of the scenario `scale` lists as its faults. Its rounds do not depend on its length.
+/// What a run of the scenario `scale` lists among its faults. Its rounds do not depend on its length.
 pub const SCALE_SCENARIO: &str = "scale";
 /// The longest average time per fault round if all faults are short.
 pub const SHORT_FAULT_EVERY_MS: u64 = 5_000;
@@ -34,7 +34,9 @@ pub fn check(view: &View, findings: &mut Findings) {
     let every_ms = if are_short { SHORT_FAULT_EVERY_MS } else { FAULT_EVERY_MS };
     // On a slow machine a fault lasts longer and delays the next one.
     let required_faults = load_ms.div_ceil(every_ms).min(FAULTS_MIN).max(quiet_ms(view).div_ceil(every_ms));
-    let has_pace = run.subject == Subject::Temporary && !run.without_faults && run.faults != [SCALE_SCENARIO];
+    let has_pace = run.subject == Subject::Temporary
+        && !run.without_faults
+        && !run.faults.iter().any(|name| name == SCALE_SCENARIO);
     if has_pace && (all.len() as u64) < required_faults {
         findings.inconclusive.push(format!("only {} faults in {} s", all.len(), load_ms / 1_000));
     }
