@@ -99,14 +99,17 @@ impl Duolog {
         Ok(())
     }
 
-    /// Starts one more node, and waits until it has joined. It is not among the bootstrap servers.
-    pub fn add_node(&self) -> Result<()> {
-        let (members, ports) = (Vec::from_iter(self.ports()), Ports::default_of(self.port_ids.end));
-        ports.check_free()?;
-        let mut node = Node::create(&self.binary, &self.dir, members.len() as u64, ports)?;
-        self.write_config(Config::joining("local", &node, self.advertise(ports)?, &members), &node)?;
-        self.start_node(&mut node, &[])?;
-        self.nodes.lock().push(node);
+    /// Starts more nodes, and waits until they have joined. They are not among the bootstrap servers.
+    pub fn add_nodes(&self, count: u16) -> Result<()> {
+        let (members, first) = (Vec::from_iter(self.ports()), self.nodes.lock().len() as u16);
+        for id in first..first + count {
+            let ports = Ports::default_of(self.port_ids.start + id);
+            ports.check_free()?;
+            let mut node = Node::create(&self.binary, &self.dir, id.into(), ports)?;
+            self.write_config(Config::joining("local", &node, self.advertise(ports)?, &members), &node)?;
+            self.start_node(&mut node, &[])?;
+            self.nodes.lock().push(node);
+        }
         self.wait_ready()
     }
 
@@ -115,17 +118,24 @@ impl Duolog {
         self.command(&[&["cluster", "balancer"], arguments, &["-b", &self.bootstrap()]].concat()).map(drop)
     }
 
-    /// Waits until no move is in progress or planned. Returns the bytes that each node has last reported as stored.
+    /// Reads a page of the admin API from the first node.
+    pub fn get(&self, path: &str) -> Result<serde_json::Value> {
+        Ok(serde_json::from_str(&self.nodes.lock()[0].get(path, METRICS_LIMIT)?.body)?)
+    }
+
+    /// Waits until no split or move is in progress or planned. Returns the bytes that each node has last reported as stored.
     pub fn wait_for_rest(&self) -> Result<Vec<f64>> {
         let begin = Instant::now();
         loop {
-            let body = self.nodes.lock()[0].get("/api/v1/balancer", METRICS_LIMIT)?.body;
-            let balance: serde_json::Value = serde_json::from_str(&body)?;
-            if ["moves", "planned"].iter().all(|key| balance[key].as_array().is_some_and(Vec::is_empty)) {
+            let balance = self.get("/api/v1/balancer")?;
+            if balance["split"].is_null()
+                && balance["split_due"] != true
+                && ["moves", "planned"].iter().all(|key| balance[key].as_array().is_some_and(Vec::is_empty))
+            {
                 let nodes = balance["nodes"].as_array().into_iter().flatten();
                 return Ok(nodes.filter_map(|node| node["stored_bytes"].as_f64()).collect());
             }
-            ensure!(begin.elapsed() < MOVES_LIMIT, "replicas still move after {} s: {body}", MOVES_LIMIT.as_secs());
+            ensure!(begin.elapsed() < MOVES_LIMIT, "replicas still move after {} s: {balance}", MOVES_LIMIT.as_secs());
             sleep(Duration::from_millis(100));
         }
     }
@@ -333,6 +343,16 @@ impl Metrics {
     /// The sum over all nodes and series; None if there is no series.
     pub fn sum(&self, name: &str) -> Option<f64> {
         self.0.iter().flat_map(|text| values(text, name)).reduce(|sum, value| sum + value)
+    }
+
+    /// The sum over the series of each node.
+    pub fn by_node(&self, name: &str) -> Vec<f64> {
+        self.0.iter().map(|text| values(text, name).sum()).collect()
+    }
+
+    pub fn leads_data_on_every_node(&self) -> bool {
+        let system = self.by_node("duolog_broker_group_leader{broker_group=\"0\"}");
+        self.by_node("duolog_broker_group_leader").into_iter().zip(system).all(|(all, system)| all > system)
     }
 
     pub fn is_positive_on_every_node(&self, name: &str) -> bool {

@@ -93,7 +93,7 @@ struct Options {
     /// What the node of the case `restart` retains, in GiB.
     #[arg(long, default_value_t = 20)]
     retained_gib: u64,
-    /// Divide the sizes and the durations of the cases `long-…` and `link` by this number, for a trial run.
+    /// Divide the sizes and the durations of the cases `long-…`, `split-…` and `link` by this number, for a trial run.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..=100))]
     shrink: u32,
 }

@@ -63,6 +63,7 @@ var (
 	valueBytes      = flag.Int("bytes", 1024, "the size of a record's value")
 	producerCount   = flag.Int("producers", 1, "the number of producers")
 	backlogRecords  = flag.Int("records", 0, "the records of a backlog, a multiple of -partitions")
+	partitionStep   = flag.Int("step", 1, "the distance between the partitions that large-batches writes to")
 	durability      = flag.String("durability", "", "Duolog's replication and flush, such as sync-async")
 	batchRecords    = flag.Int("batch", 1, "the records in a batch of spread")
 	connectionCount = flag.Int("connections", 0, "the connections of idle")
@@ -317,7 +318,7 @@ func largeBatches(count int) {
 		if *recordsPerS > 0 {
 			time.Sleep(time.Until(begin.Add(time.Duration(index) * time.Second / time.Duration(*recordsPerS))))
 		}
-		producer.Produce(ctx, &kgo.Record{Value: value, Partition: int32(index % *partitionCount)}, acknowledged)
+		producer.Produce(ctx, &kgo.Record{Value: value, Partition: int32(index * *partitionStep % *partitionCount)}, acknowledged)
 	}
 	check(producer.Flush(ctx))
 }

@@ -1,4 +1,6 @@
-//! The cases of a growing cluster, with 12 data groups. All nodes share one machine, so they measure work and not capacity.
+//! The cases of a growing cluster. All nodes share one machine, so they measure work and not capacity.
+
+mod splits;
 
 use std::path::Path;
 use std::thread::sleep;
@@ -18,19 +20,23 @@ use crate::side::Side;
 use crate::table::CPU;
 use crate::{Lab, page_cache};
 
-pub const NAMES: [&str; 3] = [SIX_NODES, REBALANCE, MOVE_LATENCY];
+pub const NAMES: [&str; 5] = [SIX_NODES, REBALANCE, MOVE_LATENCY, SPLIT_GROWTH, SPLIT_PAUSE];
 const SIX_NODES: &str = "scale-six-nodes";
 const REBALANCE: &str = "scale-rebalance";
 const MOVE_LATENCY: &str = "scale-move-latency";
+const SPLIT_GROWTH: &str = "split-growth";
+const SPLIT_PAUSE: &str = "split-pause";
 
+/// In the cases without splits.
 const DATA_GROUPS: u32 = 12;
 /// Every node reports its size within this time.
 const REPORT_DELAY: Duration = Duration::from_secs(2);
 
 pub fn run(script: &Script, lab: &Lab, program: &Path, report: &mut Report) -> Result<()> {
-    let setup = Setup { data_groups: Some(DATA_GROUPS), ..Setup::default() };
-    let sides = |against, nodes| round::sides(lab, against, script, nodes, setup.clone());
     for case in NAMES.into_iter().filter(|case| lab.has_case(case)) {
+        let data_groups = (!matches!(case, SPLIT_GROWTH | SPLIT_PAUSE)).then_some(DATA_GROUPS);
+        let sides =
+            |against, nodes| round::sides(lab, against, script, nodes, Setup { data_groups, ..Setup::default() });
         let on = |side: &Side, measure: fn(&HotPath) -> Result<Figures>| {
             round::while_running(side, || measure(&HotPath { side, lab, program }))
                 .with_context(|| format!("case {case}"))
@@ -40,6 +46,8 @@ pub fn run(script: &Script, lab: &Lab, program: &Path, report: &mut Report) -> R
             match case {
                 SIX_NODES => report.add(case, DUOLOG, relate(&alone(3, work)?, alone(6, work)?)?)?,
                 MOVE_LATENCY => report.add(case, DUOLOG, alone(3, move_latency)?)?,
+                SPLIT_GROWTH => report.add(case, DUOLOG, alone(3, splits::growth)?)?,
+                SPLIT_PAUSE => report.add(case, DUOLOG, alone(3, splits::pause)?)?,
                 _ => {
                     for (name, side) in round::in_order(&sides(Against::FreshPeer, 3), index) {
                         report.add(case, name, on(side, rebalance)?)?;
@@ -88,7 +96,7 @@ fn relate(three: &Figures, mut six: Figures) -> Result<Figures> {
 pub fn add_paused(cluster: &Duolog, throttle: &str) -> Result<()> {
     cluster.balancer(&["pause"])?;
     cluster.balancer(&["set", "--throttle", throttle])?;
-    cluster.add_node()?;
+    cluster.add_nodes(1)?;
     sleep(REPORT_DELAY);
     Ok(())
 }
