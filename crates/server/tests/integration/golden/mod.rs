@@ -75,16 +75,43 @@ fn offsets_topic_needs_the_upgrade_and_then_shows_restored_offsets() {
     });
 }
 
-fn check_directory(level: u8, files: &Path, name: &str) {
+#[test]
+fn directory_of_the_first_level_serves_its_contents_after_the_upgrade_and_splits() {
+    let (_, files) = levels().next().unwrap();
+    upgrade_and_split(start_directory(files.path(), "killed"));
+}
+
+#[test]
+fn backup_of_the_first_level_serves_its_contents_after_the_upgrade_and_splits() {
+    let (_, files) = levels().next().unwrap();
+    let bucket = files.path().join("bucket");
+    upgrade_and_split(Cluster::restore(LAYOUT, &bucket, &backup_ids(&bucket)[1]));
+}
+
+fn upgrade_and_split(mut cluster: Cluster) {
+    run(&cluster, "cluster upgrade --yes");
+    assert_level(&cluster, FeatureLevel::LATEST.0);
+    for group in 1..LAYOUT.broker_groups {
+        run(&cluster, &format!("cluster split --broker-group {group} --yes"));
+    }
+    contents::check(&mut cluster);
+}
+
+fn start_directory(files: &Path, name: &str) -> Cluster {
     let mut cluster = Cluster::down(LAYOUT);
     let node = cluster.node_mut(0);
-    let [full, _] = backup_ids(&files.join("bucket"));
     fs::rename(files.join("bucket"), node.bucket_dir()).unwrap();
     fs::rename(files.join(name), node.data()).unwrap();
     let (is_intact, report) = node.verify();
     assert!(is_intact, "{report}");
     node.start();
     cluster.wait_ready();
+    cluster
+}
+
+fn check_directory(level: u8, files: &Path, name: &str) {
+    let [full, _] = backup_ids(&files.join("bucket"));
+    let mut cluster = start_directory(files, name);
     assert_eq!(read(&cluster, "tail", "%v"), "after the backups;");
     run(&cluster, &format!("backup restore {full} --topic tiered --as copy"));
     assert_eq!(read(&cluster, "copy", "%v"), "a;b;c;");
