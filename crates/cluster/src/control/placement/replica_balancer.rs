@@ -196,8 +196,7 @@ impl Shared {
             && *available == load.available(topology)
         {
             let age_ms = |time: Instant| now.saturating_duration_since(time).as_millis() as u64;
-            load.same_nodes_ms = age_ms(*since);
-            load.surplus_nodes = seen.surplus_nodes;
+            (load.same_nodes_ms, load.surplus_nodes) = (age_ms(*since), seen.surplus_nodes);
             load.rest_ms = seen.moved_at.map_or(u64::MAX, age_ms).min(load.same_nodes_ms);
         }
         load
