@@ -3,19 +3,16 @@
 //!
 //! A coordinator without a replica of the partition asks its leader once per ended epoch, and at a group's first commit.
 
-use std::collections::BTreeMap;
-
 use duolog_leader::groups::PartitionCommit;
 use duolog_record::group::GroupId;
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{BrokerGroupId, LeaderEpoch, Offset, TopicPartition};
-use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::GroupCoordinator;
 use crate::error::{BrokerError, ItemResult};
-use crate::partition::leader_query::{Leader, LeaderQuery, ask};
+use crate::partition::leader_query::{Leader, LeaderQuery, ask_hosts};
 use crate::replica::PARK_MAX;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::groups::EpochBound;
@@ -50,7 +47,7 @@ pub(super) async fn mark_stale(
     group: &GroupId,
     commits: &mut [(BrokerGroupId, PartitionCommit)],
 ) {
-    let mut undecided: BTreeMap<BrokerGroupId, Vec<Undecided<'_>>> = BTreeMap::new();
+    let mut undecided: Vec<Undecided<'_>> = Vec::new();
     for (host, commit) in commits {
         let (partition, Some(epoch)) = (commit.partition, commit.leader_epoch) else { continue };
         let local = service.replicas.voter(*host);
@@ -65,31 +62,30 @@ pub(super) async fn mark_stale(
         let previous = reader::committed_offset(&*term.replica.tables(), group, partition).ok().flatten();
         let is_first = previous.is_none_or(|previous| previous.is_epoch_stale);
         if is_first || (local.is_none() && epoch < service.replicas.cluster.leader_of(*host).0.leader_epoch()) {
-            undecided.entry(*host).or_default().push((epoch, commit));
+            undecided.push((epoch, commit));
         }
     }
-    let mut checks = Vec::new();
-    for (host, commits) in undecided {
-        checks.push(mark_at_leader(service, term, host, commits));
+    if !undecided.is_empty() {
+        mark_at_leaders(service, term, undecided).await;
     }
-    join_all(checks).await;
 }
 
 type Undecided<'a> = (LeaderEpoch, &'a mut PartitionCommit);
 
-async fn mark_at_leader(
-    service: &GroupCoordinator,
-    term: &LeaderTerm,
-    host: BrokerGroupId,
-    commits: Vec<Undecided<'_>>,
-) {
-    let query = FindBounds(commits.iter().map(|(epoch, commit)| (commit.partition, commit.offset, *epoch)).collect());
-    let Ok((current, bounds)) = ask(&service.replicas, host, query, Instant::now() + PARK_MAX).await else { return };
-    for ((epoch, commit), bound) in commits.into_iter().zip(bounds) {
-        term.groups.epoch_bounds.insert(commit.partition, epoch, bound);
-        // A recreated topic has the epochs of the deleted one, and a consumer may commit its old position to it. An offset
-        // beyond the end of the current epoch was never in this log.
-        commit.is_epoch_stale = is_stale(commit.offset, epoch, Some(bound)).unwrap_or(epoch == current);
+async fn mark_at_leaders(service: &GroupCoordinator, term: &LeaderTerm, mut commits: Vec<Undecided<'_>>) {
+    let items: Vec<_> = commits.iter().map(|(epoch, commit)| (commit.partition, commit.offset, *epoch)).collect();
+    let partitions: Vec<_> = items.iter().map(|(partition, ..)| *partition).collect();
+    let query = |indexes: &[usize]| FindBounds(indexes.iter().map(|at| items[*at]).collect());
+    let deadline = Instant::now() + PARK_MAX;
+    for (indexes, response) in ask_hosts(&service.replicas, &service.metadata, &partitions, &query, deadline).await {
+        let Ok((current, bounds)) = response else { continue };
+        for (at, bound) in indexes.into_iter().zip(bounds) {
+            let (epoch, commit) = &mut commits[at];
+            term.groups.epoch_bounds.insert(commit.partition, *epoch, bound);
+            // A recreated topic has the epochs of the deleted one, and a consumer may commit its old position to it. An offset
+            // beyond the end of the current epoch was never in this log.
+            commit.is_epoch_stale = is_stale(commit.offset, *epoch, Some(bound)).unwrap_or(*epoch == current);
+        }
     }
 }
 

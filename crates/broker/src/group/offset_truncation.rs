@@ -6,21 +6,19 @@
 //! epoch counts as one of the lost epochs if it is older than a rebuild of the partition's broker group. Every other
 //! offset is returned as it was committed, also one beyond the log end. The consumer then gets OFFSET_OUT_OF_RANGE, as in Kafka.
 
-use std::collections::BTreeMap;
-
 use duolog_cluster::ProposeError;
 use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_state::command::{Command, GroupCommand, OffsetTruncation};
 use duolog_state::rows::TopicRow;
 use duolog_state::{Response, StateError, TableReader, reader};
-use duolog_types::{BrokerGroupId, LeaderEpoch, Offset, Term, TopicPartition};
+use duolog_types::{LeaderEpoch, Offset, Term, TopicPartition};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::offset_fetch::HostedOffset;
 use crate::error::{BrokerError, ItemResult};
 use crate::group::GroupCoordinator;
-use crate::partition::leader_query::{Leader, LeaderQuery, ask};
+use crate::partition::leader_query::{Leader, LeaderQuery, ask_hosts};
 use crate::replica::term::LeaderTerm;
 use crate::replica::{PARK_MAX, Replica};
 
@@ -32,7 +30,7 @@ pub(super) async fn check(
     found: &mut [HostedOffset],
 ) -> ItemResult<()> {
     let deadline = Instant::now() + PARK_MAX;
-    let mut by_host: BTreeMap<BrokerGroupId, Vec<&mut HostedOffset>> = BTreeMap::new();
+    let mut unchecked: Vec<&mut HostedOffset> = Vec::new();
     for offset in found {
         // A consumer may commit, after the check, an offset that it read before the loss.
         let (partition_term, may_be_lost) = match service.replicas.voter(offset.host) {
@@ -47,15 +45,19 @@ pub(super) async fn check(
             }
         };
         if may_be_lost || !term.groups.checked.contains(group, offset.partition, partition_term) {
-            by_host.entry(offset.host).or_default().push(offset);
+            unchecked.push(offset);
         }
     }
-    for (host, offsets) in by_host {
-        let without_metadata = |of: &CommittedOffset| CommittedOffset { metadata: String::new(), ..*of };
-        let query = FindLosses(offsets.iter().map(|of| (of.partition, without_metadata(&of.committed))).collect());
-        let found = ask(&service.replicas, host, query, deadline).await;
+    let partitions: Vec<_> = unchecked.iter().map(|of| of.partition).collect();
+    let committed: Vec<_> =
+        unchecked.iter().map(|of| CommittedOffset { metadata: String::new(), ..of.committed }).collect();
+    let query =
+        |indexes: &[usize]| FindLosses(indexes.iter().map(|at| (partitions[*at], committed[*at].clone())).collect());
+    let responses = ask_hosts(&service.replicas, &service.metadata, &partitions, &query, deadline).await;
+    for (indexes, found) in responses {
         let (partition_term, losses) = found.map_err(|_| BrokerError::CoordinatorLoading)?;
-        for (offset, loss) in offsets.into_iter().zip(losses) {
+        for (at, loss) in indexes.into_iter().zip(losses) {
+            let offset = &mut *unchecked[at];
             if let Some((to, to_leader_epoch)) = loss {
                 let truncation = OffsetTruncation {
                     group: group.clone(),

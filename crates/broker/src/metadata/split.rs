@@ -44,6 +44,14 @@ impl MetadataCache {
         }
     }
 
+    /// Resolves when the catalog has one of these partitions in another broker group.
+    pub(crate) async fn wait_for_move(&self, hosts: &[(TopicPartition, BrokerGroupId)]) {
+        let mut catalog = self.subscribe_catalog();
+        while !hosts.iter().any(|(partition, host)| self.host_of(*partition).is_ok_and(|now| now != *host)) {
+            catalog.changed().await.expect("the cache has the sender");
+        }
+    }
+
     /// The error for a request that has waited at `group`. It names the child if the partition has moved meanwhile.
     pub(crate) fn not_leader_of(&self, partition: TopicPartition, group: BrokerGroupId) -> BrokerError {
         let child = self.host_of(partition).ok().filter(|host| *host != group);

@@ -12,7 +12,7 @@ use duolog_state::command::{CatalogCommand, LinkCommand};
 use duolog_state::{Response, reader};
 use duolog_types::link::Promotion;
 use duolog_types::{BrokerGroupId, Offset, TopicId, TopicPartition};
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::{MirrorService, MirrorTerm, MirrorTopic, TIMEOUT};
@@ -36,14 +36,16 @@ impl MirrorService {
         Box::pin(async move {
             let mut topics = self.topics(link);
             topics.retain(|topic| topic.mirror.is_fenced);
-            let groups: BTreeSet<BrokerGroupId> = topics.iter().flat_map(|topic| &topic.partitions).copied().collect();
-            let mut queries = Vec::new();
-            for &group in &groups {
-                let query = FindFencedEnds(topics.iter().flat_map(|topic| topic.partitions_in(group)).collect());
-                queries.push(leader_query::ask(&self.controller.replicas, group, query, deadline(TIMEOUT)));
+            let mut partitions: Vec<TopicPartition> = Vec::new();
+            for topic in &topics {
+                partitions.extend(
+                    (0..topic.partitions.len() as u32).map(|partition| TopicPartition { topic: topic.id, partition }),
+                );
             }
-            let responses = join_all(queries).await;
-            let ends: Ends = responses.into_iter().flatten().flatten().collect();
+            let query = |indexes: &[usize]| FindFencedEnds(indexes.iter().map(|at| partitions[*at]).collect());
+            let (replicas, metadata) = (&self.controller.replicas, &self.controller.metadata);
+            let responses = leader_query::ask_hosts(replicas, metadata, &partitions, &query, deadline(TIMEOUT)).await;
+            let ends: Ends = responses.into_iter().flat_map(|(_, ends)| ends.unwrap_or_default()).collect();
             let steps =
                 topics.iter().map(|topic| Step { id: topic.id, command: self.promotion(topic, &ends) }).collect();
             let results = self.run(steps).await;

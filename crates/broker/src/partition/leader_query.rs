@@ -2,17 +2,19 @@
 //!
 //! A query costs a call between nodes. So it covers all items of a request, and the callers on hot paths cache its result.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_cluster::{Backoff, Call, CallOptions, CallResult};
-use duolog_types::BrokerGroupId;
-use futures_util::future::BoxFuture;
+use duolog_types::{BrokerGroupId, TopicPartition};
+use futures_util::future::{BoxFuture, join_all};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
 use crate::error::{BrokerError, ItemResult};
+use crate::metadata::cache::MetadataCache;
 use crate::partition::PartitionService;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::term::LeaderTerm;
@@ -73,6 +75,44 @@ pub(crate) fn ask<Q: LeaderQuery>(
             if !backoff.wait().await {
                 return Err(BrokerError::LeaderNotAvailable);
             }
+        }
+    })
+}
+
+/// Each response, with the indexes of the partitions that it covers.
+type Responses<T> = Vec<(Vec<usize>, ItemResult<T>)>;
+
+/// Runs a query at each broker group that hosts some of the partitions. `query` gets their indexes. If a split moves a
+/// partition meanwhile, all queries start again.
+pub(crate) fn ask_hosts<'a, Q: LeaderQuery>(
+    replicas: &'a ReplicaManager,
+    metadata: &'a MetadataCache,
+    partitions: &'a [TopicPartition],
+    query: &'a (dyn Fn(&[usize]) -> Q + Sync),
+    deadline: Instant,
+) -> BoxFuture<'a, Responses<Q::Response>> {
+    Box::pin(async move {
+        loop {
+            let (mut by_host, mut results) = (BTreeMap::<BrokerGroupId, Vec<usize>>::new(), Vec::new());
+            let mut hosts = Vec::new();
+            for (at, &partition) in partitions.iter().enumerate() {
+                match metadata.host_of(partition) {
+                    Ok(host) => {
+                        by_host.entry(host).or_default().push(at);
+                        hosts.push((partition, host));
+                    }
+                    Err(error) => results.push((vec![at], Err(error))),
+                }
+            }
+            let calls: Vec<_> =
+                by_host.iter().map(|(host, indexes)| ask(replicas, *host, query(indexes), deadline)).collect();
+            let responses = tokio::select! {
+                biased;
+                responses = join_all(calls) => responses,
+                () = metadata.wait_for_move(&hosts) => continue,
+            };
+            results.extend(by_host.into_values().zip(responses));
+            return results;
         }
     })
 }

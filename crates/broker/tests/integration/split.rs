@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{Acks, ProducePartition};
+use duolog_broker::api::{Acks, GroupId, ProducePartition};
 use duolog_record::BatchBuilder;
 use duolog_simulator::scenario;
 use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, wait_for_rest};
@@ -75,4 +75,22 @@ fn waiting_fetch_is_sent_to_the_child() {
     assert_eq!(fetched.remove(0).unwrap_err(), BrokerError::NotLeader { leader: Some(NodeId(0)), epoch });
     let fetched = node.run(node.partitions().fetch(fetch_request(0, 0, 1 << 20, 1_000))).remove(0).unwrap();
     assert_eq!((fetched.records.len(), fetched.high_watermark), (1, Offset(1)));
+}
+
+#[scenario]
+fn leader_query_follows_its_partition_to_the_child() {
+    let nodes: [TestNode; 3] = TestNode::cluster(&|_, _| {});
+    let (node, group) = (&nodes[0], GroupId("g".to_owned()));
+    node.create_topic("t", 2, &[]);
+    let partitions = [0, 1].map(|partition| TopicPartition { topic: node.topic_id("t"), partition });
+    let queries = async {
+        while node.metadata().host_of(partitions[0]) == Ok(DATA_GROUP) {
+            for result in node.partitions().share_progress(&group, &partitions).await {
+                assert!(result.unwrap().is_none());
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    let both = join(queries, node.replication().begin_split(DATA_GROUP, vec![partitions[0]], SplitReason::Manual));
+    node.run(async { timeout(TIMEOUT, both).await }).unwrap().1.unwrap();
 }

@@ -31,10 +31,11 @@ impl Target {
     pub(super) async fn find_ends(&mut self, partitions: usize) -> ItemResult<()> {
         for number in 0..partitions as u32 {
             let partition = TopicPartition { topic: self.topic, partition: number };
-            let group = self.partitions.metadata.locate_by_id(partition)?.group;
-            let end =
-                leader_query::ask(&self.partitions.replicas, group, FindEnd(partition), deadline(RETRY_TIME)).await?;
-            self.ends.push(end);
+            let (replicas, metadata) = (&self.partitions.replicas, &self.partitions.metadata);
+            let query = |_: &[usize]| FindEnd(partition);
+            let (_, end) =
+                leader_query::ask_hosts(replicas, metadata, &[partition], &query, deadline(RETRY_TIME)).await.remove(0);
+            self.ends.push(end?);
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use crate::group::resume_offset;
 use crate::group::stored_offsets::{HasOffsets, ReadOffsets, StoredOffset};
 use crate::metadata::consumers;
 use crate::metadata::image::Topic;
-use crate::partition::leader_query::{Leader, LeaderQuery, ask};
+use crate::partition::leader_query::{Leader, LeaderQuery, ask, ask_hosts};
 use crate::partition::read::boundary::Boundary;
 use crate::partition::read::reader::PartitionReader;
 use crate::replica::term::LeaderTerm;
@@ -109,15 +109,19 @@ async fn begin_topic(
     start: ConsumptionStart,
     deadline: Instant,
 ) -> ItemResult<()> {
-    let mut queries = Vec::new();
+    let mut partitions: Vec<TopicPartition> = Vec::new();
     for (host, _) in topic.partition_counts() {
         let hosted = topic.hosted_by(host).unwrap_or_default();
-        let partitions = hosted.iter().map(|&partition| TopicPartition { topic: topic.id, partition }).collect();
-        queries.push(ask(&service.replicas, host, FindStarts { group: group.clone(), start, partitions }, deadline));
+        partitions.extend(hosted.iter().map(|&partition| TopicPartition { topic: topic.id, partition }));
     }
+    let query = |indexes: &[usize]| FindStarts {
+        group: group.clone(),
+        start,
+        partitions: indexes.iter().map(|at| partitions[*at]).collect(),
+    };
     let mut progress = Vec::new();
-    for starts in try_join_all(queries).await? {
-        let Some(starts) = starts else { return Ok(()) };
+    for (_, starts) in ask_hosts(&service.replicas, &service.metadata, &partitions, &query, deadline).await {
+        let Some(starts) = starts? else { return Ok(()) };
         for (partition, offset) in starts {
             progress.push(Progress { partition, seen: None, now: own_commit(offset, service.replicas.clock().now()) });
         }

@@ -1,20 +1,19 @@
 //! Describes and resets the progress of share groups at the leaders of the partitions.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_leader::pop::{PopQueue, QueueKind};
 use duolog_record::group::GroupId;
 use duolog_state::reader;
 use duolog_types::{Offset, Term, TopicPartition};
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::error::{BrokerError, ItemResult};
 use crate::metadata::cache::MetadataCache;
 use crate::partition::PartitionService;
-use crate::partition::leader_query::{Leader, LeaderQuery, ask};
+use crate::partition::leader_query::{Leader, LeaderQuery, ask_hosts};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::published::PublishedOffset;
@@ -56,11 +55,11 @@ pub(crate) async fn describe(
     deadline: Instant,
 ) -> Vec<ItemResult<Option<ShareProgress>>> {
     let query = |indexes: &[usize]| DescribeShares(group.clone(), indexes.iter().map(|at| partitions[*at]).collect());
-    ask_hosts(replicas, metadata, partitions, &query, deadline).await
+    ask_each(replicas, metadata, partitions, &query, deadline).await
 }
 
-/// Sends one query to each broker group that hosts some of the partitions. `query` gets their indexes. Results in order.
-async fn ask_hosts<T: Clone, Q: LeaderQuery<Response = Vec<T>>>(
+/// As [`ask_hosts`], with a result per partition, in order.
+async fn ask_each<T: Clone, Q: LeaderQuery<Response = Vec<T>>>(
     replicas: &ReplicaManager,
     metadata: &MetadataCache,
     partitions: &[TopicPartition],
@@ -68,16 +67,7 @@ async fn ask_hosts<T: Clone, Q: LeaderQuery<Response = Vec<T>>>(
     deadline: Instant,
 ) -> Vec<ItemResult<T>> {
     let mut results = vec![Err(BrokerError::LeaderNotAvailable); partitions.len()];
-    let mut by_host = BTreeMap::<_, Vec<usize>>::new();
-    for (at, partition) in partitions.iter().enumerate() {
-        match metadata.locate_by_id(*partition) {
-            Ok(location) => by_host.entry(location.group).or_default().push(at),
-            Err(error) => results[at] = Err(error),
-        }
-    }
-    let calls: Vec<_> = by_host.iter().map(|(host, indexes)| ask(replicas, *host, query(indexes), deadline)).collect();
-    let responses = join_all(calls).await;
-    for (indexes, response) in by_host.into_values().zip(responses) {
+    for (indexes, response) in ask_hosts(replicas, metadata, partitions, query, deadline).await {
         match response {
             Ok(items) => indexes.into_iter().zip(items).for_each(|(at, item)| results[at] = Ok(item)),
             Err(error) => indexes.into_iter().for_each(|at| results[at] = Err(error.clone())),
@@ -165,7 +155,7 @@ pub(crate) async fn reset(
         state_epoch,
         starts: indexes.iter().map(|at| starts[*at]).collect(),
     };
-    ask_hosts(replicas, metadata, &partitions, &query, deadline).await
+    ask_each(replicas, metadata, &partitions, &query, deadline).await
 }
 
 /// See [`reset`].
