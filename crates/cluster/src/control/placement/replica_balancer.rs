@@ -43,6 +43,8 @@ pub(crate) struct Observations {
     available: Option<(Vec<NodeId>, Instant)>,
     /// See [`ClusterLoad::surplus_nodes`].
     surplus_nodes: usize,
+    /// The members to which that surplus belongs.
+    members: Vec<NodeId>,
     /// The last round with a move in progress.
     moved_at: Option<Instant>,
     traffic: TrafficHistory,
@@ -60,9 +62,12 @@ impl Observations {
         }
     }
 
-    fn note_available(&mut self, nodes: Vec<NodeId>, data_groups: usize, now: Instant) {
+    fn note_available(&mut self, nodes: Vec<NodeId>, topology: &Topology, now: Instant) {
+        if !topology.nodes.keys().eq(&self.members) {
+            (self.members, self.surplus_nodes) = (topology.nodes.keys().copied().collect(), 0);
+        }
+        self.surplus_nodes = self.surplus_nodes.max(nodes.len().saturating_sub(topology.data_groups().count()));
         if self.available.as_ref().is_none_or(|(known, _)| *known != nodes) {
-            self.surplus_nodes = nodes.len().saturating_sub(data_groups);
             self.available = Some((nodes, now));
         }
     }
@@ -135,7 +140,7 @@ async fn round(shared: &Shared) -> Result<(), TopologyError> {
     }
     {
         let mut seen = shared.balancer.lock();
-        seen.note_available(load.available(&next), next.data_groups().count(), Instant::now());
+        seen.note_available(load.available(&next), &next, Instant::now());
         seen.record(&balancer::moves(&next, &load), Instant::now());
         for alert in alerts.iter().filter(|alert| !seen.alerts.contains(&alert.kind)) {
             tracing::warn!(alert = alert.kind.name(), reason = alert.message, "the balancer needs attention");

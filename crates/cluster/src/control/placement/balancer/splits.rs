@@ -95,7 +95,11 @@ fn need(topology: &Topology, load: &ClusterLoad) -> SplitNeed {
     // The empty nodes show a growth to a leader that has not seen its beginning.
     let is_empty = |node: NodeId| topology.data_groups().all(|group| topology.replica_on(group, node).is_none());
     let empty_count = available.iter().filter(|node| is_empty(**node)).count();
-    let is_growth = load.surplus_nodes.max(empty_count) > 1 && available.len() > SPLIT_NODES_MIN;
+    // After the first split they may have replicas. Nodes have joined together if no replica was created in between.
+    let last_join = topology.nodes.values().map(|node| node.first_replica_number).max();
+    let newest = available.iter().filter(|node| Some(topology.nodes[*node].first_replica_number) == last_join);
+    let joined_count = if topology.splits.children.is_empty() { 0 } else { newest.count() };
+    let is_growth = load.surplus_nodes.max(empty_count).max(joined_count) > 1 && available.len() > SPLIT_NODES_MIN;
     if !is_growth && load.rest_ms < SPARE_WAIT_MS {
         let minutes = (SPARE_WAIT_MS - load.rest_ms).div_ceil(60_000);
         return SplitNeed::Deferred(format!(

@@ -32,9 +32,9 @@ pub(crate) struct ClusterLoad {
     pub(crate) splittable: BTreeSet<BrokerGroupId>,
     /// For how long the same nodes have been available.
     pub(crate) same_nodes_ms: u64,
-    /// By how many they exceeded the data groups at the start of that time.
+    /// The most by which available nodes have exceeded the data groups since the members changed.
     pub(crate) surplus_nodes: usize,
-    /// The part of that time since the last move.
+    /// The part of `same_nodes_ms` since the last move.
     pub(crate) rest_ms: u64,
     /// A node with less free space rejects records.
     pub(crate) disk_free_bytes_min: u64,

@@ -1,8 +1,8 @@
 //! The balancer on a model cluster, whose moves complete when a test says so.
 
-use duolog_types::split::SplitReason;
+use duolog_types::split::{SplitPoint, SplitReason};
 use duolog_types::topology::Placement;
-use duolog_types::{BrokerGroupId, FeatureLevel, SplitMix64};
+use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, SplitMix64};
 
 use super::splits::{JOIN_WAIT_MS, SplitNeed};
 use super::status::shared_racks;
@@ -361,6 +361,21 @@ fn a_cluster_that_has_grown_without_partitions_splits_later() {
     assert_eq!(model.split_as_needed(), 6);
     model.settle();
     assert_eq!((model.replicas(), model.leaders()), (vec![3; 6], vec![1; 6]));
+}
+
+#[test]
+fn a_new_leader_completes_a_growth_whose_nodes_have_replicas() {
+    let mut model = Model::grown_by(2);
+    model.topology.add_group(&[1, 2, 3].map(NodeId));
+    model.topology.groups.values_mut().for_each(|placement| placement.founders.clear());
+    let point = SplitPoint { parent: BrokerGroupId(1), index: LogIndex(1) };
+    model.topology.splits.children.insert(BrokerGroupId(4), point);
+    let splittable = std::mem::take(&mut model.observed.splittable);
+    assert!(model.settle() > 0);
+    model.observed.splittable = splittable;
+    assert_eq!(model.splits().need, SplitNeed::Now);
+    model.join("-");
+    assert!(matches!(model.splits().need, SplitNeed::Deferred(_)), "a single node may be a replacement");
 }
 
 #[test]
