@@ -113,9 +113,6 @@ struct Backup<'a> {
 impl Backup<'_> {
     async fn write(&self) -> io::Result<WrittenBackup> {
         let before = self.shared.topology();
-        if before.running_split().is_some() {
-            return Err(overlaps_split());
-        }
         let mut parts = self.begin().await?;
         self.upload_packs(&mut parts).await?;
         // Each part takes a lock. The order prevents a deadlock with another backup.
@@ -126,14 +123,12 @@ impl Backup<'_> {
         let taken_at = self.shared.clock.now();
         let cut = self.cut(parts.iter().map(|part| part.group).collect()).await?;
         let finished = parts.iter_mut().zip(cut).map(|(part, last)| part.step(Step::Finish { last }, self.progress));
-        let uploaded = try_join_all(finished).await?;
+        let uploaded: Vec<Uploaded> = try_join_all(finished).await?.into_iter().flatten().collect();
         let after = self.shared.topology();
-        let has_split = after.splits.intent.is_some() || after.splits.children != before.splits.children;
-        // During a split, a partition can be in neither group. Without a cut, the catalog in the backup may not show the split.
-        if uploaded.iter().flatten().any(|part| part.is_splitting) || has_split {
+        if after.splits.intent != before.splits.intent || after.splits.children != before.splits.children {
             return Err(overlaps_split());
         }
-        let (mut manifest, mut warnings) = self.assemble(uploaded.into_iter().flatten().collect())?;
+        let (mut manifest, mut warnings) = self.assemble(uploaded)?;
         if self.with_uncommitted {
             let lost =
                 copy_tiered(&manifest, &self.bucket.objects(&self.cluster_id), &self.objects, self.progress).await?;
@@ -252,9 +247,26 @@ impl Backup<'_> {
         Ok(cut.into_iter().map(Some).collect())
     }
 
+    /// Fails if a split may have left a partition in neither group. If the parent of a decided split is missing, so is its
+    /// child, which this returns.
+    fn check_splits(&self, uploaded: &[Uploaded]) -> io::Result<Option<BrokerGroupId>> {
+        let Some(Uploaded { splits, new_child, .. }) = uploaded.first() else { return Ok(None) };
+        for part in uploaded {
+            let id = part.manifest.broker_group;
+            // Without a cut, a data group can be ahead of the catalog.
+            let is_ahead = new_child.is_some_and(|child| id > child)
+                || self.with_uncommitted && part.last_child.is_some_and(|child| !splits.children.contains_key(&child));
+            if is_ahead || splits.intent.as_ref().is_some_and(|intent| id == intent.parent || id == intent.child) {
+                return Err(overlaps_split());
+            }
+        }
+        Ok(splits.intent.as_ref().map(|intent| intent.child))
+    }
+
     fn assemble(&self, uploaded: Vec<Uploaded>) -> io::Result<(Manifest, Vec<String>)> {
+        let missing_child = self.check_splits(&uploaded)?;
         let counts = uploaded.iter().map(|part| part.broker_groups.max(part.manifest.broker_group.0 + 1));
-        let broker_groups = counts.max().unwrap_or(0);
+        let broker_groups = counts.chain(missing_child.map(|child| child.0 + 1)).max().unwrap_or(0);
         let mut warnings: Vec<_> = uploaded.iter().flat_map(|part| &part.warnings).cloned().collect();
         let groups = uploaded.into_iter().map(|part| part.manifest).collect();
         let manifest = Manifest {
@@ -267,6 +279,8 @@ impl Backup<'_> {
         for id in manifest.missing_groups() {
             let cause = if self.omitted.contains(&id) {
                 "it has no quorum"
+            } else if Some(id) == missing_child {
+                "it is splitting off a missing group"
             } else if self.with_uncommitted {
                 "no replica responds"
             } else {

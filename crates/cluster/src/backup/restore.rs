@@ -31,7 +31,7 @@ use duolog_raft::transport::codec::to_log_entry;
 use duolog_raft::transport::dialer::Dialer;
 use duolog_raft::types::type_config::{Proposal, RaftEntry, RaftMembership, RaftVote, raft_log_id};
 use duolog_raft::util::files;
-use duolog_state::command::{CatalogCommand, Command, TransactionCommand};
+use duolog_state::command::{CatalogCommand, Command, SplitCommand, TransactionCommand};
 use duolog_types::bucket::BucketState;
 use duolog_types::topology::{BROKER_GROUPS_MAX, ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, FeatureLevel, Incarnation, LogIndex, ProducerId, Term, TimestampMs};
@@ -316,20 +316,26 @@ impl Restore<'_> {
         Ok(payloads.map(|(payload, index)| RaftEntry { log_id: raft_log_id(term, index), payload }).collect())
     }
 
-    fn catalog_commands(&self, state: &dyn ReplicatedState) -> io::Result<[CatalogCommand; 3]> {
-        let Topology { version, replication_factor, balancer, .. } = Topology::clone(&state.topology());
-        let topology = Topology { version: version + 1, replication_factor, balancer, ..self.plan.topology.clone() };
+    fn catalog_commands(&self, state: &dyn ReplicatedState) -> io::Result<Vec<CatalogCommand>> {
+        let saved = state.topology();
+        let Topology { version, replication_factor, balancer, .. } = Topology::clone(&saved);
+        // A backup has a decided split only without its parent, so both halves start empty.
+        let switch =
+            saved.splits.intent.as_ref().map(|intent| SplitCommand::Switch { child: intent.child, index: LogIndex(0) });
+        let version = version + 1 + u64::from(switch.is_some());
+        let topology = Topology { version, replication_factor, balancer, ..self.plan.topology.clone() };
         // The backups and the marker belong to the old cluster.
         let BucketState { version, epoch, policy, .. } = state.bucket_state()?;
         let bucket =
             BucketState { version: version + 1, epoch: epoch + SKIPPED_EPOCHS, policy, ..BucketState::default() };
         // The old cluster may have assigned further producer ids, and those producers may still run.
         let next = ProducerId(i64::try_from(self.plan.planned_at_ms).unwrap_or(i64::MAX / 2));
-        Ok([
+        let commands = [
             CatalogCommand::PutTopology(Box::new(topology)),
             CatalogCommand::put_bucket_state(bucket, self.plan.feature_level),
             CatalogCommand::SkipProducerIds { next },
-        ])
+        ];
+        Ok(switch.map(CatalogCommand::Split).into_iter().chain(commands).collect())
     }
 }
 

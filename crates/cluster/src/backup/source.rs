@@ -17,6 +17,7 @@ use duolog_raft::storage::snapshot::{Scratch, SnapshotSource};
 use duolog_raft::transport::codec::proto::BackupMessage;
 use duolog_raft::types::watermarks::Mark;
 use duolog_raft::util::blocking::blocking;
+use duolog_types::split::Splits;
 use duolog_types::{BrokerGroupId, LogIndex, Term};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -71,9 +72,15 @@ pub(super) struct Uploaded {
     pub(super) manifest: GroupManifest,
     /// The number of broker groups in the state's topology.
     pub(super) broker_groups: u32,
-    /// Whether that topology has a split in progress.
+    /// The splits in that topology.
     #[serde(default)]
-    pub(super) is_splitting: bool,
+    pub(super) splits: Splits,
+    /// The child of the one in progress.
+    #[serde(default)]
+    pub(super) new_child: Option<BrokerGroupId>,
+    /// The child of this group's last split.
+    #[serde(default)]
+    pub(super) last_child: Option<BrokerGroupId>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -223,7 +230,9 @@ impl Source {
         let (dir, unopened, state) = blocking(open).await?;
         let last = state.applied().ok_or_else(|| io::Error::other("the replica has applied nothing yet"))?;
         let broker_groups = state.topology().groups.len() as u32;
-        let is_splitting = state.topology().running_split().is_some();
+        let splits = state.topology().splits.clone();
+        let new_child = state.topology().running_split().map(|(_, child)| child);
+        let last_child = state.files().last_split()?.map(|(child, _)| child);
         // Repairs and the cleaning of a full disk wait for these reads, so they must not yield to clients.
         let live = LiveBatches::new(state.files(), self.group.sources.clone(), duolog_scheduler::Work::UrgentCleaning);
         if !self.group.injected_bugs().lost_last_pack() {
@@ -241,7 +250,7 @@ impl Source {
         let state = self.uploader.state(&dir.0, known).await?;
         let (broker_group, node_id, Mark { term, index }) = (self.group.id(), self.group.node_id(), last);
         let manifest = GroupManifest { broker_group, node_id, term, index, state, packs: self.uploader.packs, tiered };
-        Ok(Uploaded { manifest, broker_groups, is_splitting, warnings })
+        Ok(Uploaded { manifest, broker_groups, splits, new_child, last_child, warnings })
     }
 
     fn warnings(&self, applied: Option<Mark>, last: Mark) -> io::Result<Vec<String>> {
