@@ -1,10 +1,10 @@
-//! Kafka transactions whose partition moves to the child of a split.
+//! Kafka transactions and fetch sessions whose partition moves to the child of a split.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use duolog_simulator::scenario;
-use duolog_test_broker::DATA_GROUP;
+use duolog_test_broker::{DATA_GROUP, batch};
 use duolog_types::TopicPartition;
 
 use crate::routing::long_poll;
@@ -39,4 +39,21 @@ async fn open_transactions_commit_in_the_child() {
         assert_eq!(fetched.last_stable_offset, last_stable_offset);
         assert!(fetched.aborted_transactions.unwrap_or_default().is_empty());
     }
+}
+
+#[scenario]
+async fn fetch_session_continues_in_the_child() {
+    let node = Rc::new(TestNode::start());
+    node.create_topic("t", 2, &[("retention.ms", "-1")]);
+    let (_server, mut client) = TestServer::with_client(node.clone()).await;
+    let request = |epoch| long_poll(&node, 16, -1, -1, 0).with_session_epoch(epoch);
+    let id = client.call(16, request(0).with_max_wait_ms(0)).await.session_id;
+    let next = |epoch| request(epoch).with_session_id(id).with_topics(Vec::new());
+    assert!(client.call(16, next(1).with_max_wait_ms(0)).await.responses.is_empty());
+
+    node.split(DATA_GROUP, vec![TopicPartition { topic: node.topic_id("t"), partition: 0 }]);
+    node.produce("t", 0, batch("a"));
+    let fetched = client.call(16, next(2)).await.responses.remove(0).partitions.remove(0);
+    assert_eq!((fetched.error_code, fetched.high_watermark), (0, 1));
+    assert!(!fetched.records.unwrap().is_empty());
 }

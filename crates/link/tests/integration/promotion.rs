@@ -160,3 +160,16 @@ fn the_marker_of_a_local_transaction_takes_no_offset_of_a_mirror() {
     pair.catch_up("t", 0);
     assert_eq!(target.read("t", 0), "0:a 1:b");
 }
+
+#[scenario]
+fn a_mirror_is_copied_and_promoted_after_a_split_of_each_cluster() {
+    let pair = Pair::start().mirroring("a");
+    for (cluster, value) in [(&pair.target, "b"), (&pair.source, "c")] {
+        cluster.split(DATA_GROUP, vec![TopicPartition { topic: cluster.topic_id("t"), partition: 0 }]);
+        pair.source.write("t", 0, value);
+        pair.catch_up("t", 0);
+    }
+    assert_eq!(pair.promote("t").error, None);
+    pair.target.write("t", 0, "d");
+    assert_eq!(pair.target.read("t", 0), "0:a 1:b 2:c 3:d");
+}

@@ -12,7 +12,8 @@ use duolog_cluster::ClusterOptions;
 use duolog_simulator::{Executor, is_virtual};
 use duolog_test_broker::{DATA_GROUP, cluster_options, settings, start_broker};
 pub use duolog_test_broker::{TIMEOUT, batch_at, until};
-use duolog_types::{IsolationLevel, Offset};
+use duolog_types::split::SplitReason;
+use duolog_types::{IsolationLevel, Offset, TopicPartition};
 use tempfile::TempDir;
 
 pub struct Node {
@@ -82,6 +83,17 @@ impl Node {
             Default::default(),
         ));
         assert!(produced[0].is_ok(), "{produced:?}");
+    }
+
+    /// Moves a partition to a new child of its broker group, and waits until that serves.
+    pub fn split_off(&self, partition: TopicPartition) {
+        let (cluster, host) = (self.broker.replication(), || self.broker.metadata().host_of(partition).unwrap());
+        let has_formed = || cluster.topology().groups.values().all(|placement| placement.founders.is_empty());
+        until("the groups have formed", has_formed);
+        let child = self.runtime.block_on(cluster.begin_split(host(), vec![partition], SplitReason::Manual)).unwrap();
+        until("the split has ended", || {
+            host() == child && has_formed() && self.broker.metadata().group_leader(child).is_some()
+        });
     }
 
     /// Waits until the first data group has applied its whole log.

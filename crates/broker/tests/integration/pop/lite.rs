@@ -289,3 +289,20 @@ fn empty_lite_topic_expires_and_its_subscriber_gets_the_next_one() {
     let got = node.receive_with(|request| request.wait_max = TIMEOUT).unwrap();
     assert_eq!((values(&got), got[0].lite_offset), (vec!["a2"], Some(Offset(0))));
 }
+
+#[scenario]
+fn lite_topic_keeps_its_offsets_and_its_order_across_a_split() {
+    let node = start(&[]);
+    sync(&node, "c", ADD, &["a"]).unwrap();
+    produce(&node, &["a0", "a1"]);
+    let first = receive(&node, "c");
+    acknowledge(&node, &first[..1]);
+
+    node.split_off(first_partition(&node).1);
+    node.produce_to_first_partition(batch(LITE_TOPIC_HEADER, [("a2", "a")]));
+    sync(&node, "c", LiteAction::Replace, &["a"]).unwrap();
+    assert!(receive(&node, "c").is_empty(), "a2 waits for a1");
+    acknowledge(&node, &first[1..]);
+    let next = node.receive_with(|request| request.wait_max = TIMEOUT).unwrap();
+    assert_eq!((values(&next), next[0].lite_offset), (vec!["a2"], Some(Offset(2))));
+}

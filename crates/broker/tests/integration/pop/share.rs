@@ -268,3 +268,17 @@ fn lock_timer_reads_no_row_of_other_records() {
     });
     assert_eq!(rows, [0]);
 }
+
+#[scenario]
+fn session_and_acknowledgements_survive_a_split() {
+    let node = start(&[LONG_LOCK]);
+    let mut member = Member::new(&node, "a");
+    produce_batch(&node, 4);
+    assert_eq!(member.fetch(3, TIMEOUT), [(0, 1), (1, 1), (2, 1)]);
+    for (offset, kind) in [(0, Accept), (1, Release), (2, Accept)] {
+        member.acknowledge(offset..offset + 1, kind).unwrap();
+    }
+    node.split_off(partition(&node));
+    assert_eq!(progress(&node).0, 1);
+    assert_eq!([member.fetch(1, TIMEOUT), member.fetch(1, TIMEOUT)], [[(1, 2)], [(3, 1)]]);
+}
