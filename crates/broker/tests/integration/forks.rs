@@ -7,6 +7,7 @@ use duolog_broker::Broker;
 use duolog_simulator::{Executor, links, scenario};
 use duolog_test_broker::admin::Rebuild;
 use duolog_test_broker::{DATA_GROUP, TestNode, batch, move_group, until, wait_for_rest};
+use duolog_types::split::SplitReason;
 use duolog_types::{BrokerGroupId, NodeId, TopicPartition};
 
 use crate::common::{Node, copy_dir, fetch_request};
@@ -115,7 +116,12 @@ fn child_survives_a_kill_before_or_after_it_is_listed() {
 
 /// Splits while node `cut` cannot reach `others`, loses nodes 0 and 1, and rebuilds from node 2's replica of the parent.
 fn check_rebuild(system: [u64; 3], cut: u32, others: [u32; 2]) {
-    let nodes: [TestNode; 4] = TestNode::cluster(&|_, _| {});
+    let groups_dir = std::cell::OnceCell::new();
+    let nodes: [TestNode; 4] = TestNode::cluster(&|_, options| {
+        if options.node_id == NodeId(2) {
+            drop(groups_dir.set(options.data_dir.join("groups")));
+        }
+    });
     move_group(&nodes, 0, &system);
     move_group(&nodes, DATA_GROUP.0, &[1, 0, 2]);
     fill(&nodes[1]);
@@ -133,6 +139,16 @@ fn check_rebuild(system: [u64; 3], cut: u32, others: [u32; 2]) {
     duolog_simulator::pass(std::time::Duration::from_secs(3));
     node.run(node.calls().call(node.node_id(), rebuild)).unwrap();
     until_served(&survivors);
+
+    // A fork that the catalog lacks keeps its id.
+    until("the split has ended", || node.replication().topology().running_split().is_none());
+    let dir = groups_dir.get().unwrap();
+    let fork = std::fs::read_to_string(dir.join("2/fork.json")).unwrap().replace(' ', "");
+    std::fs::create_dir_all(dir.join("3")).unwrap();
+    std::fs::write(dir.join("3/fork.json"), fork.replace(r#""child":2"#, r#""child":3"#)).unwrap();
+    let moved = vec![TopicPartition { topic: node.topic_id("t"), partition: 4 }];
+    let error = node.run(node.replication().begin_split(child, moved, SplitReason::Manual)).unwrap_err();
+    assert!(error.to_string().contains("node 2 has data of broker group 3"), "{error}");
 }
 
 #[scenario]

@@ -5,10 +5,11 @@ use duolog_types::split::SplitReason;
 use duolog_types::{BrokerGroupId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
+use super::rebuild::splits::check_free_ids;
 use super::topology::{DescribeBalance, current};
 use super::{AdminError, AdminService};
 use crate::control::Shared;
-use crate::control::calls::{Call, CallOptions, CallResult};
+use crate::control::calls::{Call, CallOptions, CallResult, Calls};
 use crate::control::placement::balancer::splits::{self, SplitNeed, SplitStatus};
 use crate::control::topology::TopologyError;
 
@@ -41,6 +42,7 @@ pub(crate) async fn check(shared: &Shared, parent: BrokerGroupId) -> Result<Brok
 /// See [`crate::Cluster::begin_split`].
 pub(crate) async fn begin(
     shared: &Shared,
+    calls: &Calls,
     parent: BrokerGroupId,
     partitions: Vec<TopicPartition>,
     reason: SplitReason,
@@ -52,6 +54,7 @@ pub(crate) async fn begin(
     };
     let mut topology = shared.current_topology().await?;
     loop {
+        check_free_ids(calls, &topology).await?;
         let load = shared.cluster_load(&topology);
         splits::check(&topology, &load, parent).map_err(AdminError::Rejected)?;
         let status = splits::status(&topology, &load);

@@ -6,8 +6,9 @@ use duolog_types::BrokerGroupId;
 use duolog_types::topology::Topology;
 use serde::{Deserialize, Serialize};
 
+use super::rebuild::splits::check_free_ids;
 use super::{AdminError, AdminService};
-use crate::control::calls::{Call, CallOptions, CallResult};
+use crate::control::calls::{Call, CallOptions, CallResult, Calls};
 use crate::control::placement::balancer::{BalanceReport, TopologyChange};
 use crate::control::topology::TopologyError;
 
@@ -64,6 +65,9 @@ impl Call for ChangeTopology {
             for _ in 0..2 {
                 let _ = rounds.changed().await;
             }
+        }
+        if matches!(self.change, TopologyChange::SetBrokerGroups(count) if count as usize > topology.groups.len()) {
+            check_free_ids(&Calls(shared.clone()), &topology).await?;
         }
         let apply = |topology: &mut Topology| self.change.apply(topology, &shared.cluster_load(topology));
         if self.dry_run {

@@ -174,7 +174,7 @@ impl Cluster {
         partitions: Vec<TopicPartition>,
         reason: SplitReason,
     ) -> BoxFuture<'_, Result<BrokerGroupId, AdminError>> {
-        Box::pin(admin::split::begin(&self.shared, parent, partitions, reason))
+        Box::pin(admin::split::begin(&self.shared, &self.calls, parent, partitions, reason))
     }
 
     /// Uploads a backup of the whole cluster, except its summary: see [`backup::publish`].

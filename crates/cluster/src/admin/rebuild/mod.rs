@@ -7,7 +7,7 @@
 //! Each step starts from what the survivors have, so a repeated request completes an interrupted one.
 
 pub(crate) mod rules;
-mod splits;
+pub(super) mod splits;
 pub(super) mod survivor;
 
 use std::collections::{BTreeMap, BTreeSet};

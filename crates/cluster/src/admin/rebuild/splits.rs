@@ -8,12 +8,40 @@ use duolog_raft::util::backoff::Backoff;
 use duolog_state::command::{CatalogCommand, Command, Response, SplitCommand};
 use duolog_state::reader;
 use duolog_types::split::{SplitIntent, SplitReason};
-use duolog_types::topology::ReplicaId;
-use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, TopicPartition};
+use duolog_types::topology::{Departure, ReplicaId, Topology};
+use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, NodeId, TopicPartition};
 use tokio::time::Instant;
 
+use super::survivor::Inspect;
 use super::{Nodes, STEP_LIMIT, SYSTEM};
 use crate::admin::AdminError;
+use crate::control::calls::Calls;
+
+/// Checks that a rebuilt catalog has lost no broker group of which a node has data. A new group would get its id, and the
+/// node would delete that data.
+pub(in crate::admin) async fn check_free_ids(calls: &Calls, topology: &Topology) -> Result<(), AdminError> {
+    // No group is added during a split.
+    if topology.running_split().is_some() || !topology.departed.values().any(|departure| *departure == Departure::Lost)
+    {
+        return Ok(());
+    }
+    let nodes: Vec<NodeId> = topology.nodes.iter().filter(|(_, node)| !node.is_leaving).map(|(id, _)| *id).collect();
+    let gathered = calls.call_each(nodes, Inspect { fence: Vec::new() }).await;
+    for (node, found) in &gathered.responses {
+        let mut groups = found.replicas.keys().copied().chain(found.forks.iter().map(|fork| fork.intent.child));
+        if let Some(group) = groups.find(|group| !topology.groups.contains_key(group)) {
+            return Err(AdminError::Rejected(format!(
+                "node {node} has data of broker group {group}, which the catalog has lost. A new group would replace it. \
+                 Save the node's data directory, and then remove the node"
+            )));
+        }
+    }
+    gathered.warnings.first().map_or(Ok(()), |warning| {
+        Err(AdminError::Rejected(format!(
+            "a rebuilt cluster adds a broker group only while all nodes respond: {warning}"
+        )))
+    })
+}
 
 impl Nodes<'_> {
     /// Adds the children to the catalog that it lacks, and of which a survivor has a fork.
