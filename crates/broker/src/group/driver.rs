@@ -215,7 +215,7 @@ impl Driver {
         self.had_lease = has_lease;
     }
 
-    /// Discovers RocketMQ groups, which commit offsets without going through the machine.
+    /// Discovers the groups of RocketMQ and of links, whose offsets do not go through the machine.
     fn learn(&mut self) {
         let committing = self.term.groups.take_committing();
         if !self.machine.leads() {
@@ -255,6 +255,7 @@ impl Driver {
                 self.on(event(id)).await;
             }
             GroupRequest::Inspector(inspect) => {
+                self.learn();
                 if let Some(event) = inspect(&self.machine) {
                     self.on(event).await;
                 }
