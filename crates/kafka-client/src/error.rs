@@ -50,7 +50,9 @@ pub enum ClientError {
         limit_ms: u128,
     },
     /// The node does not support the API in any version that this client implements.
-    #[error("the node at {address} does not support {api}{found}: upgrade it; the oldest supported Kafka is 2.4")]
+    #[error(
+        "the node at {address} does not support {api}{found}: expected the client port of Kafka 2.4 or later, or of Duolog"
+    )]
     NotOffered {
         /// The node.
         address: Address,

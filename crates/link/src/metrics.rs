@@ -12,6 +12,7 @@ use prometheus_client::registry::Registry;
 
 use crate::copy::status;
 use crate::links::Links;
+use crate::progress::total;
 
 const LAG_OFFSETS: &str = "duolog_link_lag_offsets";
 const LAG_SECONDS: &str = "duolog_link_lag_seconds";
@@ -85,7 +86,7 @@ impl LinkCollector {
         if let Some(report) = &*self.0.local(link).report.lock() {
             add(PAUSED, None, i64::from(is_paused));
             add(PROBLEMS, None, report.problems.len() as i64);
-            report.late_offsets.iter().for_each(|(topic, offsets)| add(LATE, Some(topic), *offsets));
+            report.late_offsets.iter().for_each(|(topic, offsets)| add(LATE, Some(topic), total(offsets)));
         }
         let mut led = BTreeMap::<TopicId, Vec<MirrorPartitionStatus>>::new();
         for (id, status) in mirrors.terms().iter().flat_map(|term| status::of_term(&self.0, link, term)) {

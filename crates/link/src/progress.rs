@@ -66,6 +66,11 @@ pub(crate) struct SyncReport {
     pub(crate) is_failing: bool,
     pub(crate) groups: usize,
     pub(crate) problems: Vec<String>,
-    /// By promoted topic, the offsets that only the source had at the last contact.
-    pub(crate) late_offsets: BTreeMap<String, i64>,
+    /// By promoted topic and partition, the offsets that only the source had at the last contact.
+    pub(crate) late_offsets: BTreeMap<String, Vec<i64>>,
+}
+
+/// The sum of counts that the source has reported.
+pub(crate) fn total(offsets: &[i64]) -> i64 {
+    offsets.iter().copied().fold(0, i64::saturating_add)
 }

@@ -23,7 +23,7 @@ const DIFFERENCES_MAX: usize = 20;
   duolog link verify old orders payments
 
 The command reads all copied records from the source again. DELETED counts the offsets that one side no longer retains.
-The exit code is 1 if a record differs, or if a partition could not be compared completely.")]
+The exit code is 1 if a record differs, if a partition could not be compared completely, or if the link has seen late writes.")]
 pub struct VerifyCommand {
     #[command(flatten)]
     link: LinkArgs,
@@ -54,8 +54,9 @@ struct Progress {
 
 pub(super) async fn run(VerifyCommand { link, topics }: VerifyCommand) -> anyhow::Result<()> {
     let api = link.connection.api().await?;
-    let mut comparisons = Vec::new();
+    let (mut comparisons, mut late) = (Vec::new(), Vec::new());
     for topic in link.status(&api, &topics).await?.topics {
+        late.extend((topic.late_offsets > 0).then(|| topic.name.clone()));
         for row in &topic.partitions {
             comparisons.push(Comparison {
                 topic: topic.name.clone(),
@@ -74,6 +75,12 @@ pub(super) async fn run(VerifyCommand { link, topics }: VerifyCommand) -> anyhow
         "the records differ from the source's; the link copies a mirror anew after `duolog topic delete`"
     );
     ensure!(comparisons.iter().all(|sum| sum.incomplete.is_empty()), "the comparison is incomplete");
+    ensure!(
+        late.is_empty(),
+        "the copied records are equal, but the source has later ones in {}; see `duolog link status {}`",
+        late.join(", "),
+        link.name
+    );
     Ok(())
 }
 

@@ -102,8 +102,9 @@ impl Links {
 pub(super) async fn check_connection(source: &Source) -> Result<String, LinkError> {
     match source.cluster(Some(&[])).await {
         Err(LinkError::Source(reason)) => Err(LinkError::Source(format!(
-            "{reason}. The nodes of this cluster connect to the source's Kafka port: check --source, and the --source-… options \
-             for TLS and the login"
+            "{}. The nodes of this cluster connect to the source's Kafka port: check --source, and the --source-… options \
+             for TLS and the login",
+            reason.trim_end_matches('?')
         ))),
         result => result.map(|cluster| cluster.id),
     }

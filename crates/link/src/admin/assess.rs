@@ -19,8 +19,7 @@ use crate::sync::topics::{NAME_CONFLICT, TIMEOUT, TOPICS_PER_BATCH, is_broker_ow
 
 const FINDINGS_MAX: usize = 200;
 
-const NO_TOPICS: &str =
-    "no topic is selected: check --topics, and that the link's user has READ on the source's topics";
+const NO_TOPICS: &str = "no topic is selected: check that --topics is a regular expression such as orders|customers, and that the link's user has READ on the source's topics";
 const NO_READ: &str = "the link's user may not read the records: grant it READ at the source, or use --exclude-topics";
 const NO_DESCRIBE: &str =
     "sizes are unknown, and groups may be hidden: grant the link's user DESCRIBE on the source's cluster";

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::copy::status::{collect, total_lag, without_progress};
 use crate::error::LinkError;
 use crate::links::Links;
+use crate::progress::total;
 
 impl Links {
     /// The status of all links, by name and without their topics.
@@ -64,10 +65,10 @@ impl Links {
         let mut late = topics.iter().filter(|topic| topic.late_offsets > 0);
         if let Some(first) = late.next() {
             report.problems.push(format!(
-                "late writes: the source has records that {} of the promoted topics lack, such as {}: stop its producers, and send \
-                 these records again",
-                late.count() + 1,
-                first.name
+                "late writes: the source has records that promoted topic {} lacks (topics affected: {}). Stop the producers \
+                 there, and send these records again. If you are moving back, delete the link instead",
+                first.name,
+                late.count() + 1
             ));
         }
         Ok(LinkStatus {
@@ -99,9 +100,12 @@ fn of_mirror(link: &Link, topic: MirrorTopic, mut partitions: Vec<MirrorPartitio
 fn of_promoted(name: String, promotion: &Promotion, report: &Report) -> MirrorTopicStatus {
     let (state, lag) = (MirrorState::Promoted, Some(0));
     let ends = promotion.ends.iter().zip(0_u32..);
-    let partitions =
-        ends.map(|(end, number)| MirrorPartitionStatus { end: Some(end.0), lag, ..without_progress(number, state) });
-    let late_offsets = report.late_offsets.get(&name).copied().unwrap_or(0);
+    let late = report.late_offsets.get(&name).map(Vec::as_slice).unwrap_or_default();
+    let partitions = ends.map(|(end, number)| {
+        let source_end = late.get(number as usize).map(|offsets| end.0.saturating_add(*offsets));
+        MirrorPartitionStatus { end: Some(end.0), source_end, lag, ..without_progress(number, state) }
+    });
+    let late_offsets = total(late);
     MirrorTopicStatus { name, state, lag, late_offsets, partitions: partitions.collect() }
 }
 
@@ -136,7 +140,7 @@ pub(super) struct Report {
     is_failing: bool,
     groups: usize,
     problems: Vec<String>,
-    late_offsets: BTreeMap<String, i64>,
+    late_offsets: BTreeMap<String, Vec<i64>>,
 }
 
 impl Call for GetReport {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_admin_api::{MirrorPartitionStatus, MirrorState};
+use duolog_broker::Backoff;
 use duolog_types::Offset;
 use duolog_types::link::Link;
 use tokio::time::{Instant, sleep};
@@ -23,6 +24,8 @@ use crate::source::Source;
 
 /// The interval of the check for interrupted promotions.
 const PROMOTION_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a pass waits for the first fetch of new mirrors, whose offsets it could not copy before.
+const START_WAIT: Duration = Duration::from_secs(3);
 /// An unchanged offset is stored this often per retention period, so that it does not expire.
 const REFRESHES_PER_RETENTION: u32 = 8;
 
@@ -88,7 +91,14 @@ async fn pass(links: &Links, source: &Source, report: &mut SyncReport) -> Result
 async fn copy_offsets(links: &Links, source: &Source) -> Result<offsets::OffsetSync, LinkError> {
     let mut topics = links.broker.mirrors().topics(&source.link.name);
     topics.retain(|topic| !topic.mirror.is_fenced);
-    let statuses = status::collect(links, &source.link.name, &topics).await;
+    let mut backoff = Backoff::until(Instant::now() + START_WAIT);
+    let statuses = loop {
+        let statuses = status::collect(links, &source.link.name, &topics).await;
+        let has_begun = statuses.iter().flatten().all(|status| status.state != MirrorState::Starting);
+        if has_begun || !backoff.wait().await {
+            break statuses;
+        }
+    };
     let ends: Vec<_> =
         topics.into_iter().zip(statuses).map(|(topic, partitions)| (topic, copied_ends(&partitions))).collect();
     offsets::sync(&links.broker, source, &ends, links.broker.settings().offsets_retention / REFRESHES_PER_RETENTION)

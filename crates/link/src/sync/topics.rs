@@ -18,8 +18,7 @@ use crate::source::Source;
 /// The most topics in one request.
 pub(crate) const TOPICS_PER_BATCH: usize = 500;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
-pub(crate) const NAME_CONFLICT: &str =
-    "a topic of this name already exists in this cluster: delete it here, or leave it out with --exclude-topics";
+pub(crate) const NAME_CONFLICT: &str = "a topic of this name already exists in this cluster, perhaps as another link's mirror: delete it here, or leave it out with --exclude-topics";
 
 /// Makes one pass, and returns what it could not do. `only` limits it to some mirrors.
 pub(crate) async fn sync(broker: &Broker, source: &Source, only: Option<&[String]>) -> Result<Vec<String>, LinkError> {

@@ -79,6 +79,16 @@ fn nothing_is_copied_from_a_recreated_topic() {
 }
 
 #[scenario]
+fn the_first_pass_copies_offsets() {
+    let pair = Pair::start();
+    pair.source.write("t", 0, "a");
+    commit(&pair.source, "g", 1);
+    pair.create(AlterLink { sync_interval_ms: Some(3_600_000), ..AlterLink::default() });
+    until("the pass has ended", || pair.status().sync_age_ms.is_some());
+    assert_eq!(committed(&pair.target, "g"), "1m");
+}
+
+#[scenario]
 fn offsets_follow_until_the_group_commits_here() {
     let pair = Pair::start().mirroring("a b c");
     pair.alter(AlterLink { exclude_groups: Some("other".to_owned()), ..AlterLink::default() });
