@@ -11,7 +11,7 @@ use duolog_cluster::{Call, CallResult};
 use duolog_types::bucket::BucketState;
 use serde::{Deserialize, Serialize};
 use tokio::sync::MutexGuard;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::service::BucketService;
 use super::writers::Traces;
@@ -20,6 +20,8 @@ use crate::bucket::BackupError;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A split that takes longer probably lacks a quorum. A partial backup is still possible then.
 const SPLIT_WAIT: Duration = Duration::from_secs(30);
+/// How long a split keeps its precedence after it has stopped waiting, so that its request can be repeated.
+const PRECEDENCE_TIME: Duration = Duration::from_secs(5);
 
 /// While it exists, other backups and collections wait, and no split begins.
 pub(crate) struct Turn<'a> {
@@ -34,8 +36,29 @@ impl Drop for Turn<'_> {
 }
 
 impl BucketService {
-    /// Waits until no node that responds runs a backup or a collection.
-    pub(crate) async fn take_turn(&self) -> Turn<'_> {
+    /// Waits for the turn of a backup or a collection. A waiting split goes first.
+    pub(super) async fn take_turn(&self) -> Turn<'_> {
+        let calls = self.replicas.cluster.calls();
+        while calls.call_each(self.live_nodes(), AwaitsSplit).await.responses.into_values().any(|awaits| awaits) {
+            sleep(POLL_INTERVAL).await;
+        }
+        self.queue_for_turn().await
+    }
+
+    /// Waits for the turn of a split. Without its precedence, backups that follow each other would starve it.
+    pub(crate) async fn take_turn_for_split(&self) -> Turn<'_> {
+        let mut queued = std::pin::pin!(self.queue_for_turn());
+        loop {
+            *self.local.split_waited_at.lock() = Some(Instant::now());
+            if let Ok(turn) = timeout(POLL_INTERVAL, &mut queued).await {
+                *self.local.split_waited_at.lock() = None;
+                return turn;
+            }
+        }
+    }
+
+    /// Waits until no node that responds has the turn.
+    async fn queue_for_turn(&self) -> Turn<'_> {
         let (queue, calls) = (self.local.queue.lock().await, self.replicas.cluster.calls());
         while calls.call_each(self.live_nodes(), HasTurn).await.responses.into_values().any(|has_turn| has_turn) {
             sleep(POLL_INTERVAL).await;
@@ -86,6 +109,20 @@ pub(super) fn overlaps_split() -> BackupError {
 
 pub(super) fn fenced() -> BackupError {
     BackupError::Failed("other work on the bucket has taken over, for example after a leader change: retry".to_owned())
+}
+
+/// Asks whether a split waits for its turn on a node.
+#[derive(Serialize, Deserialize)]
+pub(super) struct AwaitsSplit;
+
+impl Call for AwaitsSplit {
+    const NAME: &'static str = "bucket.awaits_split";
+    type Service = BucketService;
+    type Response = bool;
+
+    async fn serve(self, service: &BucketService) -> CallResult<Self> {
+        Ok(service.local.split_waited_at.lock().is_some_and(|at| at.elapsed() < PRECEDENCE_TIME))
+    }
 }
 
 /// Asks whether a node runs a backup or a collection.

@@ -28,6 +28,7 @@ impl BucketService {
         let calls = cluster.calls();
         calls.register::<FindMarker>(&self.replicas);
         calls.register::<epoch::HasTurn>(&service);
+        calls.register::<epoch::AwaitsSplit>(&service);
         calls.register::<jobs::StartJob>(&service);
         calls.register::<jobs::GetJob>(&service);
         calls.register::<schedule::SetPolicy>(&service);

@@ -117,6 +117,8 @@ pub(crate) struct LocalState {
     pub(super) queue: tokio::sync::Mutex<()>,
     /// Whether one of them runs.
     pub(super) has_turn: AtomicBool,
+    /// When a split last waited for its turn here.
+    pub(super) split_waited_at: Mutex<Option<tokio::time::Instant>>,
     pub(super) policy_changed: Notify,
     /// The epoch of the newest backup that this node has published.
     pub(super) published_epoch: AtomicU64,

@@ -473,3 +473,21 @@ fn no_backup_and_no_collection_spans_a_split() {
     assert_fails(store.interrupt(listing, node.bucket().run_job(BACKUP), || split(1)), "the split of a broker group");
     verify(&node, &back_up(&node));
 }
+
+#[scenario]
+fn a_repeated_split_goes_before_the_next_backup() {
+    let store = Arc::default();
+    let node = start(&store).with_topic("wide", 3);
+    collect(&node).unwrap();
+    let rejected = || assert_rejected(&node, DATA_GROUP, "in progress");
+    store.interrupt(request(&node, "list", "data"), node.bucket().run_job(BACKUP), rejected).unwrap();
+    let backup = async {
+        node.bucket().run_job(BACKUP).await.unwrap();
+        node.replication().topology().splits.children.len()
+    };
+    let split = async {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        node.broker.split(DATA_GROUP, false).await.unwrap();
+    };
+    assert_eq!(node.run(futures_util::future::join(backup, split)).0, 1, "the backup did not wait for the split");
+}

@@ -78,7 +78,7 @@ impl Splitter {
 
     async fn split_for_nodes(&mut self, groups: BTreeSet<BrokerGroupId>) -> Result<(), AdminError> {
         let broker = &self.broker;
-        let _turn = broker.bucket().take_turn().await;
+        let _turn = broker.bucket().take_turn_for_split().await;
         let queries: Vec<_> = groups.iter().map(|group| measure(&broker.0.replicas, *group)).collect();
         let (measured, mut candidates) = (try_join_all(queries).await?, BTreeMap::<BrokerGroupId, Loads>::new());
         for (group, loads) in groups.into_iter().zip(measured) {
@@ -93,7 +93,7 @@ impl Splitter {
     async fn split_for_size(&self, groups: Vec<BrokerGroupId>) -> Result<(), AdminError> {
         let broker = &self.broker;
         for parent in groups {
-            let _turn = broker.bucket().take_turn().await;
+            let _turn = broker.bucket().take_turn_for_split().await;
             let [kept, moved] = halves::divide(measure(&broker.0.replicas, parent).await?.unwrap_or_default());
             if is_worthwhile(Load::sum(kept.values()).bytes, Load::sum(moved.values()).bytes) {
                 let partitions = moved.into_keys().collect();

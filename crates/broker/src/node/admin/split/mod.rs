@@ -41,8 +41,8 @@ impl Broker {
             move |reason: &str| AdminError::Rejected(format!("cannot split broker group {parent}: {reason}"));
         Box::pin(async move {
             let child = self.replication().check_split(parent).await?;
-            let _turn = timeout(TURN_WAIT, self.bucket().take_turn()).await.map_err(|_| {
-                rejected("a backup or a garbage collection is in progress. Retry later; see `duolog backup status`")
+            let _turn = timeout(TURN_WAIT, self.bucket().take_turn_for_split()).await.map_err(|_| {
+                rejected("a backup or a garbage collection is in progress. Repeat the request: no further one begins meanwhile")
             })?;
             let loads = measure::measure(&self.0.replicas, parent).await?;
             let loads = loads.ok_or_else(|| rejected("it has light message queues, which span its partitions"))?;
