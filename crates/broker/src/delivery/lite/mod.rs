@@ -142,6 +142,9 @@ pub(super) fn add_offsets(partitions: &[PartitionReader], messages: &mut [Delive
         message.lite_offset = find_offset(&*tables, &topic, message.record.offset, likely)?;
         if let Some(offset) = message.lite_offset {
             next_offsets.insert(topic, offset.plus(1));
+        } else {
+            // A split may have taken the index since the delivery was committed.
+            partition.replica.check_not_moved(message.partition)?;
         }
     }
     Ok(())
