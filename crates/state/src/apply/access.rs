@@ -4,7 +4,7 @@
 
 use duolog_types::{Acl, User, limits};
 
-use super::catalog::bump_version;
+use super::catalog_version::bump_version;
 use super::context::Context;
 use crate::command::Response;
 use crate::event::CatalogChange;

@@ -5,10 +5,11 @@ use duolog_types::bucket::BucketState;
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, GroupConfig, ProducerId, TimestampMs, TopicConfig, TopicId, limits};
 
+use super::catalog_version::bump_version;
 use super::context::Context;
 use super::{access, links, partition_numbers, split};
 use crate::command::{CatalogCommand, Response};
-use crate::event::{CatalogChange, StateEvent};
+use crate::event::CatalogChange;
 use crate::rows::{
     CatalogGroup, CatalogTopic, ClusterRow, Counter, DeletedTopic, ExpiryRow, NameRow, QuotasRow, TopicDefaultsRow,
 };
@@ -333,11 +334,4 @@ fn allocate_producer_ids(context: &mut Context<'_>) -> Result<Response, StateErr
     context.put(TableId::Catalog, keys::NEXT_PRODUCER_ID.to_vec(), &Counter(first + count.cast_unsigned()));
     let first = i64::try_from(first).expect("2^63 producer ids are never used up");
     Ok(Response::ProducerIds { first: ProducerId(first), count })
-}
-
-pub(super) fn bump_version(context: &mut Context<'_>, change: CatalogChange) -> Result<u64, StateError> {
-    let version = reader::catalog_version(&context.tables)? + 1;
-    context.put(TableId::Catalog, keys::CATALOG_VERSION.to_vec(), &Counter(version));
-    context.emit(StateEvent::CatalogChanged { version, change });
-    Ok(version)
 }

@@ -5,7 +5,7 @@
 use duolog_types::link::{LINKS_MAX, Link, Mirror, Promotion};
 use duolog_types::{TopicId, TopicPartition};
 
-use super::catalog::bump_version;
+use super::catalog_version::bump_version;
 use super::context::Context;
 use crate::command::{LinkCommand, Response};
 use crate::event::CatalogChange;

@@ -10,6 +10,7 @@ mod access;
 mod batches;
 mod cache;
 mod catalog;
+mod catalog_version;
 mod check_back;
 mod compaction;
 mod consumer_groups;

@@ -2,8 +2,9 @@
 
 use duolog_types::{Term, TimestampMs};
 
+use super::catalog_version::bump_version;
 use super::context::Context;
-use super::{catalog, transactions};
+use super::transactions;
 use crate::command::{Response, TransactionCommand};
 use crate::event::CatalogChange;
 use crate::rows::{Counter, Rebuild, RebuildsRow};
@@ -19,7 +20,7 @@ pub(super) fn apply(context: &mut Context<'_>, term: Term, at: TimestampMs) -> R
         let (id, version) = (reader::next_producer_id(&context.tables)?, reader::catalog_version(&context.tables)?);
         context.put(TableId::Catalog, keys::NEXT_PRODUCER_ID.to_vec(), &Counter(id + SKIPPED));
         context.put(TableId::Catalog, keys::CATALOG_VERSION.to_vec(), &Counter(version + SKIPPED));
-        catalog_version = catalog::bump_version(context, CatalogChange::Cluster)?;
+        catalog_version = bump_version(context, CatalogChange::Cluster)?;
     }
     let mut rebuilds = reader::rebuilds(&context.tables)?;
     rebuilds.push(Rebuild { term, at, catalog_version });

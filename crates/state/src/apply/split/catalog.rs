@@ -4,7 +4,7 @@ use duolog_types::split::{SplitIntent, SplitPoint};
 use duolog_types::topology::{BROKER_GROUPS_MAX, MoveReason, Topology};
 use duolog_types::{BrokerGroupId, LogIndex, limits};
 
-use crate::apply::catalog::bump_version;
+use crate::apply::catalog_version::bump_version;
 use crate::apply::context::Context;
 use crate::command::{Response, SplitCommand};
 use crate::event::CatalogChange;
