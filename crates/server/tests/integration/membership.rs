@@ -209,6 +209,7 @@ fn a_broker_group_splits_on_request() {
         std::iter::once("kept".to_owned()),
     );
     let split = |option| ["split", "--broker-group", "1", option];
+    wait_for("the broker group has formed", || !command(&cluster, &split("--dry-run")).1.contains("forming"));
     is_rejected(&cluster, &split("--yes"), "it has a single partition");
     cluster.node(0).client().create_topic("other", &[]);
     succeeds(&cluster, &["balancer", "set", "--auto-split", "false"], "no automatic splits");
