@@ -355,10 +355,15 @@ impl Cluster {
         self.spawn(id)
     }
 
+    /// `None` if the balancer does not respond.
+    pub fn balance(&self) -> Option<Balance> {
+        let page = self.staying().next()?.local.get("/api/v1/balancer", PAGE_LIMIT).ok()?;
+        serde_json::from_str(&page.body).ok()
+    }
+
     /// The nodes of each data group, the preferred leader first; `None` unless the balancer is at rest.
     pub fn data_placements(&self) -> Option<Vec<Vec<u64>>> {
-        let page = self.staying().next()?.local.get("/api/v1/balancer", PAGE_LIMIT).ok()?;
-        let balance: Balance = serde_json::from_str(&page.body).ok()?;
+        let balance = self.balance()?;
         let placements = balance.placements.iter().filter(|placement| placement.broker_group != 0);
         balance.is_at_rest().then(|| placements.map(|placement| placement.nodes.clone()).collect())
     }

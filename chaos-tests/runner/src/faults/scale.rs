@@ -99,7 +99,10 @@ fn wait_healthy(context: &mut FaultContext) -> Result<bool> {
 }
 
 fn lose(context: &mut FaultContext, node: u32) -> Result<bool> {
-    if !run_command(context, node, &["balancer", "set", "--replace-after", REPLACE_AFTER])? {
+    // The last fault may have left a replica under the power-loss guard. Its group could then need the lost node.
+    if !run_command(context, node, &["health"])?
+        || !run_command(context, node, &["balancer", "set", "--replace-after", REPLACE_AFTER])?
+    {
         return Ok(false);
     }
     context.next_round();
@@ -116,7 +119,12 @@ fn remove(context: &mut FaultContext, node: u32) -> Result<bool> {
     context.next_round();
     context.begin(node, Fault::Members, "leaves");
     context.cluster.node(node).is_gone = true;
-    let has_left = run_command(context, node, &["remove-node", "--id", &node.to_string(), "--yes"])?
+    // The removal continues after a command has timed out, and the next command then finds no such member.
+    let is_removed = |context: &mut FaultContext| -> Result<bool> {
+        Ok(context.cluster.operate(&["remove-node", "--id", &node.to_string(), "--yes"])?
+            || context.cluster.balance().is_some_and(|balance| balance.node(node.into()).is_none()))
+    };
+    let has_left = wait_for(context, node, "leave", is_removed)?
         && wait_for(context, node, "exit", |context| {
             let (process, recorder) = (&mut context.cluster.node(node).local, &context.shared.recorder);
             if let Some(status) = process.poll_exit().filter(|status| !status.success()) {
