@@ -479,7 +479,10 @@ fn a_repeated_split_goes_before_the_next_backup() {
     let store = Arc::default();
     let node = start(&store).with_topic("wide", 3);
     collect(&node).unwrap();
-    let rejected = || assert_rejected(&node, DATA_GROUP, "in progress");
+    let rejected = || {
+        node.run(node.broker.split(DATA_GROUP, true)).expect("a dry run needs no turn");
+        assert_rejected(&node, DATA_GROUP, "in progress");
+    };
     store.interrupt(request(&node, "list", "data"), node.bucket().run_job(BACKUP), rejected).unwrap();
     let backup = async {
         node.bucket().run_job(BACKUP).await.unwrap();

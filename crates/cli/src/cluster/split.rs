@@ -1,7 +1,8 @@
 //! `duolog cluster split`.
 
 use clap::Args;
-use duolog_admin_api::{Balance, SplitBrokerGroup, SplitPlan};
+use duolog_admin_api::{Balance, Error, ErrorCode, SplitBrokerGroup, SplitPlan};
+use duolog_types::split::AWAITS_TURN;
 
 use super::CommonArgs;
 use super::moves::WaitArgs;
@@ -41,12 +42,28 @@ pub async fn run(SplitCommand { common, broker_group: id, dry_run, yes, wait }: 
         }
         confirm(&format!("{}a split cannot be undone", halves(plan)), "split")?;
     }
-    let plan: SplitPlan = api.post(&path, &SplitBrokerGroup { dry_run: false }).await?;
+    let request = SplitBrokerGroup { dry_run: false };
+    let plan: SplitPlan = send_in_turn(wait.no_wait, || api.post(&path, &request)).await?;
     if wait.no_wait {
         return print(plan, &format!("broker group {id} is splitting"));
     }
     wait.stall.wait(&api, |now: &Balance| now.split.is_none_or(|split| split.child != plan.child)).await?;
     print(plan, &format!("done: broker group {id} has split into {id} and {}", plan.child))
+}
+
+/// Repeats a request while it waits for its turn. The node holds each one for seconds, and a pause would end its precedence.
+async fn send_in_turn<T, F>(no_wait: bool, mut send: impl FnMut() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    loop {
+        match send().await {
+            Err(error) if !no_wait && error.code == ErrorCode::Conflict && error.message.contains(AWAITS_TURN) => {
+                crate::note!("the split waits: {}\n", AWAITS_TURN);
+            }
+            result => return result,
+        }
+    }
 }
 
 fn halves(plan: SplitPlan) -> Table {
@@ -56,4 +73,23 @@ fn halves(plan: SplitPlan) -> Table {
         table.row(vec![group.to_string(), half.partitions.to_string(), size(half.bytes), rate]);
     }
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn only_a_split_that_awaits_its_turn_is_repeated() {
+        for (no_wait, reason, begins) in
+            [(false, AWAITS_TURN, true), (true, AWAITS_TURN, false), (false, "it has no quorum", false)]
+        {
+            let error = Error { code: ErrorCode::Conflict, message: format!("cannot split broker group 1: {reason}") };
+            let mut responses = [Err(error.clone()), Err(error), Ok(())].into_iter();
+            let result = send_in_turn(no_wait, || std::future::ready(responses.next().unwrap())).now_or_never();
+            assert_eq!(result.unwrap().is_ok(), begins, "{reason}");
+        }
+    }
 }

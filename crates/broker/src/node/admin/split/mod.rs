@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use duolog_cluster::admin::AdminError;
 use duolog_types::BrokerGroupId;
-use duolog_types::split::SplitReason;
+use duolog_types::split::{AWAITS_TURN, SplitReason};
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
@@ -41,9 +41,13 @@ impl Broker {
             move |reason: &str| AdminError::Rejected(format!("cannot split broker group {parent}: {reason}"));
         Box::pin(async move {
             let child = self.replication().check_split(parent).await?;
-            let _turn = timeout(TURN_WAIT, self.bucket().take_turn_for_split()).await.map_err(|_| {
-                rejected("a backup or a garbage collection is in progress. Repeat the request: no further one begins meanwhile")
-            })?;
+            let _turn = if dry_run {
+                None
+            } else {
+                let turn = timeout(TURN_WAIT, self.bucket().take_turn_for_split()).await;
+                let remedy = "Repeat the request: no further one begins meanwhile";
+                Some(turn.map_err(|_| rejected(&format!("{AWAITS_TURN}. {remedy}")))?)
+            };
             let loads = measure::measure(&self.0.replicas, parent).await?;
             let loads = loads.ok_or_else(|| rejected("it has light message queues, which span its partitions"))?;
             if loads.len() < 2 {
