@@ -68,3 +68,19 @@ fn the_first_topic_of_a_large_cluster_reaches_all_nodes_unless_splits_are_off() 
     });
     assert_eq!(data_groups(first), 5);
 }
+
+#[scenario]
+fn a_split_is_due_as_soon_as_the_first_topic_exists() {
+    let nodes = TestNode::cluster::<5>(&|_, options| options.broker_groups = 4);
+    nodes[0].change_topology(TopologyChange::Configure {
+        is_paused: Some(false),
+        throttle_bytes_per_second: None,
+        replace_after_ms: None,
+    });
+    pass(Duration::from_secs(10));
+    let status = || nodes.iter().find_map(|node| node.run(async { node.replication().split_status() })).unwrap();
+    assert!(status().is_at_rest());
+    nodes[0].create_topic("t", 6, &[]);
+    pass(Duration::from_millis(10));
+    assert!(!status().is_at_rest());
+}

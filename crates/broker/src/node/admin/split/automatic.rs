@@ -35,6 +35,7 @@ struct Splitter {
 /// Runs until shutdown.
 pub(crate) async fn run(broker: Broker) {
     let mut topology = broker.replication().watch_topology();
+    let mut catalog = broker.metadata().subscribe_catalog();
     let mut splitter = Splitter {
         broker,
         divisible: BTreeSet::new(),
@@ -46,7 +47,12 @@ pub(crate) async fn run(broker: Broker) {
         if let Err(error) = splitter.round().await {
             tracing::info!(%error, "an automatic split is postponed");
         }
-        sleep(until_tick(ROUND_INTERVAL)).await;
+        tokio::select! {
+            biased;
+            () = sleep(until_tick(ROUND_INTERVAL)) => {}
+            // The first partitions can make a split due. The balancer must not report rest until the next round.
+            Ok(()) = catalog.changed(), if splitter.divisible.is_empty() => {}
+        }
     }
 }
 

@@ -62,17 +62,27 @@ impl SplitStatus {
 pub(crate) fn status(topology: &Topology, load: &ClusterLoad) -> SplitStatus {
     let (is_manual, running) = (topology.splits.is_manual, topology.running_split());
     let status = SplitStatus { is_manual, running, ..SplitStatus::default() };
-    if is_manual
-        || topology.balancer.is_paused
-        || load.available(topology).len() < SPLIT_NODES_MIN
-        || topology.nodes.values().any(|node| node.is_leaving)
-    {
+    if is_manual || topology.balancer.is_paused || topology.nodes.values().any(|node| node.is_leaving) {
+        return status;
+    }
+    if awaits_first_report(topology, load) {
+        return SplitStatus { need: SplitNeed::Soon, ..status };
+    }
+    if load.available(topology).len() < SPLIT_NODES_MIN {
         return status;
     }
     let is_oversized =
         |group: &BrokerGroupId| load.group_bytes(*group) > GROUP_BYTES_MAX && check(topology, load, *group).is_ok();
     let oversized = load.splittable.iter().copied().filter(is_oversized).collect();
     SplitStatus { need: need(topology, load), oversized, ..status }
+}
+
+/// Whether nodes that have just joined may need a split. They count as silent until their first report.
+fn awaits_first_report(topology: &Topology, load: &ClusterLoad) -> bool {
+    let unreported = load.nodes.values().filter(|node| node.disk_total_bytes == 0);
+    let joining = unreported.filter(|node| node.silent_ms.is_some_and(|ms| ms < JOIN_WAIT_MS)).count();
+    let nodes = load.available(topology).len() + joining;
+    joining > 0 && nodes >= SPLIT_NODES_MIN && nodes > topology.data_groups().count() && !load.splittable.is_empty()
 }
 
 fn need(topology: &Topology, load: &ClusterLoad) -> SplitNeed {

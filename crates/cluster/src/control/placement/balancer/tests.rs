@@ -399,6 +399,16 @@ fn a_single_new_node_causes_a_split_only_if_it_replaces_none() {
 }
 
 #[test]
+fn a_split_may_be_due_before_the_first_reports_of_new_nodes() {
+    for (silent_ms, expected) in [(0, SplitNeed::Soon), (JOIN_WAIT_MS, SplitNeed::None)] {
+        let mut model = Model::grown_by(2);
+        model.disk_gib = [(4, 0), (5, 0)].into();
+        model.silent_ms = [(4, silent_ms), (5, silent_ms)].into();
+        assert_eq!(model.splits().need, expected);
+    }
+}
+
+#[test]
 fn replicas_move_if_no_group_can_split() {
     let obstacles: [fn(&mut Model); 4] = [
         |model| model.change(&TopologyChange::SetAutoSplit(false)).unwrap(),
