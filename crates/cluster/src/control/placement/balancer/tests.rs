@@ -409,6 +409,26 @@ fn a_split_may_be_due_before_the_first_reports_of_new_nodes() {
 }
 
 #[test]
+fn nodes_that_replace_silent_drained_or_leaving_ones_cause_no_split() {
+    let retirements: [fn(&mut Model, u64); 3] = [
+        |model, node| model.silent_ms.extend([(node, HOUR_MS)]),
+        |model, node| model.topology.nodes.get_mut(&NodeId(node)).unwrap().is_drained = true,
+        |model, node| model.remove(node, false).unwrap(),
+    ];
+    for (case, retire) in retirements.into_iter().enumerate() {
+        let mut model = Model::grown_by(3);
+        model.split_as_needed();
+        model.settle();
+        (1..=3).for_each(|node| retire(&mut model, node));
+        model.join("---");
+        assert_eq!(model.splits().need, SplitNeed::None, "case {case}");
+        model.settle();
+        model.observed.rest_ms = HOUR_MS;
+        assert_eq!(model.splits().need, SplitNeed::None, "case {case}");
+    }
+}
+
+#[test]
 fn replicas_move_if_no_group_can_split() {
     let obstacles: [fn(&mut Model); 4] = [
         |model| model.change(&TopologyChange::SetAutoSplit(false)).unwrap(),
