@@ -12,14 +12,8 @@ use crate::metadata::image::TopicRef;
 const HOLD_MAX: Duration = Duration::from_secs(1);
 
 impl MetadataCache {
-    /// Waits briefly while a split moves a partition. Returns whether it has just moved, and the child's leader is known.
-    pub async fn wait_for_split(&self, partition: TopicPartition) -> bool {
-        self.split_redirect(&TopicRef::Id(partition.topic), partition.partition.cast_signed(), Instant::now())
-            .await
-            .is_some()
-    }
-
-    /// As [`Self::wait_for_split`]. Returns the error that names the child's leader. The waits of a request share `held_since`.
+    /// Waits briefly while a split moves a partition. Returns the error that names the child's leader, if that is known by then.
+    /// The waits of a request share `held_since`.
     pub async fn split_redirect(&self, topic: &TopicRef, partition: i32, held_since: Instant) -> Option<BrokerError> {
         let partition = self.catalog().partition(topic, partition).ok()?.partition;
         let has_left = |host: BrokerGroupId| {
