@@ -17,6 +17,7 @@ use crate::deferred::DeferredService;
 use crate::deferred::end_transaction::Resolution;
 use crate::error::{BrokerError, ItemResult};
 use crate::message::DeferredHandle;
+use crate::metadata::image::Writer;
 use crate::partition::produce::{Acks, submit_batch, wait};
 use crate::partition::split::Part;
 use crate::partition::steps;
@@ -49,6 +50,7 @@ async fn decide(service: &DeferredService, handle: DeferredHandle, resolution: R
     else {
         return service.end_transaction(handle, resolution).await;
     };
+    location.topic.check_write(location.partition.partition, Writer::Broker)?;
     let verdict = match resolution {
         Resolution::Commit => Verdict::Commit,
         Resolution::Rollback => Verdict::Rollback,

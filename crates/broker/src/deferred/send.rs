@@ -16,7 +16,7 @@ use crate::controller::internal_topics::TIMEOUT;
 use crate::deferred::DeferredService;
 use crate::error::{BrokerError, ItemResult};
 use crate::message::DeferredHandle;
-use crate::metadata::image::TopicRef;
+use crate::metadata::image::{TopicRef, Writer};
 use crate::monitoring::activity::Volume;
 use crate::partition::append::{read_bytes, write_bytes};
 use crate::partition::produce::{Acks, ExtraReplicas, effective_durability, submit_batch, validate_batch, wait};
@@ -67,19 +67,10 @@ pub struct Sent {
     pub lease: Option<AckLease>,
 }
 
-/// The source of a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Origin {
-    /// A client. The topic's permission, and its size and timestamp limits apply.
-    Producer,
-    /// The broker itself. A record that one topic accepted must not be rejected by another topic's limits.
-    Broker,
-}
-
 impl DeferredService {
     /// Stores messages; each is acknowledged at its topic's ack point. Results in order.
     pub async fn send_messages(&self, messages: Vec<SendMessage>, timeout: Duration) -> Vec<ItemResult<Sent>> {
-        let send = |message| send_one(&self.partitions, message, Origin::Producer, timeout);
+        let send = |message| send_one(&self.partitions, message, Writer::RocketMq, timeout);
         join_all(messages.into_iter().map(send)).await
     }
 }
@@ -89,7 +80,7 @@ pub(crate) async fn send_copy(service: &PartitionService, message: SendMessage) 
     let location = service.metadata.locate(&message.topic, message.partition)?;
     let (partition, broker) = (location.partition, location.topic.broker_of(location.partition.partition));
     if service.metadata.hosts_of(broker).len() == 1 {
-        return send_one(service, message, Origin::Broker, TIMEOUT).await;
+        return send_one(service, message, Writer::Broker, TIMEOUT).await;
     }
     let call = SendCopy { partition, batch: message.batch, delivery: message.delivery };
     let (offset, handle) = service.call_host(partition, call).await?;
@@ -119,7 +110,7 @@ impl Call for SendCopy {
         let reader = service.reader_by_id(partition).map_err(|_| BrokerError::LeaderNotAvailable)?;
         let (topic, partition) = (TopicRef::Id(partition.topic), partition.partition.cast_signed());
         let message = SendMessage { topic, partition, batch, delivery, has_light_queues: false };
-        let sent = send_one(service, message, Origin::Broker, TIMEOUT).await?;
+        let sent = send_one(service, message, Writer::Broker, TIMEOUT).await?;
         match sent.lease {
             Some(lease) if !reader.replica.group().can_replicate(lease.term) => Err(outcome_unknown()),
             Some(_) | None => Ok((sent.offset, sent.handle)),
@@ -131,21 +122,21 @@ impl Call for SendCopy {
 async fn send_one(
     service: &PartitionService,
     message: SendMessage,
-    origin: Origin,
+    writer: Writer,
     timeout: Duration,
 ) -> ItemResult<Sent> {
     let started_at = Instant::now();
     let deadline = started_at + timeout.max(Duration::from_millis(1));
     let location = service.metadata.locate(&message.topic, message.partition)?;
-    if origin == Origin::Producer {
-        location.topic.check_send(location.partition.partition)?;
-    }
+    location.topic.check_write(location.partition.partition, writer)?;
     let replica = service.replicas.get(location.group)?;
     let now = replica.clock().estimate();
     let deferred = deferred(message.delivery, now)?;
-    let rules = match origin {
-        Origin::Producer => rocketmq_rules(&location.topic.row.name, &location.topic.produce_config, now),
-        Origin::Broker => ValidationRules::default(),
+    let rules = match writer {
+        Writer::Kafka | Writer::RocketMq => {
+            rocketmq_rules(&location.topic.row.name, &location.topic.produce_config, now)
+        }
+        Writer::Broker => ValidationRules::default(),
     };
     // A message's batch is not compressed, so only the topic's codec can be costly.
     let (mut turn, mut reservation) = (None, None);

@@ -73,6 +73,17 @@ pub(crate) struct Topic {
     pub(crate) write_partitions: Option<Arc<[u32]>>,
 }
 
+/// The source of a write.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Writer {
+    /// A Kafka producer. A mirror's error takes precedence over the permission's.
+    Kafka,
+    /// A RocketMQ producer. Its route may be 30 s old, so an open partition accepts it while producers move to other queues.
+    RocketMq,
+    /// The broker itself. It ignores a topic's permission, and its size and timestamp limits.
+    Broker,
+}
+
 impl Topic {
     pub(crate) fn new(id: TopicId, row: CatalogTopic, counters: Arc<TopicCounters>, splits: Arc<Splits>) -> Self {
         let hosts = by_group(row.partitions.iter().copied());
@@ -103,15 +114,15 @@ impl Topic {
         self.access.get(partition as usize).copied().unwrap_or(PartitionAccess::UNRESTRICTED)
     }
 
-    /// Checks that a partition accepts the message of a RocketMQ producer. The producer's route may be 30 s old. So, as in
-    /// RocketMQ, an open partition accepts it while producers move to other queues.
-    pub(crate) fn check_send(&self, partition: u32) -> Result<(), BrokerError> {
-        match &self.write_partitions {
-            Some(written) if written.is_empty() || !self.access(partition).is_open => {
-                Err(self.forbids("writing", partition))
-            }
-            Some(_) | None => Ok(()),
-        }
+    /// Checks that a partition accepts a writer's records. Only a link writes without this check.
+    pub(crate) fn check_write(&self, partition: u32, writer: Writer) -> Result<(), BrokerError> {
+        let access = self.access(partition);
+        let is_forbidden = match writer {
+            Writer::Kafka => !access.kafka.may_write && self.mirror.is_none(),
+            Writer::RocketMq => !access.is_open || self.write_partitions.as_ref().is_some_and(|all| all.is_empty()),
+            Writer::Broker => false,
+        };
+        if is_forbidden { Err(self.forbids("writing", partition)) } else { self.check_no_mirror() }
     }
 
     /// Rejects what only the link may do to a mirror. Routes still offer its queues, so that producers get this error.
@@ -127,7 +138,7 @@ impl Topic {
         if self.access(partition).rocketmq.may_read { Ok(()) } else { Err(self.forbids("reading", partition)) }
     }
 
-    pub(crate) fn forbids(&self, action: &str, partition: u32) -> BrokerError {
+    fn forbids(&self, action: &str, partition: u32) -> BrokerError {
         if self.is_offsets_topic() {
             return BrokerError::InvalidTopicName(format!(
                 "topic {OFFSETS_TOPIC} is internal: only the broker writes it, and only Kafka consumers read it"

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::clock::deadline;
 use crate::error::ItemResult;
-use crate::metadata::image::PartitionLocation;
+use crate::metadata::image::{PartitionLocation, Writer};
 use crate::partition::produce::{Acks, submit_batch, validate_batch, wait};
 use crate::partition::split::Part;
 use crate::partition::{PartitionService, light_flags};
@@ -65,6 +65,7 @@ pub(crate) async fn append_locally(
 ) -> ItemResult<Offset> {
     // An unsettled location has the strictest durability.
     let location = PartitionLocation { is_settled: false, ..service.metadata.locate_by_id(partition)? };
+    location.topic.check_write(location.partition.partition, Writer::Broker)?;
     let replica = service.replicas.get(location.group)?;
     let batch = validate_batch(service, &replica, batch, &ValidationRules::default())?;
     // A light message queue belongs to no topic, so its consumers would get the messages twice.

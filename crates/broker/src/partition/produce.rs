@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::error::{BrokerError, ItemResult, StorageError};
-use crate::metadata::image::{PartitionLocation, Topic, TopicRef};
+use crate::metadata::image::{PartitionLocation, Topic, TopicRef, Writer};
 use crate::monitoring::activity::Volume;
 use crate::partition::split::{Part, split};
 use crate::partition::validator::{batch_error, kafka_rules};
@@ -171,10 +171,7 @@ pub(crate) struct ValidBatch {
 impl ValidBatch {
     pub(crate) fn new(service: &PartitionService, request: ProducePartition) -> ItemResult<Self> {
         let location = service.metadata.locate(&request.topic, request.partition)?;
-        location.topic.check_no_mirror()?;
-        if !location.topic.access(location.partition.partition).kafka.may_write {
-            return Err(location.topic.forbids("writing", location.partition.partition));
-        }
+        location.topic.check_write(location.partition.partition, Writer::Kafka)?;
         let (replica, config) = (service.replicas.get(location.group)?, &location.topic.produce_config);
         let now = replica.clock().estimate();
         let rules = kafka_rules(&location.topic.row.name, config, now);
@@ -352,7 +349,7 @@ pub(crate) fn check_writable(service: &PartitionService, replica: &Replica) -> I
     Ok(())
 }
 
-/// Submits a validated batch to the sequencer.
+/// Submits a validated batch to the sequencer. The caller has passed [`Topic::check_write`].
 pub(crate) fn submit_batch(
     location: &PartitionLocation,
     replica: &Replica,
@@ -360,8 +357,6 @@ pub(crate) fn submit_batch(
     acks: Acks,
     transaction: Option<TransactionalWrite>,
 ) -> ItemResult<PendingResponse> {
-    // This also covers the broker's own writes, which ignore a topic's permission.
-    location.topic.check_no_mirror()?;
     let (Part { batch, deferred, split_position, batch_steps, light_flags }, config, arrival) =
         (part, &location.topic.produce_config, replica.clock().now());
     let (durability, flush) = effective_durability(location, acks, transaction.is_some() || batch_steps.is_some());

@@ -22,7 +22,7 @@ use crate::controller::internal_topics::{TIMEOUT, ensure_queue};
 use crate::delivery::PopService;
 use crate::error::{BrokerError, ItemResult};
 use crate::message::ReceiptHandle;
-use crate::metadata::image::TopicRef;
+use crate::metadata::image::{TopicRef, Writer};
 use crate::partition::append::append;
 use crate::partition::produce::{Acks, ProducePartition};
 
@@ -129,7 +129,7 @@ async fn write(service: &PopService, group: BrokerGroupId, events: &[(String, Ev
     }
     // After a split, the queue may have another leader.
     if target.group != group {
-        target.topic.check_send(target.partition.partition)?;
+        target.topic.check_write(target.partition.partition, Writer::RocketMq)?;
         for batch in batches {
             append(&service.partitions, target.partition, batch.records).await?;
         }
