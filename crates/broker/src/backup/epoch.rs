@@ -38,10 +38,7 @@ impl Drop for Turn<'_> {
 impl BucketService {
     /// Waits for the turn of a backup or a collection. A waiting split goes first.
     pub(super) async fn take_turn(&self) -> Turn<'_> {
-        let calls = self.replicas.cluster.calls();
-        while calls.call_each(self.live_nodes(), AwaitsSplit).await.responses.into_values().any(|awaits| awaits) {
-            sleep(POLL_INTERVAL).await;
-        }
+        self.wait_while(|state| state.has_waiting_split).await;
         self.queue_for_turn().await
     }
 
@@ -59,12 +56,17 @@ impl BucketService {
 
     /// Waits until no node that responds has the turn.
     async fn queue_for_turn(&self) -> Turn<'_> {
-        let (queue, calls) = (self.local.queue.lock().await, self.replicas.cluster.calls());
-        while calls.call_each(self.live_nodes(), HasTurn).await.responses.into_values().any(|has_turn| has_turn) {
-            sleep(POLL_INTERVAL).await;
-        }
+        let queue = self.local.queue.lock().await;
+        self.wait_while(|state| state.has_turn).await;
         self.local.has_turn.store(true, Ordering::Relaxed);
         Turn { has_turn: &self.local.has_turn, _queue: queue }
+    }
+
+    async fn wait_while(&self, is_busy: fn(TurnState) -> bool) {
+        let calls = self.replicas.cluster.calls();
+        while calls.call_each(self.live_nodes(), GetTurn).await.responses.into_values().any(is_busy) {
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// The checks of the bucket that precede an epoch. It also waits for a split in progress.
@@ -111,31 +113,24 @@ pub(super) fn fenced() -> BackupError {
     BackupError::Failed("other work on the bucket has taken over, for example after a leader change: retry".to_owned())
 }
 
-/// Asks whether a split waits for its turn on a node.
 #[derive(Serialize, Deserialize)]
-pub(super) struct AwaitsSplit;
-
-impl Call for AwaitsSplit {
-    const NAME: &'static str = "bucket.awaits_split";
-    type Service = BucketService;
-    type Response = bool;
-
-    async fn serve(self, service: &BucketService) -> CallResult<Self> {
-        Ok(service.local.split_waited_at.lock().is_some_and(|at| at.elapsed() < PRECEDENCE_TIME))
-    }
+pub(super) struct TurnState {
+    has_turn: bool,
+    has_waiting_split: bool,
 }
 
-/// Asks whether a node runs a backup or a collection.
+/// Asks whether a node has the turn, and whether a split waits for it there.
 #[derive(Serialize, Deserialize)]
-pub(super) struct HasTurn;
+pub(super) struct GetTurn;
 
-impl Call for HasTurn {
-    const NAME: &'static str = "bucket.has_turn";
+impl Call for GetTurn {
+    const NAME: &'static str = "bucket.get_turn";
     type Service = BucketService;
-    type Response = bool;
+    type Response = TurnState;
 
     async fn serve(self, service: &BucketService) -> CallResult<Self> {
+        let has_waiting_split = service.local.split_waited_at.lock().is_some_and(|at| at.elapsed() < PRECEDENCE_TIME);
         let is_hidden = service.replicas.cluster.system().injected_bugs().bucket_turns();
-        Ok(service.local.has_turn.load(Ordering::Relaxed) && !is_hidden)
+        Ok(TurnState { has_turn: service.local.has_turn.load(Ordering::Relaxed) && !is_hidden, has_waiting_split })
     }
 }

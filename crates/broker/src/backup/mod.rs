@@ -27,8 +27,7 @@ impl BucketService {
         let (cluster, service) = (&self.replicas.cluster, Arc::new(self.clone()));
         let calls = cluster.calls();
         calls.register::<FindMarker>(&self.replicas);
-        calls.register::<epoch::HasTurn>(&service);
-        calls.register::<epoch::AwaitsSplit>(&service);
+        calls.register::<epoch::GetTurn>(&service);
         calls.register::<jobs::StartJob>(&service);
         calls.register::<jobs::GetJob>(&service);
         calls.register::<schedule::SetPolicy>(&service);

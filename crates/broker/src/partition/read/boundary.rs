@@ -31,25 +31,17 @@ impl PartitionService {
     }
 
     /// Calls the leader of a partition, and retries after transient errors. The retries follow a split.
-    pub(crate) fn call_host<C: Call<Service = Self> + Clone>(
+    pub(crate) fn call_host<C: Call<Service = Self> + Clone + Sync>(
         &self,
         partition: TopicPartition,
         call: C,
     ) -> BoxFuture<'_, ItemResult<C::Response>> {
-        Box::pin(async move {
-            let mut backoff = Backoff::until(deadline(Self::RETRY_TIME));
-            loop {
-                let host = self.metadata.host_of(partition)?;
-                let attempt = self.replicas.cluster.calls().call_leader_once(host, call.clone());
-                let error = match attempt.await {
-                    Err(error) if error.is_transient() => error,
-                    result => return result,
-                };
-                if !backoff.wait().await {
-                    return Err(error);
-                }
-            }
-        })
+        let attempt = move || {
+            let calls = self.replicas.cluster.calls();
+            let sent = self.metadata.host_of(partition).map(|host| calls.call_leader_once(host, call.clone()));
+            async move { sent?.await }
+        };
+        Box::pin(Backoff::until(deadline(Self::RETRY_TIME)).retry(attempt, BrokerError::is_transient))
     }
 }
 
