@@ -204,6 +204,7 @@ impl DeferredService {
             return Err(replica.not_leader());
         }
         let found = self.transaction_at(&replica, handle.partition, handle.address())?;
+        replica.check_not_moved(handle.partition)?;
         Ok(found.filter(|found| found.handle == handle))
     }
 

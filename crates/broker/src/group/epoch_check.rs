@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::GroupCoordinator;
-use crate::error::{BrokerError, ItemResult};
+use crate::error::ItemResult;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask_hosts};
 use crate::replica::PARK_MAX;
 use crate::replica::term::LeaderTerm;
@@ -52,7 +52,7 @@ pub(super) async fn mark_stale(
         let (partition, Some(epoch)) = (commit.partition, commit.leader_epoch) else { continue };
         let local = service.replicas.voter(*host);
         let bound = match &local {
-            Some(replica) => EpochBound::read(&*replica.tables(), partition, epoch).ok(),
+            Some(replica) => replica.read_partition(partition, |tables, at| EpochBound::read(tables, at, epoch)).ok(),
             None => term.groups.epoch_bounds.get(partition, epoch),
         };
         if let Some(is_stale) = is_stale(commit.offset, epoch, bound) {
@@ -100,13 +100,12 @@ impl LeaderQuery for FindBounds {
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
         let (current, mut bounds, mut is_applied) = (leader.term.number.leader_epoch(), Vec::new(), false);
         for (partition, offset, epoch) in self.0 {
-            let read = || EpochBound::read(&*leader.replica.tables(), partition, epoch).map_err(BrokerError::from);
+            let read = || leader.replica.read_partition(partition, |tables, at| EpochBound::read(tables, at, epoch));
             let mut bound = read()?;
             if !is_applied && epoch == current && offset > bound.end {
                 leader.apply_log().await?;
                 (bound, is_applied) = (read()?, true);
             }
-            leader.replica.check_not_moved(partition)?;
             bounds.push(bound);
         }
         Ok((current, bounds))

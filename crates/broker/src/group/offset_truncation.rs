@@ -37,7 +37,8 @@ pub(super) async fn check(
             Some(hosting) => {
                 let (tables, term) = (hosting.tables(), hosting.leadership().term);
                 check_hosted(&*tables, offset.partition)?;
-                (term, beyond_end(&*tables, offset.partition, &offset.committed, term)?.is_some())
+                let loss = beyond_end(&*tables, offset.partition, &offset.committed, term)?;
+                (term, loss.is_some() || hosting.check_not_moved(offset.partition).is_err())
             }
             None => {
                 let (term, _) = service.replicas.cluster.leader_of(offset.host);

@@ -97,7 +97,7 @@ impl PartitionService {
         let reader = self.reader(&topic, partition)?;
         let any_replica = EpochCheck { current_leader_epoch: None, allows_follower: true };
         reader.check_replica(any_replica, Instant::now() + PARK_MAX).await?;
-        let rows = reader::producers(&*reader.replica.tables(), reader.partition)?;
+        let rows = reader.replica.read_partition(reader.partition, reader::producers)?;
         let view = |(id, row): (_, ProducerRow)| ProducerView {
             id,
             epoch: row.epoch,

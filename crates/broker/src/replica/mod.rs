@@ -28,7 +28,7 @@ use duolog_cluster::{ClusterClock, Leadership, RaftGroup, ThreadSafe};
 use duolog_record::light::LightQueue;
 use duolog_state::rows::TopicRow;
 use duolog_state::run::EntryValidator;
-use duolog_state::{StateEvent, reader};
+use duolog_state::{StateError, StateEvent, TableReader, reader};
 use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, ProducerId, Term, TimestampMs, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -368,7 +368,18 @@ impl Replica {
         self.leader.lock().as_ref().is_some_and(|log| log.fenced.contains(&partition))
     }
 
-    /// Fails with `NotLeader` if a split has moved the partition. Call it after a read that concludes anything from a missing row.
+    /// Reads rows of a partition. Fails with `NotLeader` if a split has moved it, because its rows then look absent.
+    pub(crate) fn read_partition<T>(
+        &self,
+        partition: TopicPartition,
+        read: impl FnOnce(&dyn TableReader, TopicPartition) -> Result<T, StateError>,
+    ) -> ItemResult<T> {
+        let result = read(&*self.tables(), partition);
+        self.check_not_moved(partition)?;
+        Ok(result?)
+    }
+
+    /// The check of [`Self::read_partition`]. Call it after any other read that concludes anything from a missing row.
     pub(crate) fn check_not_moved(&self, partition: TopicPartition) -> ItemResult<()> {
         match reader::moved_to(&*self.tables(), partition)? {
             Some(_) => Err(BrokerError::NotLeader { leader: None, epoch: None }),

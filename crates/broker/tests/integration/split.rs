@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use duolog_broker::BrokerError;
+use duolog_broker::api::messages::{Delivery, SendMessage};
 use duolog_broker::api::{Acks, GroupId, ProducePartition};
 use duolog_record::BatchBuilder;
 use duolog_simulator::scenario;
-use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, wait_for_rest};
+use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, until, wait_for_rest};
 use duolog_types::split::SplitReason;
 use duolog_types::{NodeId, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 use futures_util::future::join;
@@ -92,5 +93,27 @@ fn leader_query_follows_its_partition_to_the_child() {
         }
     };
     let both = join(queries, node.replication().begin_split(DATA_GROUP, vec![partitions[0]], SplitReason::Manual));
+    node.run(async { timeout(TIMEOUT, both).await }).unwrap().1.unwrap();
+}
+
+#[scenario]
+fn half_message_never_looks_absent_during_a_split() {
+    let nodes: [TestNode; 3] = TestNode::cluster(&|_, _| {});
+    nodes[0].create_topic("t", 2, &[]);
+    wait_for_rest(&nodes);
+    let node = &nodes[nodes[0].metadata().group_leader(DATA_GROUP).unwrap().0 as usize];
+    node.produce("t", 0, batch("first"));
+    let delivery = Delivery::OnCommit { check_at: TimestampMs(node.clock().now().0 + 60_000) };
+    let message = SendMessage { topic: topic(), partition: 0, batch: batch("half"), delivery, has_light_queues: false };
+    let sent = node.run(node.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
+    let is_absent = || matches!(node.deferred().transaction(sent.handle.unwrap()), Ok(None));
+    until("the message is applied", || !is_absent());
+    let lookups = async {
+        while node.metadata().host_of(sent.partition) == Ok(DATA_GROUP) {
+            assert!(!is_absent());
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    let both = join(lookups, node.replication().begin_split(DATA_GROUP, vec![sent.partition], SplitReason::Manual));
     node.run(async { timeout(TIMEOUT, both).await }).unwrap().1.unwrap();
 }

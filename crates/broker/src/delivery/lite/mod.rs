@@ -122,7 +122,7 @@ pub(super) fn progress(
     if !dropped.is_empty() {
         drop(term.update_queue(queue, dropped));
     }
-    let end = reader::log_end(&*term.replica.tables(), partition)?.unwrap_or_default();
+    let end = term.replica.read_partition(partition, reader::log_end)?.unwrap_or_default();
     let first_pending = |order| queue.pop.first_pending(order);
     let known = queue
         .pop

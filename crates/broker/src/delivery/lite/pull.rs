@@ -188,7 +188,8 @@ impl PopService {
                 Some(_) | None => Ok(None),
             }
         };
-        until_loaded(|| disk_read::cold(find)).await
+        let arrival = until_loaded(|| disk_read::cold(find)).await;
+        check_hosted(&replica, queue.parent).and(arrival)
     }
 
     /// The offset that a group of pull consumers has committed in a light queue.

@@ -198,8 +198,7 @@ fn load(
     StoredOffset { committed, has_members }: StoredOffset,
 ) -> ItemResult<(PopQueue, PublishedOffset, Option<PopUpdate>)> {
     let (replica, partition) = (&reader.replica, reader.partition);
-    let state = reader::pop_state(&*replica.tables(), partition, group)?;
-    replica.check_not_moved(partition)?;
+    let state = replica.read_partition(partition, |tables, at| reader::pop_state(tables, at, group))?;
     let now = replica.clock().now();
     let queue = |start, state| PopQueue::load(group.clone(), partition, start, state);
     let Some(cursor) = state.cursor else {

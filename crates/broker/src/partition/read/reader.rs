@@ -207,7 +207,7 @@ impl PartitionReader {
         let tables = self.replica.tables();
         // The end is read first, so that every transaction below it is either open or has its outcome in the tables.
         let end = reader::log_end(&*tables, self.partition)?.ok_or_else(|| self.replica.not_leader())?;
-        let open = reader::open_transactions(&*tables, self.partition)?;
+        let open = self.replica.read_partition(self.partition, reader::open_transactions)?;
         let last_stable_offset = open.iter().map(|transaction| transaction.first_offset).fold(end, Offset::min);
         let term = self.replica.leadership().term;
         Ok(EndOffsets { term, last_stable_offset, high_watermark: end, log_end: end, is_follower: true })

@@ -236,6 +236,7 @@ fn read_page(
     }
     for record in page.records.iter_mut().filter(|record| is_transactional(record)) {
         add_check_times(replica, partition, record)?;
+        replica.check_not_moved(partition)?;
     }
     Ok(page)
 }

@@ -119,9 +119,9 @@ impl PartitionService {
             if let Some(record) = self.message_at(partition, offset).await? {
                 return Ok(Some(record.arrival));
             }
-            let (tables, log_start) = (reader.replica.tables(), reader.log_start()?);
-            let batch = find_batch(&*tables, partition, offset)?.filter(|_| offset >= log_start);
-            return Ok(batch.map(|batch| batch.row.arrival));
+            let log_start = reader.log_start()?;
+            let batch = reader.replica.read_partition(partition, |tables, at| find_batch(tables, at, offset))?;
+            return Ok(batch.filter(|_| offset >= log_start).map(|batch| batch.row.arrival));
         };
         let Some(run) = reader.runs_in(tiered, 1)?.pop() else { return Ok(None) };
         if offset.plus(1) == run.end_offset {
