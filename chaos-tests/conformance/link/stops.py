@@ -18,7 +18,7 @@ def expect_stop(test, cause, records):
 
 
 def recreated(test):
-    """The new topic is longer than the mirror when the link sees it. Deleting the mirror copies it anew."""
+    """The new topic is longer than the mirror when the link sees it. Deleting the mirror copies it again."""
     records = test.mirror()
     pause(test)
     test.source.admin.delete_topics([test.topic])[test.topic].result()

@@ -72,7 +72,7 @@ pub(super) async fn run(VerifyCommand { link, topics }: VerifyCommand) -> anyhow
     link.output.print(&comparisons, &report(&comparisons))?;
     ensure!(
         comparisons.iter().all(|sum| sum.difference_count == 0),
-        "the records differ from the source's; the link copies a mirror anew after `duolog topic delete`"
+        "the records differ from the source's; the link copies a mirror again after `duolog topic delete`"
     );
     ensure!(comparisons.iter().all(|sum| sum.incomplete.is_empty()), "the comparison is incomplete");
     ensure!(

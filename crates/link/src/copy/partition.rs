@@ -140,7 +140,7 @@ impl Partition {
         }
         Err(Problem::Stopped(format!(
             "the link was overtaken: it is further behind than delete.retention.ms, so the source's compaction may have removed \
-             tombstones, and the mirror would keep their keys. To copy anew, run `duolog topic delete {}`. To continue, add the \
+             tombstones, and the mirror would keep their keys. To copy again, run `duolog topic delete {}`. To continue, add the \
              topic to `duolog link alter {} --skip-deleted`, and check it with `duolog link verify`",
             self.name, self.topic.mirror.link
         )))

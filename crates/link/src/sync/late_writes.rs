@@ -25,7 +25,7 @@ pub(super) async fn count(
     for (topic, promotion) in promotions {
         let late = match all.remove(&topic) {
             Some(Ok(bounds)) => {
-                // A forgotten producer may have created the topic anew.
+                // A forgotten producer may have created the topic again.
                 let is_same = promotion.source_id.is_none_or(|id| bounds.id == Some(id));
                 let ends = promotion.ends.into_iter().filter(|_| is_same).chain(std::iter::repeat(Offset(0)));
                 let late =

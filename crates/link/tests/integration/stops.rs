@@ -15,7 +15,7 @@ fn assert_stopped(pair: &Pair, cause: &str) {
     assert_eq!((pair.target.read("t", 0).as_str(), pair.status().state), ("0:a 1:b", MirrorState::Stopped));
 }
 
-fn copy_anew(pair: &Pair) -> String {
+fn copy_again(pair: &Pair) -> String {
     pair.target.delete_topic("t");
     pair.catch_up("t", 0);
     pair.target.read("t", 0)
@@ -30,7 +30,7 @@ fn a_recreated_topic_is_copied_only_after_its_mirror_is_deleted() {
     pair.source.write("t", 0, "z");
     settle();
     assert_stopped(&pair, "recreated");
-    assert_eq!(copy_anew(&pair), "0:x 1:y 2:z");
+    assert_eq!(copy_again(&pair), "0:x 1:y 2:z");
 }
 
 #[scenario]
@@ -54,7 +54,7 @@ fn a_truncated_source_stays_stopped_when_it_grows_again() {
     pair.source.write("t", 0, "x");
     pair.source.write("t", 0, "y");
     assert_stopped(&pair, "truncated");
-    assert_eq!(copy_anew(&pair), "0:a 1:x 2:y");
+    assert_eq!(copy_again(&pair), "0:a 1:x 2:y");
 }
 
 #[scenario]
