@@ -58,6 +58,7 @@ PARTS = {
     "rocketmq-classic-vip": Part("suites/driver.py", JAVA),
     "rocketmq-classic-clients": Part("clients/rocketmq-classic/driver.py", (*JAVA, "go", "kcat"), needs_duolog=True),
     "rocketmq-restart": Part("restart/driver.py", JAVA, needs_duolog=True),
+    "rocketmq-split": Part("restart/split.py", JAVA, needs_duolog=True),
     "rocketmq-migration": Part("suites/driver.py", JAVA, needs_duolog=True),
     "rocketmq-cpp": Part("suites/driver.py"),
     "mqadmin": Part("suites/driver.py", JAVA),

@@ -1,4 +1,3 @@
-import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
@@ -14,11 +13,15 @@ import org.apache.rocketmq.common.message.Message;
 
 /**
  * Senders NAME_SERVERS GRPC_ENDPOINTS: producers with default settings, whose sends cannot move to another broker.
- * It prints "sent KIND" or "failed KIND REASON" for each send, until it is killed.
+ * It prints "sent BODY" or "failed KIND REASON" for each send, until it is killed. A body is "KIND KEY NUMBER".
  */
 public class Senders {
-    static final byte[] BODY = {1};
+    static final int KEYS = 24;
     static final int PAUSE_MS = 50;
+
+    interface Send {
+        Object call(int key, byte[] body) throws Exception;
+    }
 
     public static void main(String[] args) throws Exception {
         var classic = new DefaultMQProducer("senders");
@@ -28,11 +31,10 @@ public class Senders {
         var configuration = ClientConfiguration.newBuilder().setEndpoints(args[1]).build();
         var grpc = provider.newProducerBuilder().setClientConfiguration(configuration).setTopics("fifo").build();
 
-        var key = new AtomicInteger();
-        repeat("keyed", () -> classic.send(new Message("normal", BODY), new SelectMessageQueueByHash(), key.incrementAndGet()));
-        repeat("asynchronous", () -> {
+        repeat("keyed", (key, body) -> classic.send(new Message("normal", body), new SelectMessageQueueByHash(), key));
+        repeat("asynchronous", (key, body) -> {
             var result = new CompletableFuture<SendResult>();
-            classic.send(new Message("normal", BODY), new SendCallback() {
+            classic.send(new Message("normal", body), new SendCallback() {
                 public void onSuccess(SendResult sent) {
                     result.complete(sent);
                 }
@@ -43,16 +45,19 @@ public class Senders {
             });
             return result.get();
         });
-        repeat("fifo", () -> grpc.send(provider.newMessageBuilder().setTopic("fifo").setMessageGroup("key-" + key).setBody(BODY).build()));
+        repeat("fifo", (key, body) -> grpc.send(provider.newMessageBuilder().setTopic("fifo").setMessageGroup("key-" + key).setBody(body).build()));
     }
 
-    static void repeat(String kind, Callable<?> send) {
+    static void repeat(String kind, Send send) {
+        var number = new AtomicInteger();
         Executors.newSingleThreadScheduledExecutor().scheduleWithFixedDelay(() -> {
+            int key = number.incrementAndGet() % KEYS;
+            var body = kind + " " + key + " " + number;
             try {
-                if (send.call() instanceof SendResult result && result.getSendStatus() != SendStatus.SEND_OK) {
+                if (send.call(key, body.getBytes()) instanceof SendResult result && result.getSendStatus() != SendStatus.SEND_OK) {
                     throw new IllegalStateException(result.toString());
                 }
-                System.out.println("sent " + kind);
+                System.out.println("sent " + body);
             } catch (Exception error) {
                 System.out.println("failed " + kind + " " + error);
             }
