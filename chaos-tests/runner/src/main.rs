@@ -4,8 +4,9 @@
 
 use std::fs::File;
 use std::io::{BufReader, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::thread::available_parallelism;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
@@ -14,6 +15,7 @@ use duolog_checker::check::{self, Findings, Verdict};
 use duolog_checker::history::{Event, History};
 use duolog_kafka_client::Address;
 
+use duolog_chaos::cluster::SCALED_NODES;
 use duolog_chaos::deployment::{self, Commands};
 use duolog_chaos::faults::Kind;
 use duolog_chaos::load::Load;
@@ -95,7 +97,7 @@ struct Options {
     /// Records per second and topic.
     #[arg(long, default_value_t = 300)]
     rate: u32,
-    /// How often the clients send requests. Default: light if the binary is a quick build, otherwise full.
+    /// How often the clients send requests. Default: light for a quick build, and for a scenario on fewer than six cores; otherwise full.
     #[arg(long)]
     load: Option<Load>,
     /// The directory for data, logs and history. Default: a new temporary directory.
@@ -201,7 +203,7 @@ fn run_new(options: &Options) -> Result<Outcome> {
         bail!("--rehearsal-level: {} is not a quick build; omit the option", binary.display());
     }
     let settings = Settings {
-        load: options.load.map_or_else(|| Load::for_binary(&binary), Ok)?,
+        load: load(options, &binary)?,
         binary,
         upgrade_from: options.upgrade_from.clone(),
         rehearsal_level: options.rehearsal_level,
@@ -218,10 +220,19 @@ fn run_new(options: &Options) -> Result<Outcome> {
     };
     progress(&format!("seed {seed}"));
     if settings.load == Load::Light {
-        progress("light load; `cargo xtask chaos --release` runs the full load");
+        progress("light load; the full load needs a release build, and six cores for a scenario");
     }
     let outcome = run::run(&settings, &progress, &mut |event| print_fault(options, event));
     outcome.with_context(|| format!("data and logs are in {}", settings.dir.display()))
+}
+
+fn load(options: &Options, binary: &Path) -> Result<Load> {
+    match options.load {
+        Some(load) => Ok(load),
+        // Nodes that wait for a core miss their heartbeats, and the balancer then never comes to rest.
+        None if options.scenario.is_some() && available_parallelism()?.get() < SCALED_NODES as usize => Ok(Load::Light),
+        None => Load::for_binary(binary),
+    }
 }
 
 fn run_target(options: &Options) -> Result<Outcome> {
