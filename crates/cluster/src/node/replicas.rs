@@ -8,18 +8,17 @@
 //! A listed replica therefore always has its files. After a crash, the files of an unlisted one are deleted: it has never
 //! voted, or its group has removed it. Only a complete fork is kept, until the split's child adopts it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_raft::group::RaftGroup;
-use duolog_raft::group::membership::MemberView;
 use duolog_raft::storage::fork::Fork;
 use duolog_raft::storage::snapshot::SnapshotSource;
 use duolog_raft::util::blocking::blocking;
 use duolog_types::BrokerGroupId;
-use duolog_types::topology::{ReplicaId, Topology};
+use duolog_types::topology::{Member, ReplicaId, Topology};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::RwLockReadGuard;
@@ -161,7 +160,7 @@ impl Replicas {
             group.tasks().spawn(
                 "first-election",
                 Some(id),
-                first_election(shared.clone(), group.clone(), is_preferred, awaited),
+                first_election(shared.clone(), group.clone(), placement.founders.clone(), is_preferred, awaited),
             );
         }
         tracing::info!(broker_group = %id, %replica, "created a replica");
@@ -218,11 +217,19 @@ impl Replicas {
 }
 
 /// Lets the preferred founder stand as soon as `awaited` founders can vote. The others stand only if it takes too long.
-async fn first_election(shared: Arc<Shared>, group: Arc<RaftGroup>, is_preferred: bool, awaited: usize) {
+///
+/// The group itself reports no members until its shard has run the Raft core.
+async fn first_election(
+    shared: Arc<Shared>,
+    group: Arc<RaftGroup>,
+    founders: BTreeMap<ReplicaId, Member>,
+    is_preferred: bool,
+    awaited: usize,
+) {
     let limit = Duration::from_millis(shared.options.times.election_timeout_max_ms);
     if is_preferred {
-        let founders = group.members();
-        let opening: FuturesUnordered<_> = founders.iter().map(|view| until_open(&shared, group.id(), view)).collect();
+        let opening: FuturesUnordered<_> =
+            founders.iter().map(|(replica, member)| until_open(&shared, group.id(), *replica, member)).collect();
         // Without a founder, a quorum may still exist.
         let _ = timeout(limit, opening.take(awaited).count()).await;
         // A late founder must not depose a leader, hence the pre-vote. Another task reports a stopped core.
@@ -239,8 +246,8 @@ async fn first_election(shared: Arc<Shared>, group: Arc<RaftGroup>, is_preferred
     guard_release::update_election_flag(&group, false);
 }
 
-async fn until_open(shared: &Shared, group: BrokerGroupId, view: &MemberView) {
-    while shared.query_status(group, view.node_id, &view.member).await.is_none() {
+async fn until_open(shared: &Shared, group: BrokerGroupId, replica: ReplicaId, member: &Member) {
+    while shared.query_status(group, replica.node(), member).await.is_none() {
         sleep(FOUNDER_POLL_INTERVAL).await;
     }
 }
