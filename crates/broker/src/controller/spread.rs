@@ -1,11 +1,12 @@
 //! The choice of broker groups for partitions without a manual assignment.
 //!
-//! A topic spreads evenly over the data groups that have a quorum. The partitions that remain go first to groups that have few.
+//! A topic spreads evenly over the data groups that have a quorum. The partitions that remain go to different leaders, and first
+//! to groups that have few.
 
 use std::collections::BTreeMap;
 
 use duolog_state::reader;
-use duolog_types::BrokerGroupId;
+use duolog_types::{BrokerGroupId, NodeId};
 use parking_lot::Mutex;
 
 use crate::controller::Controller;
@@ -15,6 +16,8 @@ use crate::metadata::routing::slot_of;
 
 /// The number of partitions in each available data group.
 type Counts = BTreeMap<BrokerGroupId, usize>;
+/// The preferred leader of each group.
+type Leaders = BTreeMap<BrokerGroupId, NodeId>;
 
 /// Places the partitions of one request. It counts those that it has placed, because they are not in the catalog yet.
 #[derive(Default)]
@@ -30,7 +33,8 @@ impl Spread {
         count: usize,
         former: &[BrokerGroupId],
     ) {
-        extend(self.0.lock().get_or_insert_with(|| counts(metadata)), name, partitions, count, former);
+        let leaders = metadata.preferred_leaders();
+        extend(self.0.lock().get_or_insert_with(|| counts(metadata)), &leaders, name, partitions, count, former);
     }
 }
 
@@ -51,7 +55,7 @@ pub(super) fn on_all_brokers(controller: &Controller, name: &str, count: usize) 
     let brokers = catalog.brokers().count();
     let (share, omitted) = (count / brokers, brokers.saturating_sub(by_broker.len()));
     let former = former_groups(controller, name)?.into_iter().map(|group| catalog.splits.root(group)).collect();
-    extend(&mut by_broker, name, &mut chosen, count - share * omitted, &within_share(former, share));
+    extend(&mut by_broker, &Leaders::new(), name, &mut chosen, count - share * omitted, &within_share(former, share));
     on_brokers(controller, name, &[], chosen)
 }
 
@@ -67,14 +71,14 @@ pub(super) fn on_brokers(
         return Ok(brokers);
     }
     let (available, former) = (counts(&controller.metadata), former_groups(controller, name)?);
-    let mut partitions = existing.to_vec();
+    let (mut partitions, leaders) = (existing.to_vec(), controller.metadata.preferred_leaders());
     for run in brokers.chunk_by(|a, b| a == b) {
         let (mut hosts, count) = (available.clone(), partitions.len() + run.len());
         hosts.retain(|group, _| splits.root(*group) == run[0]);
         if hosts.is_empty() {
             hosts.insert(run[0], 0);
         }
-        extend(&mut hosts, name, &mut partitions, count, &former);
+        extend(&mut hosts, &leaders, name, &mut partitions, count, &former);
     }
     Ok(partitions.split_off(existing.len()))
 }
@@ -99,12 +103,13 @@ fn counts(metadata: &MetadataCache) -> Counts {
 
 fn extend(
     counts: &mut Counts,
+    leaders: &Leaders,
     name: &str,
     partitions: &mut Vec<BrokerGroupId>,
     count: usize,
     former: &[BrokerGroupId],
 ) {
-    let (order, mut own) = (by_preference(counts, name), Counts::new());
+    let (order, mut own) = (alternate_leaders(by_preference(counts, name), leaders), Counts::new());
     for group in &*partitions {
         *own.entry(*group).or_default() += 1;
     }
@@ -131,6 +136,15 @@ fn by_preference(counts: &Counts, name: &str) -> Vec<BrokerGroupId> {
     [rotated(sparse), rotated(others)].concat()
 }
 
+/// Moves each node's second group behind the first groups of all nodes, and so on.
+fn alternate_leaders(groups: Vec<BrokerGroupId>, leaders: &Leaders) -> Vec<BrokerGroupId> {
+    let mut seen = BTreeMap::new();
+    let round = |group| (*seen.entry(leaders.get(&group)).and_modify(|count| *count += 1).or_insert(0_usize), group);
+    let mut rounds: Vec<_> = groups.into_iter().map(round).collect();
+    rounds.sort_by_key(|(round, _)| *round);
+    rounds.into_iter().map(|(_, group)| group).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -139,7 +153,7 @@ mod tests {
         let ids = |groups: &[u32]| groups.iter().copied().map(BrokerGroupId).collect::<Vec<_>>();
         let mut counts: Counts = (1..).map(BrokerGroupId).zip(counts.iter().copied()).collect();
         let mut partitions = ids(existing);
-        extend(&mut counts, name, &mut partitions, count, &ids(former));
+        extend(&mut counts, &Leaders::new(), name, &mut partitions, count, &ids(former));
         partitions.into_iter().map(|group| group.0).collect()
     }
 
@@ -157,6 +171,18 @@ mod tests {
     }
 
     #[test]
+    fn small_topic_reaches_every_leader() {
+        // The groups 1 and 4 have split, and their children have the same leaders.
+        let leaders: Leaders = (1..).map(BrokerGroupId).zip([0, 1, 3, 2, 4, 5, 2, 0].map(NodeId)).collect();
+        let mut counts: Counts = (1..).map(BrokerGroupId).zip([4, 12, 12, 4, 12, 12, 4, 4]).collect();
+        let mut partitions = Vec::new();
+        extend(&mut counts, &leaders, "t", &mut partitions, 6, &[]);
+        let mut nodes: Vec<_> = partitions.iter().map(|group| leaders[group].0).collect();
+        nodes.sort_unstable();
+        assert_eq!(nodes, [0, 1, 2, 3, 4, 5]);
+    }
+
+    #[test]
     fn recreated_partitions_return_to_their_groups() {
         assert_eq!(placed(&[9, 9, 9, 0], "a", &[], 3, &[1, 1]), [1, 1, 4]);
         assert_eq!(placed(&[0, 0], "a", &[], 2, &[1, 3]), [1, 2], "group 3 has no quorum");
@@ -167,7 +193,7 @@ mod tests {
     fn one_request_does_not_overfill_an_added_group() {
         let mut counts: Counts = (1..).map(BrokerGroupId).zip([9, 9, 0]).collect();
         for topic in 0..282 {
-            extend(&mut counts, &format!("t{topic}"), &mut Vec::new(), 1, &[]);
+            extend(&mut counts, &Leaders::new(), &format!("t{topic}"), &mut Vec::new(), 1, &[]);
         }
         assert!(counts.values().all(|count| (70..130).contains(count)), "{counts:?}");
     }

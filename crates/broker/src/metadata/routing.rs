@@ -1,6 +1,6 @@
 //! Routing: the leader of a partition, and the coordinator of a consumer group or a transactional id.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use duolog_leader::groups::GroupError;
@@ -78,6 +78,12 @@ impl MetadataCache {
         let (lost, available): (Vec<_>, _) =
             groups.into_iter().partition(|group| self.replicas.cluster.has_lost_quorum(*group));
         if available.is_empty() { lost } else { available }
+    }
+
+    /// The preferred leader of each broker group.
+    pub(crate) fn preferred_leaders(&self) -> BTreeMap<BrokerGroupId, NodeId> {
+        let topology = self.replicas.cluster.topology();
+        topology.groups.iter().filter_map(|(id, placement)| Some((*id, placement.replicas.first()?.node()))).collect()
     }
 
     /// The broker groups with coordinator slots. Groups that were added later have none.
