@@ -96,7 +96,7 @@ impl AppendHook {
                 SequencerEvent::Appended(header, index)
             }
             Ok(Verdict::Rejected(reason)) => {
-                tracing::warn!(broker_group = %self.0.id(), log_index = %index, %reason, "skipped a log entry");
+                tracing::warn!(broker_group = %self.0.id(), log_index = %index, %reason, "skipped an unacknowledged log entry");
                 SequencerEvent::Skipped(header)
             }
             Err(error) => {

@@ -18,7 +18,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The limit of a command that waits for moves.
 #[derive(Debug, Clone, Copy, Args)]
 pub(super) struct StallArgs {
-    /// Fail if the moves make no progress for this long. The cluster keeps trying.
+    /// Fail if the moves or splits make no progress for this long. The cluster keeps trying.
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = parse_duration)]
     stall_limit: Duration,
 }
@@ -26,7 +26,7 @@ pub(super) struct StallArgs {
 /// The options of a command that causes moves.
 #[derive(Debug, Clone, Copy, Args)]
 pub(super) struct WaitArgs {
-    /// Do not wait for the moves. `duolog cluster balancer status` shows them.
+    /// Do not wait for the moves or splits. `duolog cluster balancer status` shows them.
     #[arg(long)]
     pub(super) no_wait: bool,
     #[command(flatten)]
@@ -136,7 +136,7 @@ fn cells(step: &ReplicaMove) -> Vec<String> {
 fn split_progress(balance: &Balance) -> Option<String> {
     let Some(RunningSplit { parent, child }) = balance.split else {
         let waiting =
-            "the balancer prepares to split broker groups; it waits for joining nodes and for a running backup";
+            "the balancer prepares to split broker groups; if nodes are joining or a backup runs, it waits for them";
         return (balance.split_due && balance.moves.is_empty()).then(|| waiting.to_owned());
     };
     let exists = balance.placements.iter().any(|placement| placement.broker_group == child);
