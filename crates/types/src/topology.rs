@@ -177,6 +177,12 @@ impl Placement {
         self.moving.as_ref().map_or(&self.replicas, |moving| &moving.target)
     }
 
+    /// The node that should lead the group. A move changes it only when it is complete.
+    #[must_use]
+    pub fn preferred_leader(&self) -> Option<NodeId> {
+        self.replicas.first().map(|replica| replica.node())
+    }
+
     /// The replicas that the move adds.
     pub fn adding(&self) -> impl Iterator<Item = ReplicaId> + '_ {
         self.target().iter().copied().filter(|replica| !self.replicas.contains(replica))

@@ -13,7 +13,7 @@ use crate::replica::manager::ReplicaManager;
 pub(super) fn preferred_hosts(replicas: &ReplicaManager) -> BTreeMap<BrokerGroupId, String> {
     let topology = replicas.cluster.topology();
     let host = |group: BrokerGroupId| {
-        let preferred = topology.groups[&group].replicas.first()?.node();
+        let preferred = topology.groups[&group].preferred_leader()?;
         Some((group, topology.nodes.get(&preferred)?.member.host.clone()))
     };
     topology.data_groups().filter_map(host).collect()

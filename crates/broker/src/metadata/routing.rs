@@ -83,7 +83,7 @@ impl MetadataCache {
     /// The preferred leader of each broker group.
     pub(crate) fn preferred_leaders(&self) -> BTreeMap<BrokerGroupId, NodeId> {
         let topology = self.replicas.cluster.topology();
-        topology.groups.iter().filter_map(|(id, placement)| Some((*id, placement.replicas.first()?.node()))).collect()
+        topology.groups.iter().filter_map(|(id, placement)| Some((*id, placement.preferred_leader()?))).collect()
     }
 
     /// The broker groups with coordinator slots. Groups that were added later have none.

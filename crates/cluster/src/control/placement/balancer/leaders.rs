@@ -25,7 +25,7 @@ pub(super) fn balance(topology: &mut Topology, available: &[NodeId]) {
 /// groups even. So neither a burst nor [`balance`] moves a leader back.
 pub(super) fn balance_traffic(topology: &mut Topology, available: &[NodeId], windows: &[Rates]) {
     let leaders: BTreeMap<BrokerGroupId, NodeId> =
-        topology.data_groups().map(|group| (group, topology.groups[&group].replicas[0].node())).collect();
+        topology.data_groups().filter_map(|group| Some((group, topology.groups[&group].preferred_leader()?))).collect();
     if windows.is_empty() || windows.iter().any(|rates| !rates.keys().eq(leaders.keys())) {
         return;
     }
@@ -76,8 +76,9 @@ impl Exchange {
 /// The shortest chain of transfers from `start` to a node that leads at least two groups less. The two may share no group, so each
 /// node between them takes one group and gives another. A transfer is a group and the position of its new leader.
 fn find_chain(topology: &Topology, available: &[NodeId], start: NodeId) -> Option<Vec<(BrokerGroupId, usize)>> {
-    let led_by =
-        |node: NodeId| topology.data_groups().filter(move |group| topology.groups[group].replicas[0].node() == node);
+    let led_by = |node: NodeId| {
+        topology.data_groups().filter(move |group| topology.groups[group].preferred_leader() == Some(node))
+    };
     let count_max = led_by(start).count().checked_sub(2)?;
     let (mut visited, mut queue) = (BTreeSet::from([start]), VecDeque::from([(start, Vec::new())]));
     while let Some((node, chain)) = queue.pop_front() {
