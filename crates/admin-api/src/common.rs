@@ -63,6 +63,8 @@ pub enum ErrorCode {
     AlreadyExists,
     /// 409: the present state does not allow the request.
     Conflict,
+    /// 409: another operation must end first. Nothing was changed, so the request can be repeated.
+    Busy,
     /// 413.
     TooLarge,
     /// 429.
@@ -87,7 +89,7 @@ impl ErrorCode {
             Self::Forbidden => 403,
             Self::NotFound => 404,
             Self::MethodNotAllowed => 405,
-            Self::AlreadyExists | Self::Conflict => 409,
+            Self::AlreadyExists | Self::Conflict | Self::Busy => 409,
             Self::TooLarge => 413,
             Self::TooManyRequests => 429,
             Self::Internal => 500,

@@ -89,6 +89,7 @@ impl From<AdminError> for ApiError {
         match error {
             AdminError::NotLeader(_) | AdminError::Unavailable(_) => Self::unavailable(error),
             AdminError::TimedOut(_) => Self::new(ErrorCode::TimedOut, error),
+            AdminError::Busy(_) => Self::new(ErrorCode::Busy, error),
             AdminError::Rejected(_) => Self::conflict(error),
             AdminError::Call(error) => error.into(),
         }

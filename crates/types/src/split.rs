@@ -7,9 +7,6 @@ use serde::{Deserialize, Serialize};
 use crate::topology::Placement;
 use crate::{BrokerGroupId, LogIndex, TopicPartition};
 
-/// Part of the rejection of a split that must wait for its turn. The command line recognises it, so it must not change.
-pub const AWAITS_TURN: &str = "a backup or a garbage collection is in progress";
-
 /// The splits of a cluster. One runs at a time, and none is undone.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Splits {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_broker::api::bucket::{BackupError, Collection, JobRequest};
 use duolog_bucket::{Bucket, BucketError, ErrorKind, Store};
+use duolog_cluster::admin::AdminError;
 use duolog_cluster::backup::read_manifest;
 use duolog_simulator::{Executor, pass, scenario};
 use duolog_state::command::{CatalogCommand, Command};
@@ -462,7 +463,8 @@ fn no_backup_and_no_collection_spans_a_split() {
     let node = start(&store).with_topic("wide", 3);
     collect(&node).unwrap();
     let split = |partition| {
-        assert_rejected(&node, DATA_GROUP, "a backup or a garbage collection is in progress");
+        let result = node.run(node.broker.split(DATA_GROUP, false));
+        assert!(matches!(result, Err(AdminError::Busy(_))), "{result:?}");
         // A node that cannot reach this one does not know whose turn it is.
         let partitions = vec![TopicPartition { topic: node.topic_id("wide"), partition }];
         node.run(node.replication().begin_split(DATA_GROUP, partitions, SplitReason::Manual)).unwrap();

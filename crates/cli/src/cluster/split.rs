@@ -2,7 +2,6 @@
 
 use clap::Args;
 use duolog_admin_api::{Balance, Error, ErrorCode, SplitBrokerGroup, SplitPlan};
-use duolog_types::split::AWAITS_TURN;
 
 use super::CommonArgs;
 use super::moves::WaitArgs;
@@ -58,8 +57,8 @@ where
 {
     loop {
         match send().await {
-            Err(error) if !no_wait && error.code == ErrorCode::Conflict && error.message.contains(AWAITS_TURN) => {
-                crate::note!("the split waits: {}\n", AWAITS_TURN);
+            Err(error) if !no_wait && error.code == ErrorCode::Busy => {
+                crate::note!("the split waits for a backup or a garbage collection\n");
             }
             result => return result,
         }
@@ -83,13 +82,13 @@ mod tests {
 
     #[test]
     fn only_a_split_that_awaits_its_turn_is_repeated() {
-        for (no_wait, reason, begins) in
-            [(false, AWAITS_TURN, true), (true, AWAITS_TURN, false), (false, "it has no quorum", false)]
+        for (no_wait, code, begins) in
+            [(false, ErrorCode::Busy, true), (true, ErrorCode::Busy, false), (false, ErrorCode::Conflict, false)]
         {
-            let error = Error { code: ErrorCode::Conflict, message: format!("cannot split broker group 1: {reason}") };
+            let error = Error { code, message: String::new() };
             let mut responses = [Err(error.clone()), Err(error), Ok(())].into_iter();
             let result = send_in_turn(no_wait, || std::future::ready(responses.next().unwrap())).now_or_never();
-            assert_eq!(result.unwrap().is_ok(), begins, "{reason}");
+            assert_eq!(result.unwrap().is_ok(), begins, "{code:?}");
         }
     }
 }

@@ -67,7 +67,7 @@ impl CallService for AdminService {
     fn is_transient(error: &AdminError) -> bool {
         match error {
             AdminError::NotLeader(_) | AdminError::Unavailable(_) => true,
-            AdminError::TimedOut(_) | AdminError::Rejected(_) => false,
+            AdminError::TimedOut(_) | AdminError::Rejected(_) | AdminError::Busy(_) => false,
             AdminError::Call(error) => error.is_transient(),
         }
     }
@@ -104,4 +104,7 @@ pub enum AdminError {
     /// The call has no result.
     #[error(transparent)]
     Call(#[from] CallError),
+    /// Another operation must end first. Nothing was changed.
+    #[error("{0}")]
+    Busy(String),
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use duolog_cluster::admin::AdminError;
 use duolog_types::BrokerGroupId;
-use duolog_types::split::{AWAITS_TURN, SplitReason};
+use duolog_types::split::SplitReason;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
@@ -35,7 +35,8 @@ impl Broker {
     /// Measures a broker group for a second, and begins its split unless `dry_run` is set. It does not wait for the end.
     ///
     /// # Errors
-    /// `Rejected` has the cause and the remedy. After `TimedOut`, the split may have begun.
+    /// `Rejected` has the cause and the remedy. `Busy` during a backup or a garbage collection.
+    /// After `TimedOut`, the split may have begun.
     pub fn split(&self, parent: BrokerGroupId, dry_run: bool) -> BoxFuture<'_, Result<SplitPlan, AdminError>> {
         let rejected =
             move |reason: &str| AdminError::Rejected(format!("cannot split broker group {parent}: {reason}"));
@@ -45,8 +46,12 @@ impl Broker {
                 None
             } else {
                 let turn = timeout(TURN_WAIT, self.bucket().take_turn_for_split()).await;
-                let remedy = "Repeat the request: no further one begins meanwhile";
-                Some(turn.map_err(|_| rejected(&format!("{AWAITS_TURN}. {remedy}")))?)
+                Some(turn.map_err(|_| {
+                    AdminError::Busy(format!(
+                        "cannot split broker group {parent}: a backup or a garbage collection is in progress. \
+                         Repeat the request: no further one begins meanwhile"
+                    ))
+                })?)
             };
             let loads = measure::measure(&self.0.replicas, parent).await?;
             let loads = loads.ok_or_else(|| rejected("it has light message queues, which span its partitions"))?;
