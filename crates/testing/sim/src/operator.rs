@@ -33,7 +33,7 @@ pub enum Command {
     Add(u32),
     /// Starts the removal of a node.
     Remove(u32),
-    /// Waits until a node has no replica that may vote.
+    /// Waits until a node has no replica that may vote. The balancer never replaces a drained node, which must be removed.
     AwaitReplaced(u32),
     /// Sets the number of broker groups, unless a split has reached it.
     SetGroups(u32),
@@ -113,7 +113,8 @@ impl Operator {
             }
             Command::AwaitReplaced(node) => {
                 let mut replicas = topology.groups.values().flat_map(|placement| placement.all());
-                require(replicas.all(|replica| replica.node() != node_id(node)))
+                let is_drained = topology.nodes.get(&node_id(node)).is_some_and(|node| node.is_drained);
+                require(is_drained || replicas.all(|replica| replica.node() != node_id(node)))
             }
             Command::Split(count) => self.split(count).await,
             Command::Pause(time) => {
