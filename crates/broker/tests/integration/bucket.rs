@@ -464,7 +464,8 @@ fn no_backup_and_no_collection_spans_a_split() {
     collect(&node).unwrap();
     let split = |partition| {
         let result = node.run(node.broker.split(DATA_GROUP, false));
-        assert!(matches!(result, Err(AdminError::Busy(_))), "{result:?}");
+        let Err(AdminError::Busy(reason)) = result else { panic!("{result:?}") };
+        assert!(reason.contains("a backup or a garbage collection is in progress"), "{reason}");
         // A node that cannot reach this one does not know whose turn it is.
         let partitions = vec![TopicPartition { topic: node.topic_id("wide"), partition }];
         node.run(node.replication().begin_split(DATA_GROUP, partitions, SplitReason::Manual)).unwrap();
