@@ -368,6 +368,9 @@ def patterns(session):
         "this host": [rule(Operation.WRITE, host="127.0.0.1")],
         "another host": [rule(Operation.WRITE, host="192.0.2.7")],
         "another host denied": [everything, rule(Operation.ALL, host="192.0.2.7", permission=DENY)],
+        "this range": [rule(Operation.WRITE, host="127.9.9.9/8")],
+        "this range denied": [everything, rule(Operation.WRITE, host="127.0.0.0/8", permission=DENY)],
+        "every IPv6 address denied": [everything, rule(Operation.WRITE, host="::/0", permission=DENY)],
         "every user": [raw.acl("*", Operation.WRITE, TOPIC, topic)],
         "every user denied": [everything, raw.acl("*", Operation.WRITE, TOPIC, topic, permission=DENY)],
     }

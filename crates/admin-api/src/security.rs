@@ -114,7 +114,7 @@ pub struct Acl {
     pub name: String,
     /// `User:NAME` or `User:*`.
     pub principal: String,
-    /// The client's IP address, or `*`.
+    /// The client's IP address, a range such as `10.0.0.0/8`, or `*`.
     pub host: String,
     /// `all`, `read`, `write`, `create`, `delete`, `alter`, `describe`, `describe-configs`, `alter-configs`, or another of Kafka's.
     #[schema(value_type = String)]

@@ -57,8 +57,14 @@ pub const USERS_MAX: usize = 10_000;
 pub const ACLS_MAX: usize = 100_000;
 /// Maximum ACLs in one command.
 pub const ACLS_PER_COMMAND_MAX: usize = 1_000;
-/// Maximum length of an ACL's resource name, principal or host.
+/// Maximum length of an ACL's resource name or principal.
 pub const ACL_TEXT_BYTES_MAX: usize = 249 + 5;
 
 /// Maximum consumer groups whose offsets one Kafka transaction commits. Each is stored in the transaction's row.
 pub const TRANSACTION_GROUPS_MAX: usize = 64;
+
+/// Whether the name of some topic may have this character.
+#[must_use]
+pub fn is_topic_name_character(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '%' | '|')
+}

@@ -61,7 +61,7 @@ pub(crate) fn check_name(name: &str, has_message_type: bool) -> ItemResult<()> {
         "cannot be . or ..".to_owned()
     } else if name.len() > limits::TOPIC_NAME_BYTES_MAX {
         format!("has {} characters; at most {} are allowed", name.len(), limits::TOPIC_NAME_BYTES_MAX)
-    } else if !name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '%' | '|')) {
+    } else if !name.chars().all(limits::is_topic_name_character) {
         "has a character other than ASCII letters, digits, '.', '_' and '-'".to_owned()
     } else if !is_of_rocketmq && name.contains(limits::ROCKETMQ_NAME_CHARACTERS) {
         "has '%' or '|', which only a topic for RocketMQ clients may have: create it with the config message.type"

@@ -30,6 +30,7 @@ pub enum AclCommand {
   duolog acl create --user shop --operation write --transactional-id shop- --prefixed
   duolog acl create --user reports --operation all --topic '*' --group reports
   duolog acl create --user reports --operation read --topic salaries --deny
+  duolog acl create --user '*' --operation all --topic '*' --host 192.0.2.0/24 --deny
 
 RocketMQ's Pub is the operation write on the topic; Sub is read on the topic and on the group.")]
 pub struct CreateCommand {
@@ -61,7 +62,7 @@ pub struct CreateCommand {
     /// Deny instead of allow.
     #[arg(long)]
     deny: bool,
-    /// The client IP address that the rule applies to; `*` means all.
+    /// The client IP address that the rule applies to, or a range such as 10.0.0.0/8; `*` means all.
     #[arg(long, default_value = "*")]
     host: String,
 }
@@ -89,6 +90,9 @@ struct FilterArgs {
     /// Only rules for this operation.
     #[arg(long)]
     operation: Option<AclOperation>,
+    /// Only rules with exactly this address or range.
+    #[arg(long)]
+    host: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -159,6 +163,11 @@ impl CreateCommand {
         }
         let mut acls = Vec::new();
         for operation in &self.operation {
+            ensure!(
+                *operation == AclOperation::All
+                    || resources.iter().any(|(kind, _)| kind.operations().contains(operation)),
+                "--operation {operation} would have no effect, because these resources lack it: see the permissions in docs/reference/kafka.md"
+            );
             for (resource_type, name) in &resources {
                 let acl = Acl {
                     resource_type: *resource_type,
@@ -195,6 +204,7 @@ impl FilterArgs {
             name,
             principal: self.user.as_deref().map(principal),
             operation: self.operation,
+            host: self.host.clone(),
             ..AclQuery::default()
         }
     }
@@ -236,7 +246,7 @@ async fn delete(command: DeleteCommand) -> anyhow::Result<()> {
     let filter = command.filter.filter();
     ensure!(
         filter != AclQuery::default(),
-        "no filter given: expected --user, --topic, --group, --transactional-id, --cluster or --operation"
+        "no filter given: expected --user, --topic, --group, --transactional-id, --cluster, --operation or --host"
     );
     let api = connect(&command.connection).await?;
     let found = find(&api, &filter).await?;

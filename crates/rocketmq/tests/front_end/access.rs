@@ -381,7 +381,7 @@ async fn session_is_forwarded() {
     ];
     let nodes = start_on::<2>(config(), &listeners, &|settings, _| settings.authorization_enabled = true).await;
     let write = allow(AclResourceType::Topic, PatternType::Literal, "t-1", AclOperation::Write);
-    create_acl(&nodes[0], Acl { principal: Acl::principal_of("ANONYMOUS"), host: "192.0.2.7".to_owned(), ..write });
+    create_acl(&nodes[0], Acl { principal: Acl::principal_of("ANONYMOUS"), host: "192.0.2.0/29".to_owned(), ..write });
     create_topic(&nodes, "t-1", "NORMAL", &[0]);
     let port = nodes[1].ports[1];
     for (host, code) in [("192.0.2.7", Code::Ok), ("192.0.2.8", Code::Forbidden)] {

@@ -56,6 +56,31 @@ fn send(cluster: &Cluster, proof: Option<(&str, &str)>, topic: &str) -> Status {
 }
 
 #[test]
+fn address_ranges_apply_on_the_grpc_and_http_ports() {
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: TABLES });
+    let node = cluster.node(0);
+    let commands = Commands::of(&cluster).with_login("admin", ADMIN_PASSWORD);
+    let run = |line: &str| commands.run(&Vec::from_iter(line.split(' ')));
+    let fails = |line: &str| commands.fails(&Vec::from_iter(line.split(' ')));
+    run("topic create t");
+    run("user create shop --new-password a-good-password --secret a-good-secret");
+    let rule = "acl create --user shop --operation all --topic t --cluster --host";
+    for (change, is_allowed) in [
+        (format!("{rule} ::/0"), false),
+        (format!("{rule} 127.0.0.0/8"), true),
+        (format!("{rule} 127.0.0.0/30 --deny"), false),
+        ("acl delete --host 127.0.0.0/30 --yes".to_owned(), true),
+    ] {
+        run(&change);
+        let grpc = send(&cluster, Some(("shop", "a-good-secret")), "t").code();
+        let http = crate::login::http_on(node.ports.http, None, "shop:a-good-password", "GET /api/v1/users", "").0;
+        assert_eq!((grpc, http), if is_allowed { (Code::Ok, 200) } else { (Code::Forbidden, 403) }, "{change}");
+    }
+    assert!(fails(&format!("{rule} localhost --deny")).contains("a range such as"));
+    assert!(fails("acl create --user shop --operation write --cluster --deny").contains("no effect"));
+}
+
+#[test]
 fn cli_creates_and_deletes_users_and_acls() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: TABLES });
     let commands = Commands::of(&cluster).with_login("admin", ADMIN_PASSWORD);

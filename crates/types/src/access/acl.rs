@@ -5,6 +5,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::host::Hosts;
+use super::session::Principal;
 use super::user::AccessError;
 use crate::limits;
 
@@ -151,7 +153,7 @@ pub struct Acl {
     pub name: String,
     /// `User:` and a name; `User:*` matches every user.
     pub principal: String,
-    /// The client's IP address; `*` matches every address.
+    /// The client's IP address, or a range such as `10.0.0.0/8`; `*` matches every address.
     pub host: String,
     /// The operation.
     pub operation: AclOperation,
@@ -184,17 +186,32 @@ impl Acl {
         if !user.is_some_and(is_text) {
             return reject("principal", &self.principal, "User:NAME or User:*");
         }
-        if !is_text(&self.host) {
-            return reject("host", &self.host, "an IP address or *");
+        if user == Some(Principal::Node.name()) {
+            return reject("principal", &self.principal, "a user, because ACLs do not apply to nodes");
+        }
+        if let Err(expected) = Hosts::parse(&self.host) {
+            return reject("host", &self.host, expected);
         }
         if !is_text(&self.name) {
             return reject("resource name", &self.name, "a name or *");
+        }
+        // Such a grant is accepted as in Kafka: it exposes nothing, and its user notices the mistake.
+        if self.permission == AclPermission::Deny && self.matches_no_topic() {
+            let expected = "a topic name, the literal *, or a prefix without *; this denial would match no topic";
+            return reject("resource name", &self.name, expected);
         }
         let is_cluster = self.resource_type == AclResourceType::Cluster;
         if is_cluster && (self.name != Self::CLUSTER_NAME || self.pattern != PatternType::Literal) {
             return reject("resource name of the cluster", &self.name, "kafka-cluster, literal");
         }
         Ok(())
+    }
+
+    fn matches_no_topic(&self) -> bool {
+        let is_wildcard = self.pattern == PatternType::Literal && self.name == Self::WILDCARD;
+        self.resource_type == AclResourceType::Topic
+            && !is_wildcard
+            && !self.name.chars().all(limits::is_topic_name_character)
     }
 
     /// Whether the ACL applies to this resource.
@@ -334,7 +351,15 @@ mod tests {
     fn unmatchable_rules_are_rejected() {
         let good = acl(PatternType::Literal, "t");
         good.check().unwrap();
+        let denial = |pattern, name| Acl { permission: AclPermission::Deny, ..acl(pattern, name) };
+        denial(PatternType::Literal, "*").check().unwrap();
+        denial(PatternType::Prefixed, "%DLQ%").check().unwrap();
         for bad in [
+            denial(PatternType::Literal, "secret-*"),
+            denial(PatternType::Literal, "a,b"),
+            denial(PatternType::Prefixed, "*"),
+            Acl { principal: "User:(node)".to_owned(), ..good.clone() },
+            Acl { host: "client.example".to_owned(), ..good.clone() },
             Acl { principal: "a".to_owned(), ..good.clone() },
             Acl { principal: "User:".to_owned(), ..good.clone() },
             Acl { host: String::new(), ..good.clone() },

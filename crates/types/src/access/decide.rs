@@ -1,16 +1,15 @@
 //! ACL evaluation, as in Kafka's authorizer: a matching DENY overrides any ALLOW, and access requires a matching ALLOW.
 //! Super users bypass this module.
 
-use std::net::IpAddr;
-
 use super::acl::{Acl, AclOperation, AclPermission, AclResourceType, PatternType};
+use super::host::Hosts;
 use super::session::{Action, Session};
 
 /// Whether the ACLs allow the action.
 pub fn is_allowed<'a>(acls: impl IntoIterator<Item = &'a Acl>, session: &Session, action: Action<'_>) -> bool {
     let mut allowed = false;
     for acl in
-        acls.into_iter().filter(|acl| applies_to(acl, session) && acl.is_about(action.resource_type, action.name))
+        acls.into_iter().filter(|acl| acl.is_about(action.resource_type, action.name) && applies_to(acl, session))
     {
         match acl.permission {
             AclPermission::Deny if denies(acl.operation, action.operation) => return false,
@@ -50,13 +49,7 @@ fn covers(wide: &Acl, narrow: &Acl) -> bool {
 fn applies_to(acl: &Acl, session: &Session) -> bool {
     let user = acl.principal.strip_prefix(Acl::USER_PREFIX);
     user.is_some_and(|user| user == session.principal.name() || user == Acl::WILDCARD)
-        && (acl.host == Acl::WILDCARD || is_same_host(&acl.host, &session.host))
-}
-
-/// An IPv6 address has several spellings. ACLs that come from Kafka use the long one.
-fn is_same_host(named: &str, host: &str) -> bool {
-    named == host
-        || (named.contains(':') && named.parse::<IpAddr>().is_ok_and(|ip| host.parse() == Ok(ip.to_canonical())))
+        && Hosts::parse(&acl.host).is_ok_and(|hosts| hosts.contains(&session.host))
 }
 
 fn denies(denied: AclOperation, requested: AclOperation) -> bool {
@@ -120,6 +113,8 @@ mod tests {
             (&["ALLOW ann * all = *", "DENY * * all = *"], "write", false),
             (&["ALLOW ann * all = *", "DENY ann 10.0.0.2 all = *"], "write", true),
             (&["ALLOW ann * all = *", "DENY ann 10.0.0.1 all = *"], "write", false),
+            (&["ALLOW ann 10.0.0.0/8 all = *", "DENY ann 10.0.1.0/24 all = *"], "write", true),
+            (&["ALLOW ann 10.0.0.1 all = *", "DENY ann 10.0.0.0/8 all = *"], "write", false),
             // Denying read does not deny describe.
             (&["ALLOW ann * all = *", "DENY ann * read = orders"], "describe", true),
             (&["DENY bob * read = orders"], "read", false),

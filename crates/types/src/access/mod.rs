@@ -3,6 +3,7 @@
 mod acl;
 mod credentials;
 mod decide;
+mod host;
 mod session;
 mod user;
 

@@ -116,7 +116,7 @@ function CreateAcls() {
       <div class="field-row">
         <Input label="User" name="user" placeholder="A name, or * for all" required />
         <Select label="Permission" name="permission" options={{ allow: "Allow", deny: "Deny" }} />
-        <Input label="From host" name="host" placeholder="Any, or an IP address" />
+        <Input label="From host" name="host" placeholder="Any, an IP or 10.0.0.0/8" />
       </div>
       <div class="field-row">
         <Select label="Resource type" name="type" options={types} onChange={setType} />

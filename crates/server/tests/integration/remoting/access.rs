@@ -129,11 +129,17 @@ fn users_and_acls_of_mqadmin_take_effect() {
         let entry = format!(r#"{{"resource":"Topic:t*","actions":["{action}"],"decision":"Allow"}}"#);
         request(3007, &format!(r#"{{"policies":[{{"entries":[{entry}]}}]}}"#))
     };
+    let deny_from = |range: &str| {
+        let entry = format!(r#"{{"resource":"Topic:t","actions":["Pub"],"sourceIps":["{range}"],"decision":"Deny"}}"#);
+        request(3007, &format!(r#"{{"policies":[{{"entries":[{entry}]}}]}}"#))
+    };
     let send = Frame::send("t", "body").signed("new", SECRET);
     for (change, expected) in [
         (allow("Pub"), SUCCESS),
         (allow("Sub"), NO_PERMISSION),
         (allow("All"), SUCCESS),
+        (deny_from("127.0.0.0/8"), NO_PERMISSION),
+        (deny_from("192.0.2.0/24"), SUCCESS),
         (request(3008, "").with("resource", "Topic:t"), SUCCESS),
         (request(3008, ""), NO_PERMISSION),
         (allow("Pub"), SUCCESS),

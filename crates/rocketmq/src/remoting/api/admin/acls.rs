@@ -179,24 +179,19 @@ fn operations_on(kind: AclResourceType, action: &[AclOperation]) -> BTreeSet<Acl
     }
 }
 
-fn hosts_of(entry: &Entry) -> Result<BTreeSet<String>> {
-    let mut hosts = BTreeSet::new();
-    for text in entry.source_ips.iter().flatten().filter(|text| !text.is_empty()) {
-        let address: IpAddr = text.parse().map_err(|_| {
-            RemotingError::invalid(format!(
-                "source \"{text:.80}\": an ACL has no address ranges, so list single IP addresses"
-            ))
-        })?;
-        hosts.insert(address.to_canonical().to_string());
-    }
-    Ok(if hosts.is_empty() { BTreeSet::from([Acl::WILDCARD.to_owned()]) } else { hosts })
+/// [`Acl::check`] validates them.
+fn hosts_of(entry: &Entry) -> BTreeSet<String> {
+    let host = |text: &String| text.parse::<IpAddr>().map_or_else(|_| text.clone(), |ip| ip.to_canonical().to_string());
+    let hosts: BTreeSet<String> = entry.source_ips.iter().flatten().filter(|text| !text.is_empty()).map(host).collect();
+    if hosts.is_empty() { BTreeSet::from([Acl::WILDCARD.to_owned()]) } else { hosts }
 }
 
 /// The resources that entries name, and their valid ACLs.
 fn to_acls(principal: &str, entries: &[Entry], cluster: &str) -> Result<(BTreeSet<Resource>, BTreeSet<Acl>)> {
     let (mut resources, mut acls) = (BTreeSet::new(), BTreeSet::new());
     for entry in entries {
-        let (permission, hosts) = (DECISIONS.parse(&entry.decision)?, hosts_of(entry)?);
+        let permission = DECISIONS.parse(&entry.decision)?;
+        let hosts = hosts_of(entry);
         let actions = entry.actions.iter().map(|action| ACTIONS.parse(action)).collect::<Result<BTreeSet<_>>>()?;
         for (resource_type, pattern, name) in resources_of(&entry.resource, cluster)? {
             for operation in actions.iter().flat_map(|action| operations_on(resource_type, action)) {
@@ -212,6 +207,9 @@ fn to_acls(principal: &str, entries: &[Entry], cluster: &str) -> Result<(BTreeSe
             }
             resources.insert((resource_type, pattern, name));
         }
+    }
+    if acls.is_empty() {
+        return Err(RemotingError::invalid("the policy would have no effect: name an action that its resources have"));
     }
     Ok((resources, acls))
 }
@@ -290,7 +288,12 @@ mod tests {
 
     #[test]
     fn listing_shows_what_was_written_and_never_more() {
-        for text in ["Allow Topic:a* Pub,Sub,Get 10.0.0.1 10.0.0.2", "Deny Group:* Update", "Allow Cluster:main All"] {
+        for text in [
+            "Allow Topic:a* Pub,Sub,Get 10.0.0.1 10.0.0.2",
+            "Deny Group:* Update",
+            "Deny Topic:t Pub 10.0.0.0/8 fd00::/64",
+            "Allow Cluster:main All",
+        ] {
             assert_eq!(to_entries(acls(text).unwrap(), "main"), [entry(text)]);
         }
         assert_eq!(actions_of(AclResourceType::Cluster, [AlterConfigs, Describe].into()), ["List", "alter-configs"]);
@@ -300,7 +303,9 @@ mod tests {
     fn entry_without_an_equivalent_is_rejected() {
         let many: Vec<String> = (0..=ACLS_MAX).map(|number| format!("1::{number:x}")).collect();
         for (text, reason) in [
-            ("Deny Topic:t Pub 10.0.0.0/8", "no address ranges"),
+            ("Deny Topic:t Pub 10.0.0.*", "a range such as"),
+            ("Deny Topic:a*b Pub", "would match no topic"),
+            ("Deny Group:g Pub", "no effect"),
             ("Allow Namespace:n Pub", "expected Topic, Group, Cluster"),
             ("Allow Cluster:other All", "expected main or *"),
             ("Allow Topic:t alter-configs", "expected All, Pub"),
