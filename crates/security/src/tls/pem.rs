@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
 
 use super::reason::Reason;
@@ -14,6 +14,7 @@ use super::{CertificateFiles, Expiry, TlsError, provider, setup};
 pub(super) const CHAIN: &str = "certificate";
 const KEY: &str = "private key";
 const CA: &str = "CA certificate";
+const HAS_REVOCATIONS: &str = "contains a revocation list, which Duolog would not enforce: remove the list";
 
 /// Reads a certificate chain and checks that the key belongs to it.
 pub(super) fn certified_key(files: &CertificateFiles) -> Result<CertifiedKey, TlsError> {
@@ -28,6 +29,10 @@ pub(super) fn certified_key(files: &CertificateFiles) -> Result<CertifiedKey, Tl
 pub(super) fn roots(paths: &[&Path]) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     for path in paths {
+        // The command line may get a pipe, which can be read only once.
+        if path.is_file() && CertificateRevocationListDer::from_pem_file(path).is_ok() {
+            return Err(TlsError::File { what: CA, path: path.into(), why: HAS_REVOCATIONS.to_owned() });
+        }
         for certificate in certificates(CA, path)? {
             roots.add(certificate).map_err(|why| TlsError::File {
                 what: CA,
@@ -68,6 +73,9 @@ pub(super) fn parse_certified_key(chain: &str, key: &str) -> Result<CertifiedKey
 
 /// As [`roots`], from a text.
 pub(super) fn parse_roots(text: &str) -> Result<Arc<RootCertStore>, TlsError> {
+    if CertificateRevocationListDer::from_pem_slice(text.as_bytes()).is_ok() {
+        return Err(setup(format!("{CA}: {HAS_REVOCATIONS}")));
+    }
     let mut roots = RootCertStore::empty();
     for certificate in parse_certificates(CA, text)? {
         roots.add(certificate).map_err(|why| setup(format!("{CA}: {}", Reason(why))))?;

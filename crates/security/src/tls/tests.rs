@@ -136,3 +136,14 @@ fn an_unusable_file_is_reported_with_the_reason() {
         assert!(error.contains(name) && error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn revocation_list_is_rejected() {
+    let pki = Pki::new();
+    let ca =
+        std::fs::read_to_string(&pki.node.ca).unwrap() + "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n";
+    std::fs::write(&pki.node.ca, &ca).unwrap();
+    for result in [Connector::for_node(&pki.node), Connector::from_pem(Some(&ca), None)] {
+        assert!(result.unwrap_err().to_string().contains("revocation list"));
+    }
+}

@@ -294,6 +294,10 @@ impl NodeConfig {
                 "authentication = \"certificate\": expected a listener with TLS",
             ),
             (
+                named.principal_mapping_rules.is_some() && authentication != Authentication::Certificate,
+                "principal_mapping_rules: it would have no effect. Set authentication = \"certificate\", or remove the key",
+            ),
+            (
                 is_insecure && !named.allow_insecure,
                 "address: other machines could connect without TLS or without authentication. Secure the listener, or set its allow_insecure = true on a trusted network",
             ),
@@ -372,6 +376,7 @@ mod tests {
             ("advertise_client_address = true", "only on a RocketMQ listener"),
             ("key_path = 'k'", "both or neither"),
             ("principal_mapping_rules = 'CN'", "listeners[0].principal_mapping_rules: rule 1"),
+            ("principal_mapping_rules = 'DEFAULT'", "would have no effect"),
             (OUTSIDE, "listeners[1].name"),
         ] {
             let error = parse(&format!("{GOOD}{SECURE}{OUTSIDE}{extra}")).unwrap_err();
@@ -383,7 +388,7 @@ mod tests {
     fn listener_overrides_the_mapping_rules() {
         let rules_of = |common: &str, own: &str| {
             let secure = SECURE.replace("[auth]", &format!("principal_mapping_rules = '{common}'\n[auth]"));
-            let config = parse(&format!("{GOOD}{secure}{OUTSIDE}{own}"));
+            let config = parse(&format!("{GOOD}{secure}{OUTSIDE}authentication = 'certificate'\n{own}"));
             config.map(|config| config.client_listeners().pop().unwrap().principal_mapping_rules.unwrap())
         };
         assert_eq!(rules_of("DEFAULT", "").unwrap(), "DEFAULT");

@@ -101,7 +101,7 @@ pub(super) fn parse(text: &str, variables: &[(String, String)]) -> Result<Loaded
     if config.testing.rehearsal_level {
         duolog_types::feature_level::enable_rehearsal();
     }
-    Ok(Loaded { config, warnings: warnings(variables, &environment), environment })
+    Ok(Loaded { config, warnings: warnings(variables, &environment)?, environment })
 }
 
 fn shown(key: &Key, list_index: usize) -> String {
@@ -278,8 +278,8 @@ fn with_variables(what: String, environment: &[FromEnvironment]) -> String {
 }
 
 /// Warns about variables that look like misspelled config variables. Others are ignored, because an orchestrator may
-/// derive variable names from a service name.
-fn warnings(variables: &[(String, String)], environment: &[FromEnvironment]) -> Vec<String> {
+/// derive variable names from a service name. A misspelled security setting is an error.
+fn warnings(variables: &[(String, String)], environment: &[FromEnvironment]) -> Result<Vec<String>, String> {
     let known: Vec<String> = KEYS.iter().flat_map(|key| (0..9).map(|list_index| key.variable(list_index))).collect();
     let is_used = |name: &String| environment.iter().any(|from| from.variable == *name);
     // A few edits turn any short name into another, such as DUOLOG_PORT into DUOLOG_JOIN.
@@ -293,7 +293,16 @@ fn warnings(variables: &[(String, String)], environment: &[FromEnvironment]) -> 
     variables
         .iter()
         .filter(|(name, _)| !is_used(name))
-        .filter_map(|(name, _)| Some(format!("{name} is not used; did you mean {}?", similar(name)?)))
+        .filter_map(|(name, _)| Some((name, similar(name)?)))
+        .map(|(name, meant)| {
+            let key = meant.trim_start_matches(VARIABLE_PREFIX);
+            match ["AUTH_", "TLS_", "LISTENERS_"].iter().any(|table| key.starts_with(table)) {
+                true => Err(format!(
+                    "{name} looks like a security setting, but would have no effect: rename it to {meant}, or unset it"
+                )),
+                false => Ok(format!("{name} is not used; did you mean {meant}?")),
+            }
+        })
         .collect()
 }
 
@@ -389,6 +398,16 @@ mod tests {
         let loaded =
             with(&[("DUOLOG_NODE_DI", "1"), ("DUOLOG_SERVICE_HOST", "x"), ("DUOLOG_PORT", "tcp://x")]).unwrap();
         assert_eq!(loaded.warnings, ["DUOLOG_NODE_DI is not used; did you mean DUOLOG_NODE_ID?"]);
+    }
+
+    #[test]
+    fn misspelled_security_variable_is_rejected() {
+        for name in ["DUOLOG_AUTH_AUTHORISATION_ENABLED", "DUOLOG_AUTHORIZATION_ENABLED"] {
+            assert!(with(&[(name, "true")]).unwrap_err().contains("DUOLOG_AUTH_AUTHORIZATION_ENABLED"));
+        }
+        for name in ["TLS", "TLS_CA", "TLS_CERT", "TLS_KEY", "TLS_NODE_NAME", "SASL_MECHANISM", "PASSWORD"] {
+            with(&[(&format!("DUOLOG_CLIENT_{name}"), "x")]).unwrap();
+        }
     }
 
     #[test]

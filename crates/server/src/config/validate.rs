@@ -5,7 +5,8 @@ use duolog_types::limits;
 use duolog_types::topology::{BROKER_GROUPS_MAX, REPLICATION_FACTORS};
 
 use super::listeners::{host_and_port, is_reachable};
-use super::{Broker, Log, Node, NodeConfig, Raft};
+use super::security::Auth;
+use super::{Authentication, Broker, Log, Node, NodeConfig, Raft};
 
 /// Kafka's broker ids are signed.
 const NODE_ID_MAX: u64 = i32::MAX as u64;
@@ -51,10 +52,53 @@ impl NodeConfig {
         self.check_listeners()?;
         self.check_remoting_ports()?;
         self.auth.check()?;
+        self.check_security_is_enforced()?;
         self.raft.check()?;
         self.broker.check()?;
         self.bucket.check()?;
         self.log.check()
+    }
+
+    /// Rejects the settings of an authentication that no listener uses. They suggest a protection that does not exist.
+    fn check_security_is_enforced(&self) -> Result<(), String> {
+        let auth = &self.auth;
+        let default = Auth::default();
+        let of_certificates = [
+            ("tls.client_ca_path", self.tls.client_ca_path.is_some()),
+            ("tls.principal_mapping_rules", self.tls.principal_mapping_rules.is_some()),
+        ];
+        let of_credentials = [
+            ("auth.sasl_mechanisms", auth.sasl_mechanisms.is_some()),
+            ("auth.oauth_jwks_url", auth.oauth_jwks_url.is_some()),
+            ("auth.reauthentication_ms", auth.reauthentication_ms != default.reauthentication_ms),
+            ("auth.signature_max_age_ms", auth.signature_max_age_ms != default.signature_max_age_ms),
+            ("auth.signature_any_time_zone", auth.signature_any_time_zone != default.signature_any_time_zone),
+        ];
+        let of_tokens = [("auth.oauth_principal_claim", auth.oauth_principal_claim != default.oauth_principal_claim)];
+        let listeners = self.client_listeners();
+        let uses = |authentication| listeners.iter().any(|listener| listener.authentication == authentication);
+        for (keys, is_used, proof, remedy) in [
+            (
+                &of_certificates[..],
+                uses(Authentication::Certificate),
+                "user certificates",
+                "Add one with authentication = \"certificate\"",
+            ),
+            (
+                &of_credentials[..],
+                uses(Authentication::Credentials),
+                "credentials",
+                "Set auth.authentication_enabled = true",
+            ),
+            (&of_tokens[..], auth.oauth_jwks_url.is_some(), "tokens", "Set auth.oauth_jwks_url"),
+        ] {
+            if !is_used && let Some((key, _)) = keys.iter().find(|(_, is_set)| *is_set) {
+                return Err(format!(
+                    "{key}: it would have no effect, because no listener checks {proof}. {remedy}, or remove the key"
+                ));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -158,6 +202,23 @@ impl Log {
 mod tests {
     use super::super::load;
     use super::super::tests::GOOD;
+
+    #[test]
+    fn security_setting_without_effect_is_rejected() {
+        for table in [
+            "[tls]\ncertificate_path = 'c'\nkey_path = 'k'\nca_path = 'a'\nclient_ca_path = 'u'",
+            "[tls]\nprincipal_mapping_rules = 'DEFAULT'",
+            "[auth]\nsasl_mechanisms = 'PLAIN'",
+            "[auth]\noauth_jwks_url = 'file:///k'\noauth_issuer = 'i'\noauth_audience = 'a'",
+            "[auth]\nreauthentication_ms = 1",
+            "[auth]\nsignature_max_age_ms = 1",
+            "[auth]\nsignature_any_time_zone = false",
+            "[auth]\nauthentication_enabled = true\noauth_principal_claim = 'email'",
+        ] {
+            let error = load::parse(&format!("{GOOD}{table}"), &[]).unwrap_err();
+            assert!(error.contains("would have no effect"), "{error}");
+        }
+    }
 
     #[test]
     fn invalid_config_is_reported() {
