@@ -146,13 +146,13 @@ pub fn main() -> ExitCode {
         Ok(exit) => exit.into(),
         // The reader closed the pipe.
         Err(error) if error.is::<OutputClosed>() => ExitCode::SUCCESS,
-        Err(error) => report(&error).into(),
+        Err(error) => report(&error, |text| duolog_cli::note!("{text}")).into(),
     }
 }
 
 /// Prints an error, and returns its exit code.
-fn report(error: &anyhow::Error) -> u8 {
-    duolog_cli::note!("duolog: {error:#}\n");
+fn report(error: &anyhow::Error, print: fn(&str)) -> u8 {
+    print(&format!("duolog: {error:#}\n"));
     if error.is::<config::Invalid>() { Exit::CONFIG } else { Exit::FAILURE }
 }
 
@@ -163,8 +163,8 @@ fn run(command: Command) -> anyhow::Result<Exit> {
     match command {
         Command::Start { config, dev } => {
             let loaded = if dev { config::Loaded::dev() } else { config::Loaded::read(config.as_deref()) };
-            let loaded = loaded.map_err(config::Invalid)?;
-            node::exit::now(node::run(loaded).map_or_else(|error| report(&error), |()| 0))
+            let result = loaded.map_err(|error| config::Invalid(error).into()).and_then(node::run);
+            node::exit::now(result.map_or_else(|error| report(&error, node::logging::print_error), |()| 0))
         }
         Command::Dev(command) => command.run(),
         Command::Ready(command) => command.run(),

@@ -7,13 +7,17 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::{env, io};
 
+use super::logging;
+
 /// Starts the node again in this process, so that it needs no supervisor. Returns only if that fails.
 pub fn restart() -> io::Error {
+    logging::drain();
     env::current_exe().map_or_else(|error| error, |binary| Command::new(binary).args(env::args_os().skip(1)).exec())
 }
 
-/// Ends the process and all its threads at once. Log lines are not buffered, so none is lost.
+/// Ends the process and all its threads, after a limited wait for the queued log lines.
 pub fn now(code: u8) -> ! {
+    logging::drain();
     // SAFETY: `_exit` has no preconditions.
     unsafe { libc::_exit(code.into()) }
 }

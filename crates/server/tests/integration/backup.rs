@@ -138,7 +138,7 @@ fn new_cluster_is_restored_from_one_of_three_nodes() {
     // A lone node commits nothing, so its applied position is that of its last state flush.
     old.node_mut(leader).start();
     let backup = old.node(leader).back_up(&["--with-uncommitted"]);
-    assert!(old.node(leader).output().contains("not yet applied on this node"));
+    old.node(leader).wait_for_output("not yet applied on this node");
     assert!(old.node_mut(leader).is_running());
 
     let new = restore(&old, &backup, 3);

@@ -62,7 +62,7 @@ fn nearly_full_node_is_read_only_until_space_is_freed() {
     wait_for("the node is read-only", || says(&cluster, 0, "duolog_node_read_only 1"));
     assert_eq!(produce(&cluster, "refused"), STORAGE_ERROR);
     assert_eq!(cluster.node(0).client().fetch_all(TOPIC), ["before"]);
-    assert!(cluster.node(0).output().contains("the disk is nearly full"), "the operator is told");
+    cluster.node(0).wait_for_output("the disk is nearly full");
     assert!(cluster.node(0).is_healthy());
     let (code, text) = health(&cluster);
     assert!(code == Some(2) && text.contains("is nearly full: it is the leader and rejects writes"), "{code:?} {text}");

@@ -221,7 +221,7 @@ fn a_node_with_an_older_directory_refills_without_a_supervisor() {
 
     cluster.node_mut(2).start();
     cluster.wait_ready();
-    assert!(cluster.node(2).output().contains("set the outdated data aside"));
+    cluster.node(2).wait_for_output("set the outdated data aside");
     wait_for("the old data is deleted", || !data.join("set-aside").exists());
     cluster.node_mut(1).kill();
     assert_eq!(cluster.fetch_all("t"), ["first"]);

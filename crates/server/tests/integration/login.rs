@@ -132,10 +132,9 @@ fn every_route_needs_credentials_and_its_permission() {
     }
     assert_eq!(http(&cluster, "admin:wrong", "GET /api/v1/users").0, 401);
     assert_eq!((http(&cluster, "", "GET /nothing").0, http(&cluster, ANN, "GET /nothing").0), (401, 404));
-    let output = cluster.node(0).output();
     let acl = "created the ACL allow User:ann from * to describe cluster";
     for event in ["login failed", "action denied", "POST /api/v1/users/ann", "created user ann", acl] {
-        assert!(output.contains(event), "{event}: {output}");
+        cluster.node(0).wait_for_output(event);
     }
 }
 

@@ -83,6 +83,11 @@ impl Node {
         String::from_utf8_lossy(&fs::read(self.log()).unwrap_or_default()).into_owned()
     }
 
+    /// A line reaches the output some time after its event.
+    pub fn wait_for_output(&self, text: &str) {
+        super::wait_for(&format!("node {} logs {text:?}", self.id), || self.output().contains(text));
+    }
+
     pub fn start(&mut self) {
         assert!(!self.has_started(), "node {} is already started", self.id);
         let limit = Rlimit { current: self.files_max, maximum: self.files_max };
