@@ -430,6 +430,34 @@ tests:
       - expr: *firing
         eval_time: 21m
 
+  - name: DuologDependencyFailing
+    interval: 1m
+    input_series:
+      - { series: 'duolog_dependency_failing{job="duolog", instance="a", dependency="jwks"}', values: 1x5 0x10 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="DuologDependencyFailing", job="duolog", instance="a", dependency="jwks"}', value: 1 }
+      - expr: *firing
+        eval_time: 7m
+
+  - name: DuologLogLinesDropped
+    interval: 1m
+    input_series:
+      - { series: 'duolog_logging_dropped_lines_total{job="duolog", instance="a", output="audit"}', values: 0x5 7x20 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="DuologLogLinesDropped", job="duolog", instance="a", output="audit"}', value: 1 }
+      - expr: *firing
+        eval_time: 20m
+
   - name: DuologTransactionStuck
     interval: 1m
     input_series:

@@ -368,6 +368,21 @@ groups:
           summary: "A certificate in {{ $labels.path }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           runbook_url: docs/operations/runbook.md#when-a-certificate-expires
 
+      - alert: DuologDependencyFailing
+        expr: duolog_dependency_failing == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The dependency {{ $labels.dependency }} of {{ $labels.instance }} fails or hangs."
+          runbook_url: docs/operations/runbook.md#when-a-dependency-fails
+
+      - alert: DuologLogLinesDropped
+        expr: increase(duolog_logging_dropped_lines_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has dropped lines of its output {{ $labels.output }}."
+          runbook_url: docs/operations/runbook.md#when-a-dependency-fails
+
       - alert: DuologTransactionStuck
         expr: duolog_kafka_transaction_oldest_age_seconds > 900
         for: 5m

@@ -60,6 +60,7 @@ struct Services {
     mirrors: MirrorService,
     remote_offsets: Mutex<Arc<crate::node::reports::lag::RemoteOffsets>>,
     history: Arc<Mutex<History>>,
+    dependency_problems: Mutex<Vec<admin::health::Problem>>,
     started_at: tokio::time::Instant,
 }
 
@@ -212,6 +213,11 @@ impl Broker {
             reasons.push("not ready: the cluster has not stored the new addresses of this node yet".to_owned());
         }
         reasons
+    }
+
+    /// Sets what the cluster's health says about the dependencies of this process, such as its certificate files.
+    pub fn set_dependency_problems(&self, problems: Vec<admin::health::Problem>) {
+        *self.0.dependency_problems.lock() = problems;
     }
 
     /// Waits up to `limit` until the metadata cache has caught up after the start.

@@ -182,6 +182,7 @@ impl Broker {
             bucket,
             remote_offsets: Default::default(),
             history: Arc::default(),
+            dependency_problems: parking_lot::Mutex::default(),
             started_at: tokio::time::Instant::now(),
         };
         let broker = Self(Arc::new(ThreadSafe::new(services)));

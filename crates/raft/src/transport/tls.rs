@@ -38,7 +38,7 @@ pub struct NodeTls {
 }
 
 impl NodeTls {
-    /// Loads the files. They are reloaded when they change.
+    /// Loads the files.
     ///
     /// # Errors
     /// A file is unusable, or the certificate is not a node certificate.

@@ -1,4 +1,4 @@
-//! The cached public keys of a token issuer (RFC 7517). The first token loads them.
+//! The cached public keys of a token issuer (RFC 7517). A token with a known key never waits for the issuer.
 
 use std::error::Error;
 use std::fmt;
@@ -16,7 +16,7 @@ use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header};
 use parking_lot::Mutex;
 use serde_json::Value;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::LoginError;
 use crate::tls::{ClientFiles, Connector};
@@ -26,6 +26,7 @@ const AGE_MAX: Duration = Duration::from_secs(300);
 /// Minimum time between two loads. Anybody can present a token with an unknown key id.
 const PAUSE: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(5);
+const TIMED_OUT: &str = "the read timed out";
 /// Per address of the issuer. It leaves time for the next ones, and for one retransmission.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_250);
 const BYTES_MAX: u64 = 1 << 20;
@@ -73,7 +74,8 @@ struct Cache {
     keys: Vec<(Jwk, DecodingKey)>,
     /// The end of the last load.
     attempted: Option<Instant>,
-    has_failed: bool,
+    /// Why that load failed.
+    failure: Option<String>,
 }
 
 impl Cache {
@@ -87,9 +89,13 @@ impl Cache {
         found.map(|(_, key)| key.clone()).collect()
     }
 
-    fn needs_load(&self, header: &Header) -> bool {
-        let age_max = if self.matching(header).is_empty() { PAUSE } else { AGE_MAX };
-        self.attempted.is_none_or(|attempted| attempted.elapsed() >= age_max)
+    fn is_older_than(&self, age: Duration) -> bool {
+        self.attempted.is_none_or(|attempted| attempted.elapsed() >= age)
+    }
+
+    fn record(&mut self, loaded: Result<Vec<(Jwk, DecodingKey)>, String>) {
+        self.attempted = Some(Instant::now());
+        self.failure = loaded.map(|keys| self.keys = keys).err();
     }
 }
 
@@ -100,30 +106,56 @@ impl Jwks {
 
     /// The keys that may have signed a token with this header.
     pub(super) async fn find(&self, header: &Header) -> Result<Vec<DecodingKey>, LoginError> {
-        if self.cache.lock().needs_load(header) {
-            let turn = self.loading.clone().lock_owned().await;
-            if self.cache.lock().needs_load(header) {
-                let (url, cache) = (self.url.clone(), self.cache.clone());
-                // The load is recorded even if the client disconnects.
-                let load = tokio::task::spawn_blocking(move || {
-                    let loaded =
-                        load(&url).inspect_err(|error| tracing::warn!(%url, %error, "failed to load the JWKS"));
-                    let mut cache = cache.lock();
-                    (cache.attempted, cache.has_failed) = (Some(Instant::now()), loaded.is_err());
-                    if let Ok(keys) = loaded {
-                        cache.keys = keys;
-                    }
-                    drop(turn);
-                });
-                load.await.map_err(|error| LoginError::Unavailable(error.to_string()))?;
-            }
+        if self.cache.lock().matching(header).is_empty() {
+            self.load_if_older_than(PAUSE).await;
         }
         let cache = self.cache.lock();
         match cache.matching(header) {
-            keys if keys.is_empty() && cache.has_failed => {
+            keys if keys.is_empty() && cache.failure.is_some() => {
                 Err(LoginError::Unavailable("failed to load the JWKS".to_owned()))
             }
             keys => Ok(keys),
+        }
+    }
+
+    /// Keeps the keys current. Runs forever.
+    pub(super) async fn refresh(&self) {
+        loop {
+            self.refresh_once().await;
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn refresh_once(&self) {
+        self.load_if_older_than(if self.failure().is_some() { PAUSE } else { AGE_MAX }).await;
+    }
+
+    pub(super) fn failure(&self) -> Option<String> {
+        self.cache.lock().failure.clone()
+    }
+
+    /// Waits for at most [`TIMEOUT`]. A read that hangs keeps its turn, so it occupies only one thread.
+    pub(super) async fn load_if_older_than(&self, age: Duration) {
+        let is_due = || self.cache.lock().is_older_than(age);
+        let attempt = async {
+            let turn = self.loading.clone().lock_owned().await;
+            if !is_due() {
+                return;
+            }
+            let url = self.url.clone();
+            let cache = self.cache.clone();
+            // The load is recorded even if the client disconnects.
+            let task = tokio::task::spawn_blocking(move || {
+                let loaded = load(&url).map_err(|error| error.to_string());
+                cache.lock().record(loaded);
+                drop(turn);
+            });
+            if let Err(error) = task.await {
+                self.cache.lock().record(Err(error.to_string()));
+            }
+        };
+        if is_due() && timeout(TIMEOUT, attempt).await.is_err() {
+            self.cache.lock().record(Err(TIMED_OUT.to_owned()));
         }
     }
 }
@@ -138,7 +170,7 @@ fn load(JwksUrl(url): &JwksUrl) -> Result<Vec<(Jwk, DecodingKey)>, Box<dyn Error
             let text = runtime.block_on(async { timeout(TIMEOUT, download(url)).await });
             // A name lookup may outlast the timeout.
             runtime.shutdown_background();
-            text??
+            text.map_err(|_| TIMED_OUT)??
         }
     };
     let set: Value = serde_json::from_str(&text)?;
@@ -235,10 +267,17 @@ mod tests {
         assert_eq!((count("first").await, count("second").await), (Ok(1), Ok(1)));
         std::fs::write(file.path(), "broken").unwrap();
         set_age(AGE_MAX);
+        jwks.refresh_once().await;
         assert_eq!(count("second").await, Ok(1));
         assert!(matches!(count("third").await, Err(LoginError::Unavailable(_))));
         publish("third");
         set_age(AGE_MAX);
+        jwks.refresh_once().await;
         assert_eq!(count("second").await, Ok(0));
+
+        let _hung_load = jwks.loading.lock().await;
+        set_age(AGE_MAX);
+        assert_eq!(timeout(Duration::ZERO, count("third")).await, Ok(Ok(1)), "a known key needs no load");
+        assert!(matches!(count("fourth").await, Err(LoginError::Unavailable(_))));
     }
 }

@@ -120,6 +120,26 @@ impl Authenticator {
         self.tokens.is_some()
     }
 
+    /// Keeps the JWKS current, if there is one. A node must run this, or else a withdrawn key stays valid.
+    pub async fn refresh_keys(self: Arc<Self>) {
+        if let Some(tokens) = &self.tokens {
+            tokens.keys.refresh().await;
+        }
+    }
+
+    /// Loads the JWKS now, if there is one.
+    pub async fn reload_keys(&self) {
+        if let Some(tokens) = &self.tokens {
+            tokens.keys.load_if_older_than(Duration::ZERO).await;
+        }
+    }
+
+    /// Why the last load of the JWKS failed. The text does not contain the URL.
+    #[must_use]
+    pub fn keys_failure(&self) -> Option<String> {
+        self.tokens.as_ref()?.keys.failure()
+    }
+
     /// Checks the value of an HTTP `Authorization` header: Basic (RFC 7617) or Bearer (RFC 6750).
     ///
     /// # Errors

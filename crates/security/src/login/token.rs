@@ -27,7 +27,7 @@ pub struct TokenOptions {
 }
 
 pub(super) struct TokenValidator {
-    keys: Jwks,
+    pub(super) keys: Jwks,
     options: TokenOptions,
 }
 

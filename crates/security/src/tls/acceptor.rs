@@ -51,7 +51,7 @@ struct Configs {
 }
 
 impl Acceptor {
-    /// Creates an acceptor that reloads its files when they change. Open connections are not affected by a reload.
+    /// Creates an acceptor from files.
     ///
     /// # Errors
     /// A file is unusable, or nodes connect here and the certificate is not a node certificate.
@@ -88,7 +88,15 @@ impl Acceptor {
         self.user_certificates
     }
 
-    /// When the files in use expire. Changed files are reloaded first. A file that fails to load does not count.
+    /// Reads the files again, for new connections. Blocks.
+    ///
+    /// # Errors
+    /// A changed file is unusable. The previous certificates stay in use.
+    pub fn reload(&self) -> Result<(), TlsError> {
+        self.configs.reload()
+    }
+
+    /// When the files in use expire. A file that fails to load does not count.
     #[must_use]
     pub fn expiries(&self) -> Vec<Expiry> {
         self.configs.current().expiries.clone()

@@ -35,7 +35,7 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Creates a node's connector for HTTP/2 to other nodes. It reloads its files when they change.
+    /// Creates a node's connector for HTTP/2 to other nodes.
     ///
     /// # Errors
     /// A file is unusable, or the certificate is not a node certificate.
@@ -69,6 +69,14 @@ impl Connector {
         let key = certificate.map(|(chain, key)| pem::parse_certified_key(chain, key)).transpose()?;
         let config = config(roots, key, false)?;
         Ok(Self { config: Reloading::new(Vec::new(), move || Ok(config.clone()))?, node_name: None })
+    }
+
+    /// Reads the files again, for new connections. Blocks.
+    ///
+    /// # Errors
+    /// A changed file is unusable. The previous certificates stay in use.
+    pub fn reload(&self) -> Result<(), TlsError> {
+        self.config.reload()
     }
 
     /// Performs the handshake with `host`, without a timeout. With TLS 1.3, a rejected certificate fails the first read.

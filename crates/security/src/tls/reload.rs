@@ -1,31 +1,20 @@
-//! A value that is built from files, and rebuilt when their content changes.
+//! A value that is built from files, and rebuilt when their content changes. Using the value never touches the files.
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 use super::TlsError;
-
-/// A handshake reads the files again if they were last read this long ago.
-const CHECK_INTERVAL: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_secs(2) };
 
 type Build<T> = Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>;
 
 pub(super) struct Reloading<T> {
     paths: Vec<PathBuf>,
     build: Build<T>,
-    last: Mutex<Loaded<T>>,
-}
-
-struct Loaded<T> {
-    checked_at: Instant,
-    /// The contents of the files when `value` was built; `None` for an unreadable file.
-    contents: Vec<Option<Vec<u8>>>,
-    /// The content of the last failure, which is logged once.
-    failed: Option<Vec<Option<Vec<u8>>>>,
-    value: Arc<T>,
+    /// The contents of the files when `value` was built; `None` for an unreadable file. Locked during a reload.
+    contents: Mutex<Vec<Option<Vec<u8>>>>,
+    value: Mutex<Arc<T>>,
 }
 
 impl<T> Reloading<T> {
@@ -33,33 +22,27 @@ impl<T> Reloading<T> {
         paths: Vec<PathBuf>,
         build: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Arc<Self>, TlsError> {
-        let last =
-            Loaded { checked_at: Instant::now(), contents: contents(&paths), failed: None, value: Arc::new(build()?) };
-        Ok(Arc::new(Self { paths, build: Box::new(build), last: Mutex::new(last) }))
+        let contents = Mutex::new(contents(&paths));
+        let value = Mutex::new(Arc::new(build()?));
+        Ok(Arc::new(Self { paths, build: Box::new(build), contents, value }))
     }
 
-    /// The value of the last valid content. Files are replaced one at a time, so invalid content is not an error.
-    /// It is tried again, because a certificate may not be valid yet.
+    /// The value of the last valid content.
     pub(super) fn current(&self) -> Arc<T> {
-        let mut last = self.last.lock();
-        if last.checked_at.elapsed() >= CHECK_INTERVAL {
-            last.checked_at = Instant::now();
-            let contents = contents(&self.paths);
-            if contents != last.contents {
-                match (self.build)() {
-                    Ok(value) => {
-                        tracing::info!(path = %self.paths[0].display(), "reloaded TLS certificates");
-                        (last.value, last.contents, last.failed) = (Arc::new(value), contents, None);
-                    }
-                    Err(error) if last.failed.as_ref() != Some(&contents) => {
-                        tracing::warn!(%error, "failed to reload TLS certificates; keeping the current ones");
-                        last.failed = Some(contents);
-                    }
-                    Err(_) => {}
-                }
-            }
+        self.value.lock().clone()
+    }
+
+    /// Blocks. The next call tries invalid content again, because a certificate may not be valid yet.
+    pub(super) fn reload(&self) -> Result<(), TlsError> {
+        let mut loaded = self.contents.lock();
+        let contents = contents(&self.paths);
+        if contents != *loaded {
+            let value = Arc::new((self.build)()?);
+            *self.value.lock() = value;
+            *loaded = contents;
+            tracing::info!(path = %self.paths[0].display(), "reloaded TLS certificates");
         }
-        last.value.clone()
+        Ok(())
     }
 }
 
@@ -82,6 +65,6 @@ mod tests {
         };
         let value = Reloading::new(vec![file.path().to_owned()], build).unwrap();
         std::fs::write(file.path(), "renewed").unwrap();
-        assert_eq!([(); 3].map(|()| *value.current()), [0, 2, 2]);
+        assert_eq!([(); 3].map(|()| (value.reload().is_ok(), *value.current())), [(false, 0), (true, 2), (true, 2)]);
     }
 }

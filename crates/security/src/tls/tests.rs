@@ -79,8 +79,10 @@ async fn changed_files_are_reloaded_once_they_are_valid() {
     assert!(principal(&acceptor, &client, "b").await.is_err());
     let renewed = pki.authority.issue_node(NODE_NAME, &["b".into()], 1).unwrap();
     std::fs::write(&pki.node.certificate.chain, &renewed.certificate).unwrap();
+    acceptor.reload().unwrap_err();
     assert_eq!(principal(&acceptor, &client, "a").await, Ok(None));
     std::fs::write(&pki.node.certificate.key, &renewed.key).unwrap();
+    acceptor.reload().unwrap();
     assert_eq!(principal(&acceptor, &client, "b").await, Ok(None));
     assert!(principal(&acceptor, &client, "a").await.is_err());
 }
@@ -92,6 +94,7 @@ fn expiry_is_that_of_the_files_in_use() {
     let acceptor = Acceptor::new(&pki.node, options).unwrap();
     let first = acceptor.expiries()[0].not_after_seconds;
     let added_days = || {
+        let _ = acceptor.reload();
         let days = |expiry: Expiry| (expiry.is_ca, (expiry.not_after_seconds - first) / 86_400);
         acceptor.expiries().into_iter().map(days).collect::<Vec<_>>()
     };

@@ -25,7 +25,7 @@ impl NodeConfig {
         toml::to_string(&root)
     }
 
-    /// Redacts a log line. No secret key is ever logged, but the URL of the JWKS is.
+    /// Redacts a log line. No secret key is ever logged, but an error might quote the URL of the JWKS.
     pub fn redact_line(&self, line: String) -> String {
         match &self.auth.oauth_jwks_url {
             Some(url) if may_hold_credentials(url) => line.replace(url.as_str(), HIDDEN),

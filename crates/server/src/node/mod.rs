@@ -4,6 +4,7 @@ mod allocator;
 mod bucket_check;
 mod certificate_hosts;
 mod certificate_metrics;
+mod dependencies;
 mod directories;
 pub(crate) mod disk_faults;
 pub(crate) mod exit;
@@ -16,6 +17,7 @@ mod process_metrics;
 mod recent_log;
 mod shutdown;
 mod signals;
+mod tls_files;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -43,11 +45,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{self, FromEnvironment, Loaded, Node, NodeConfig, ResolvedListener};
 use crate::node::certificate_metrics::CertificateMetrics;
+use crate::node::dependencies::Dependencies;
 use crate::node::open_files::ConnectionLimits;
 use crate::node::ports::BoundPorts;
 use crate::node::process_metrics::ProcessMetrics;
 use crate::node::recent_log::RECENT_LOG;
 use crate::node::signals::ShutdownSignals;
+use crate::node::tls_files::TlsFiles;
 
 /// The ports that open when the metadata is loaded.
 struct ClientPorts {
@@ -56,6 +60,7 @@ struct ClientPorts {
     remoting: BoundPorts,
     /// Covers the HTTP and node-to-node ports too.
     certificates: CertificateMetrics,
+    dependencies: Dependencies,
 }
 
 /// A planned end of a node.
@@ -97,6 +102,10 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let acceptors = [&kafka, &rocketmq, &remoting, &http].into_iter().flat_map(BoundPorts::acceptors);
     let certificates =
         CertificateMetrics(acceptors.chain(options.tls.as_ref().map(NodeTls::acceptor)).cloned().collect());
+    let tls_files = options.tls.as_ref().map(|tls| TlsFiles::watch(certificates.0.clone(), tls.connector.clone()));
+    let authenticator = Arc::new(config.auth.authenticator().map_err(anyhow::Error::msg)?);
+    runtime.spawn(authenticator.clone().refresh_keys());
+    let dependencies = Dependencies { authenticator, tls_files: tls_files.transpose()? };
     let http_state = HttpState::default();
     let listener = runtime.block_on(async { http.listen() })?;
     let rocketmq_protocols = usize::from(!rocketmq.is_empty()) + usize::from(!remoting.is_empty());
@@ -119,7 +128,8 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
         setting.record();
     }
     runtime.spawn(limits.check_replicas(rocketmq_protocols, broker.clone()));
-    let ports = ClientPorts { kafka, rocketmq, remoting, certificates };
+    runtime.spawn(dependencies.clone().report(broker.clone()));
+    let ports = ClientPorts { kafka, rocketmq, remoting, certificates, dependencies };
     let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, &http_state, http));
     let result = result.map_err(|error| restart_if_rolled_back(&config, error));
     // After a fatal error the node can no longer keep its guarantees, so it exits without flushing.
@@ -160,7 +170,7 @@ async fn serve(
     mut http: JoinHandle<()>,
 ) -> anyhow::Result<Stop> {
     let stop = CancellationToken::new();
-    let authenticator = Arc::new(config.auth.authenticator().map_err(anyhow::Error::msg)?);
+    let authenticator = ports.dependencies.authenticator.clone();
     let memory_bytes = config.memory_plan().limit_bytes;
     let kafka_config = KafkaConfig {
         frame_bytes_max: KafkaConfig::default().frame_bytes_max.min(memory_bytes / 5),
@@ -186,6 +196,7 @@ async fn serve(
         ConstGauge::new(memory_bytes as u64),
     );
     registry.register_collector(Box::new(ports.certificates));
+    registry.register_collector(Box::new(ports.dependencies));
     broker.register_metrics(&mut registry, config.metrics.per_partition);
     kafka.metrics().register(&mut registry);
     rocketmq.register_metrics(&mut registry);

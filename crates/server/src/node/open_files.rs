@@ -20,6 +20,12 @@ pub fn raise_limit() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
 }
 
+/// The error of opening a descriptor, if the process or the machine has none left.
+pub fn exhaustion() -> Option<String> {
+    let error = std::fs::File::open("/dev/null").err()?;
+    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)).then(|| error.to_string())
+}
+
 /// Maximum concurrent connections per listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionLimits {

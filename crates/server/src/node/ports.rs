@@ -45,9 +45,9 @@ impl BoundPorts {
         self.sockets.is_empty()
     }
 
-    /// The acceptors of the sockets that use certificate files.
+    /// The acceptors of the listeners that use certificate files.
     pub fn acceptors(&self) -> impl Iterator<Item = &Acceptor> {
-        self.sockets.iter().filter_map(|(_, config)| match &config.tls {
+        self.listeners.iter().filter_map(|(_, config)| match &config.tls {
             TlsMode::Required(acceptor) => Some(acceptor),
             TlsMode::Optional(_) | TlsMode::Off => None,
         })

@@ -5,11 +5,12 @@ use std::fmt::Display;
 
 use duolog_cluster::admin::{GroupStatus, ReplicaStatus};
 use duolog_cluster::{DiskState, UnfitReason};
+use serde::{Deserialize, Serialize};
 
 use self::HealthStatus::{Degraded, Healthy, Unavailable};
 
 /// How well clients are served, from best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum HealthStatus {
     /// No client is affected.
     Healthy,
@@ -29,7 +30,7 @@ pub struct Health {
 }
 
 /// One reason for a verdict.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     /// How severe it is.
     pub status: HealthStatus,

@@ -40,6 +40,7 @@ pub struct NodeReport {
     led: Vec<GroupStatus>,
     /// The highest broker group that it knows.
     last_group: Option<BrokerGroupId>,
+    dependency_problems: Vec<Problem>,
 }
 
 impl Call for Report {
@@ -61,6 +62,7 @@ impl Call for Report {
             member: replication.own_member(),
             led: local_view(broker, led).await,
             last_group: replication.group_ids().into_iter().max(),
+            dependency_problems: broker.0.dependency_problems.lock().clone(),
         })
     }
 }
@@ -112,6 +114,10 @@ pub async fn cluster_health(broker: &Broker) -> ClusterHealth {
     for message in outages {
         health.status = health.status.max(HealthStatus::Degraded);
         health.problems.push(Problem { status: HealthStatus::Degraded, message });
+    }
+    for problem in reports.values().flat_map(|report| &report.dependency_problems) {
+        health.status = health.status.max(problem.status);
+        health.problems.push(problem.clone());
     }
     // These affect no client, so they must not block a rolling restart that waits for `healthy`.
     health.problems.extend(warnings.into_iter().map(|message| Problem { status: HealthStatus::Healthy, message }));
