@@ -162,6 +162,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
     }
     match command {
         Command::Start { config, dev } => {
+            node::hangup::ignore();
             let loaded = if dev { config::Loaded::dev() } else { config::Loaded::read(config.as_deref()) };
             let result = loaded.map_err(|error| config::Invalid(error).into()).and_then(node::run);
             node::exit::now(result.map_or_else(|error| report(&error, node::logging::print_error), |()| 0))

@@ -7,10 +7,11 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::{env, io};
 
-use super::logging;
+use super::{hangup, logging};
 
 /// Starts the node again in this process, so that it needs no supervisor. Returns only if that fails.
 pub fn restart() -> io::Error {
+    hangup::ignore();
     logging::drain();
     env::current_exe().map_or_else(|error| error, |binary| Command::new(binary).args(env::args_os().skip(1)).exec())
 }

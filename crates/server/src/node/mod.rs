@@ -8,6 +8,7 @@ mod dependencies;
 mod directories;
 pub(crate) mod disk_faults;
 pub(crate) mod exit;
+pub(crate) mod hangup;
 mod log_output;
 pub(crate) mod logging;
 pub(crate) mod open_files;
@@ -105,6 +106,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let tls_files = options.tls.as_ref().map(|tls| TlsFiles::watch(certificates.0.clone(), tls.connector.clone()));
     let authenticator = Arc::new(config.auth.authenticator().map_err(anyhow::Error::msg)?);
     runtime.spawn(authenticator.clone().refresh_keys());
+    hangup::handle(runtime, config.logging.audit_path.clone(), authenticator.clone())?;
     let dependencies = Dependencies { authenticator, tls_files: tls_files.transpose()? };
     let http_state = HttpState::default();
     let listener = runtime.block_on(async { http.listen() })?;
