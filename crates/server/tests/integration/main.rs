@@ -16,6 +16,7 @@ mod common;
 mod corrupt_state;
 mod corruption;
 mod debug_bundle;
+mod dependencies;
 mod dev;
 mod full_disk;
 mod golden;

@@ -15,14 +15,14 @@ const LAYOUT: Layout = Layout { nodes: 3, broker_groups: 2, tables: "" };
 const ACLS: &str = "[auth]\nauthentication_enabled = true\nauthorization_enabled = true\n";
 
 /// A CA with a node certificate, and a certificate for the user `ann`.
-struct Certificates {
-    node: NodeFiles,
+pub struct Certificates {
+    pub node: NodeFiles,
     user: CertificateFiles,
     _dir: TempDir,
 }
 
 impl Certificates {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let (dir, root) = (tempfile::tempdir().unwrap(), Authority::generate("test", 1).unwrap());
         let (authority, ca) = (Authority::open(&root).unwrap(), root.write(dir.path(), "ca").unwrap().chain);
         let certificate = authority.issue_node(NODE_NAME, &["127.0.0.1".to_owned()], 1).unwrap();
@@ -32,7 +32,7 @@ impl Certificates {
         Self { node, user, _dir: dir }
     }
 
-    fn table(&self) -> String {
+    pub fn table(&self) -> String {
         let NodeFiles { certificate: CertificateFiles { chain, key }, ca, .. } = &self.node;
         format!("[tls]\ncertificate_path = {chain:?}\nkey_path = {key:?}\nca_path = {ca:?}\n")
     }
@@ -45,7 +45,7 @@ impl Certificates {
 }
 
 /// Sends an HTTP request with the node certificate.
-fn administer(node: &Node, files: &NodeFiles, request: &str, body: &str) -> (u16, String) {
+pub fn administer(node: &Node, files: &NodeFiles, request: &str, body: &str) -> (u16, String) {
     let (ca, certificate) = (Some(files.ca.clone()), Some(files.certificate.clone()));
     let tls = ClientFiles { ca, certificate, node_name: Some(files.node_name.clone()) };
     http_on(node.ports.http, Some(&tls), "", request, body)
