@@ -16,13 +16,15 @@ pub enum UnfitReason {
     Clock,
     /// Its addresses or timeouts contradict the cluster's.
     Config,
+    /// It has no file descriptor left, so new clients cannot reach it.
+    FileLimit,
     /// It cannot read its tiered records, although another node reads the bucket.
     Bucket,
 }
 
 impl UnfitReason {
     /// All reasons.
-    pub const ALL: [Self; 4] = [Self::Disk, Self::Clock, Self::Config, Self::Bucket];
+    pub const ALL: [Self; 5] = [Self::Disk, Self::Clock, Self::Config, Self::FileLimit, Self::Bucket];
 
     /// The name in logs, in metrics and between nodes.
     #[must_use]
@@ -31,6 +33,7 @@ impl UnfitReason {
             Self::Disk => "disk",
             Self::Clock => "clock",
             Self::Config => "config",
+            Self::FileLimit => "file_limit",
             Self::Bucket => "bucket",
         }
     }

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use duolog_types::BrokerGroupId;
 use parking_lot::Mutex;
+use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde::{Deserialize, Serialize};
 
 use crate::util::files;
@@ -175,8 +176,12 @@ impl PowerLossGuard {
         if let Err(error) = files::write_json(&self.path, &*file) {
             // The guard's file is on the failed disk. An empty marker needs almost no space and no flush: it is visible
             // within this boot, and a new boot is guarded anyway.
-            let marked = std::fs::File::create(self.path.with_file_name(IO_ERROR_MARKER));
-            tracing::error!(%error, has_marker = marked.is_ok(), "failed to record the I/O error in guard.json");
+            let marker = self.path.with_file_name(IO_ERROR_MARKER);
+            // The error may be a lack of file descriptors. mknod(2) needs none.
+            let marked = std::fs::File::create(&marker)
+                .map(drop)
+                .or_else(|_| mknodat(CWD, &marker, FileType::RegularFile, Mode::RUSR | Mode::WUSR, 0));
+            tracing::error!(%error, has_marker = marked.is_ok() || marker.exists(), "failed to record the I/O error in guard.json");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The state of what the process uses besides its disk and its peers, for the health, the log and the metrics (ADR 0091).
 //!
-//! The bucket and the links report their own problems.
+//! The bucket, the links and the file descriptors report their own problems.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,8 +16,8 @@ use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
 use super::log_output::LogOutput;
+use super::logging;
 use super::tls_files::TlsFiles;
-use super::{logging, open_files};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -41,7 +41,7 @@ struct Check {
 
 impl Dependencies {
     /// It never blocks.
-    fn check(&self) -> [Check; 6] {
+    fn check(&self) -> [Check; 5] {
         [
             Check {
                 dependency: "stdout",
@@ -77,13 +77,6 @@ impl Dependencies {
                 status: HealthStatus::Degraded,
                 fault: "presents an expired certificate",
                 remedy: "replace the file",
-            },
-            Check {
-                dependency: "file_descriptors",
-                cause: open_files::exhaustion(),
-                status: HealthStatus::Degraded,
-                fault: "has no file descriptor for a new connection",
-                remedy: "raise its limit with `prlimit` and LimitNOFILE",
             },
         ]
     }

@@ -130,6 +130,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
         setting.record();
     }
     runtime.spawn(limits.check_replicas(rocketmq_protocols, broker.clone()));
+    runtime.spawn(open_files::monitor(broker.clone()));
     runtime.spawn(dependencies.clone().report(broker.clone()));
     let ports = ClientPorts { kafka, rocketmq, remoting, certificates, dependencies };
     let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, &http_state, http));

@@ -1,7 +1,11 @@
 //! Connection limits derived from the open file limit. They reserve file descriptors for the logs and RocksDB, so that
 //! a connection flood cannot crash the node.
 
+use std::fs::File;
+use std::time::Duration;
+
 use duolog_broker::Broker;
+use duolog_cluster::UnfitReason;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Upper bounds, regardless of the open file limit.
@@ -12,6 +16,7 @@ const HTTP_CONNECTIONS_MAX: usize = 1_024;
 const FILES_MIN: usize = 4_096;
 /// What the log and RocksDB of a replica usually need. [`FILES_MIN`] covers the default of four replicas.
 const FILES_PER_REPLICA: usize = 128;
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Raises the soft open file limit to the hard limit. The soft limit is low only for programs that use `select`.
 pub fn raise_limit() {
@@ -20,10 +25,19 @@ pub fn raise_limit() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
 }
 
-/// The error of opening a descriptor, if the process or the machine has none left.
-pub fn exhaustion() -> Option<String> {
-    let error = std::fs::File::open("/dev/null").err()?;
-    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)).then(|| error.to_string())
+/// Makes this node unfit to lead while the process or the machine has no file descriptor left. Runs forever.
+pub async fn monitor(broker: Broker) {
+    loop {
+        let fitness = broker.replication().fitness();
+        match File::open("/dev/null") {
+            Err(error) if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)) => fitness.set(
+                UnfitReason::FileLimit,
+                format!("it has no file descriptor for a new connection: {error}; raise its limit with `prlimit` and LimitNOFILE"),
+            ),
+            _ => fitness.clear(UnfitReason::FileLimit),
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
 }
 
 /// Maximum concurrent connections per listener.

@@ -156,16 +156,35 @@ fn passwords_work_while_the_identity_provider_hangs_or_is_down() {
     wait_for("the health names the failure", || health().contains("Connection refused"));
 }
 
+/// Returns the previous limit.
+fn take_file_descriptors(node: &Node) -> Rlimit {
+    let none = Rlimit { current: Some(0), ..getrlimit(Resource::Nofile) };
+    prlimit(Some(pid(node)), Resource::Nofile, none).unwrap()
+}
+
 #[test]
-fn open_connections_work_without_file_descriptors() {
-    let cluster = Cluster::start(LAYOUT);
-    let node = cluster.node(0);
+fn node_without_file_descriptors_stops_leading() {
+    let cluster = Cluster::with_records(Layout { nodes: 3, ..LAYOUT }, "t", ["before".to_owned()].into_iter());
+    let leader = || cluster.node(0).client().leader("t");
+    wait_for("the preferred node leads", || leader() == Some(1));
+    let node = cluster.node(1);
+    let limit = take_file_descriptors(node);
+    node.wait_for_output("it has no file descriptor");
+    wait_for("another node leads", || matches!(leader(), Some(0 | 2)));
+    prlimit(Some(pid(node)), Resource::Nofile, limit).unwrap();
+    wait_for("the leadership returns", || leader() == Some(1));
+}
+
+#[test]
+fn write_that_fails_for_lack_of_file_descriptors_is_recorded() {
+    let mut cluster = Cluster::start(Layout { tables: "[log]\nsegment_size_bytes = 65536", ..LAYOUT });
+    let node = cluster.node_mut(0);
     let mut client = node.client();
     client.create_topic("t", &[]);
-    let none = Rlimit { current: Some(0), ..getrlimit(Resource::Nofile) };
-    let limit = prlimit(Some(pid(node)), Resource::Nofile, none).unwrap();
-    node.wait_for_output("node 0 has no file descriptor");
-    assert_eq!(client.produce("t", "value").unwrap().error_code, 0);
-    prlimit(Some(pid(node)), Resource::Nofile, limit).unwrap();
-    assert_serves(node, "later");
+    take_file_descriptors(node);
+    wait_for("the log needs a new file", || {
+        let _ = client.produce("t", &"x".repeat(40_000));
+        !node.is_running()
+    });
+    assert!(node.output().contains("has_marker=true"), "{}", node.output());
 }
