@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::group::open::GroupOptions;
-use crate::group::{RaftGroup, election, heartbeat};
+use crate::group::{RaftGroup, election, heartbeat, suspension};
 use crate::local::fitness::Fitness;
 use crate::maintenance::scrubber::Scrubber;
 use crate::maintenance::{cleaner, holes};
@@ -51,6 +51,7 @@ pub fn start_core(
 pub fn start_tasks(group: &Arc<RaftGroup>, epoch: Instant, fitness: Fitness) {
     group.spawn("heartbeat", heartbeat::run(group.clone(), epoch));
     group.spawn("election-timer", election::timer::run(group.clone(), fitness));
+    group.spawn("quorum-check", suspension::run(group.clone()));
     let (tasks, id) = (group.tasks(), Some(group.id()));
     tasks.spawn("log-failure-watcher", id, watch_failure(group.clone()));
     tasks.spawn("raft-core-watcher", id, watch_core(group.clone()));

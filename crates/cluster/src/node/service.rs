@@ -261,7 +261,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         request: Request<proto::Leaderships>,
     ) -> Result<Response<proto::LeadershipsReply>, Status> {
         let caller = self.verify(&request)?;
-        self.0.routes.learn(caller.node_id, request.into_inner(), tokio::time::Instant::now());
+        self.0.learn_leaders(caller.node_id, request.into_inner(), tokio::time::Instant::now());
         Ok(Response::new(proto::LeadershipsReply {}))
     }
 

@@ -15,6 +15,7 @@ pub(crate) mod purge;
 pub(crate) mod repair_source;
 pub mod shards;
 pub(crate) mod state_recovery;
+pub(crate) mod suspension;
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -38,6 +39,7 @@ use crate::group::followers::lease::{Lease, Support};
 use crate::group::followers::received_marks::ReceivedMarks;
 use crate::group::network::renewals::Renewals;
 use crate::group::repair_source::Peers;
+use crate::group::suspension::Suspension;
 use crate::local::clock::ClusterClock;
 use crate::local::power_loss_guard::PowerLossGuard;
 use crate::storage::cleaning::{Cleaner, CleanerStatus};
@@ -99,6 +101,7 @@ pub struct RaftGroup {
     pub promise: Promise,
     suspicion: watch::Sender<Option<Suspicion>>,
     may_stand: watch::Sender<bool>,
+    suspension: Suspension,
     /// When this replica last accepted a heartbeat or a renewal.
     pub leader_heard_at: Mutex<Option<tokio::time::Instant>>,
     /// See [`RaftGroup::note_read`].

@@ -24,6 +24,7 @@ use crate::group::network::{GroupNetwork, PeerFactory};
 use crate::group::progress::ProgressTracker;
 use crate::group::repair_source::Peers;
 use crate::group::shards::Shard;
+use crate::group::suspension::Suspension;
 use crate::group::{GroupRaft, Leadership, RaftGroup, error_text, heartbeat, log_recovery, state_recovery};
 use crate::local::clock::ClusterClock;
 use crate::local::identity::Identity;
@@ -231,6 +232,7 @@ impl RaftGroup {
             promise: Promise::new(options.times.promise()),
             suspicion: watch::Sender::new(None),
             may_stand: watch::Sender::new(false),
+            suspension: Suspension::default(),
             leader_heard_at: Mutex::default(),
             read_at: Mutex::default(),
             watermarks,

@@ -85,14 +85,15 @@ impl RaftGroup {
         }
         let proposal = Proposal { kind: EntryKind::Command, flush, body: command };
         let receiver = self.propose_as(leadership.term, proposal).await?;
-        match receiver.await {
-            Ok(result) => outcome(result),
-            Err(_) => Err(ProposeError::Unknown("the Raft core has stopped".to_owned())),
+        match self.unless_suspended(receiver).await {
+            Some(Ok(result)) => outcome(result),
+            Some(Err(_)) => Err(ProposeError::Unknown("the Raft core has stopped".to_owned())),
+            None => Err(ProposeError::Unknown("the leader has lost its quorum".to_owned())),
         }
     }
 
     /// Waits until `count` voters, this leader among them, have written the entry at `index` of its `term` to their logs.
-    /// Returns `false` when the term ends first.
+    /// Returns `false` when the term ends or is suspended first.
     pub async fn received_by(&self, count: usize, term: Term, index: LogIndex) -> bool {
         self.marks.await_all(tokio::time::Instant::now());
         let (mut marks, mut leadership) = (self.marks.subscribe(), self.leadership());
@@ -110,7 +111,7 @@ impl RaftGroup {
                 return true;
             }
             tokio::select! {
-                _ = marks.changed() => {}
+                changed = self.unless_suspended(marks.changed()) => if changed.is_none() { return false },
                 changed = leadership.changed() => if changed.is_err() { return false },
             }
         }

@@ -147,5 +147,5 @@ fn record(shared: &Shared, node: NodeId, incarnation: String, reply: proto::Repo
             .collect(),
     };
     shared.reports.latest.lock().insert(node, (report, Instant::now()));
-    shared.routes.learn(node, reply.leaderships.unwrap_or_default(), sent_at);
+    shared.learn_leaders(node, reply.leaderships.unwrap_or_default(), sent_at);
 }

@@ -33,7 +33,7 @@ pub(crate) struct Routes {
 
 impl Routes {
     /// See [`LeaderTable::learn`].
-    pub(crate) fn learn(&self, node: NodeId, wire: proto::Leaderships, at: Instant) {
+    fn learn(&self, node: NodeId, wire: proto::Leaderships, at: Instant) {
         let ids = |nodes: Vec<u64>| nodes.into_iter().map(NodeId).collect();
         let announcements = wire.groups.into_iter().map(|led| {
             let (replicas, in_sync) = (ids(led.replicas), ids(led.in_sync));
@@ -65,6 +65,16 @@ impl Shared {
         (0..=last.map_or(0, |id| id.0)).map(BrokerGroupId).collect()
     }
 
+    /// Takes the announcements of a node. See [`LeaderTable::learn`].
+    pub(crate) fn learn_leaders(&self, node: NodeId, wire: proto::Leaderships, at: Instant) {
+        let terms: Vec<_> = wire.groups.iter().filter(|led| led.has_quorum).map(|led| (led.group, led.term)).collect();
+        // The table is first, so that a suspended leader can name its successor.
+        self.routes.learn(node, wire, at);
+        for (group, term) in terms {
+            self.group(BrokerGroupId(group)).inspect(|local| local.note_announced_term(Term(term)));
+        }
+    }
+
     /// Signals that a route may have changed.
     pub(crate) fn watch_routes(&self) -> watch::Receiver<()> {
         self.routes.changed.subscribe()
@@ -72,7 +82,8 @@ impl Shared {
 
     /// The term and the leader of [`Self::route`]. It does not allocate.
     pub(crate) fn leader_of(&self, group: BrokerGroupId) -> (Term, Option<NodeId>) {
-        let local = self.group(group).map(|replica| replica.current_leadership()).unwrap_or_default();
+        let replica = self.group(group);
+        let local = replica.as_ref().map(|replica| replica.current_leadership()).unwrap_or_default();
         let (term, announced) =
             self.routes.table.read().route(group).map(|route| (route.term, route.leader)).unwrap_or_default();
         if local.leader.is_none() || local.term < term {
@@ -84,7 +95,8 @@ impl Shared {
         if local.term > term {
             self.routes.table.write().raise_term(group, local.term);
         }
-        (local.term, local.leader)
+        let is_suspended = local.is_self && replica.is_some_and(|replica| replica.is_suspended());
+        (local.term, local.leader.filter(|_| !is_suspended))
     }
 
     /// The leader and the voters of a broker group.
@@ -138,9 +150,11 @@ impl Shared {
     }
 }
 
-/// Signals each leader change of a local replica, and tells all nodes when it has won an election. Ends with the replica.
+/// Signals each leader change of a local replica, and tells all nodes when it has won an election or has resumed. Ends with the
+/// replica.
 pub(crate) async fn announce(shared: Arc<Shared>, group: Arc<RaftGroup>) {
     let mut leadership = group.leadership();
+    let mut suspension = group.suspension();
     loop {
         let current = *leadership.borrow_and_update();
         shared.routes.changed.send_replace(());
@@ -154,7 +168,8 @@ pub(crate) async fn announce(shared: Arc<Shared>, group: Arc<RaftGroup>) {
         tokio::select! {
             biased;
             changed = leadership.changed() => if changed.is_err() { return },
-            () = announcing, if current.is_self => {}
+            _ = suspension.changed() => {}
+            () = announcing, if current.is_self && !group.is_suspended() => {}
         }
     }
 }

@@ -43,7 +43,7 @@ pub(crate) enum Support {
 
 /// When a quorum last confirmed the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-enum Confirmed {
+pub(crate) enum Confirmed {
     #[default]
     Never,
     /// By requests sent at or after this time.
@@ -132,6 +132,10 @@ impl Lease {
     /// When the last request of this term that `node` has confirmed was sent.
     pub(crate) fn confirmed_at(&self, node: u64) -> Option<Instant> {
         self.inner.lock().following.sent_at.get(&node).copied()
+    }
+
+    pub(crate) fn confirmed_by_quorum(&self) -> Confirmed {
+        self.inner.lock().following.quorum
     }
 
     /// Whether the latest response of `node` reported a full disk.
