@@ -93,7 +93,7 @@ impl LockService {
             let replica = self.partitions.replicas.get(broker_group)?;
             let decided = async {
                 replica.term()?.locks.send(request).await.ok()?;
-                response.await.ok()
+                replica.group().unless_suspended(response).await?.ok()
             };
             match timeout_at(deadline, decided).await {
                 Ok(Some(partitions)) => granted.extend(partitions),

@@ -31,7 +31,7 @@ impl MetadataCache {
         let catalog = self.catalog();
         let hosts = &catalog.by_id(topic)?.row.partitions;
         let is_led =
-            |group: &&BrokerGroupId| self.replicas.local(**group).is_some_and(|replica| replica.leadership().is_self);
+            |group: &&BrokerGroupId| self.replicas.local(**group).is_some_and(|replica| replica.accepts_requests());
         let led: Vec<BrokerGroupId> = catalog.data_groups.iter().filter(is_led).copied().collect();
         let own = || hosts.iter().zip(0_u32..).filter(|(group, _)| led.contains(group)).map(|(_, partition)| partition);
         let count = own().count();

@@ -286,7 +286,7 @@ impl ExtraReplicas {
         let (needed, found) = (required.min(voters), replica.group().in_sync_replicas().len());
         match needed > voters / 2 + 1 {
             false => Ok(Self::NONE),
-            true if found < needed && !replica.leadership().is_self => Err(replica.not_leader()),
+            true if found < needed && !replica.accepts_requests() => Err(replica.not_leader()),
             true if found < needed => Err(BrokerError::NotEnoughReplicas { found, required }),
             true => Ok(Self(Some(needed))),
         }
@@ -329,7 +329,7 @@ pub(crate) fn validate_batch(
 
 /// Checks that this node leads the broker group, and that the disks have room.
 pub(crate) fn check_writable(service: &PartitionService, replica: &Replica) -> ItemResult<()> {
-    if !replica.leadership().is_self {
+    if !replica.accepts_requests() {
         return Err(service.replicas.not_leader(replica.id()));
     }
     let disk = service.replicas.cluster.disk_space();

@@ -399,9 +399,9 @@ impl<W> LeaderLog<W> {
         exposure
     }
 
-    /// Ends the term and returns all remaining waiters.
-    pub(crate) fn end(self) -> Vec<W> {
-        self.waiting.into_iter().flatten().map(|(_, waiter)| waiter).collect()
+    /// Removes all waiters. Their entries stay.
+    pub(crate) fn take_waiters(&mut self) -> Vec<W> {
+        std::mem::take(&mut self.waiting).into_iter().flatten().map(|(_, waiter)| waiter).collect()
     }
 }
 
@@ -549,7 +549,7 @@ mod tests {
     fn term_end_releases_all_waiters() {
         let mut log = log(&[Durability::ALL[0], Durability::ALL[3]]);
         assert_eq!(log.advance(marks(2, 0, 0, 0)).waiters, [1]);
-        assert_eq!(log.end(), [0]);
+        assert_eq!(log.take_waiters(), [0]);
     }
 
     #[test]

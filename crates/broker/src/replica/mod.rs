@@ -198,6 +198,11 @@ impl Replica {
         self.group().current_leadership()
     }
 
+    /// Whether this node leads and is not suspended. A new leader may still wait for its barrier.
+    pub(crate) fn accepts_requests(&self) -> bool {
+        self.leadership().is_self && !self.group().is_suspended()
+    }
+
     pub(crate) fn leader(&self) -> &Mutex<Option<LeaderLog<Waiter>>> {
         &self.leader
     }
@@ -261,12 +266,17 @@ impl Replica {
             term.stop();
         }
         let ended = self.leader.lock().take();
-        if let Some(log) = ended {
+        if ended.is_some() {
             self.listener.term_changed();
-            for waiter in log.end() {
-                // The connection may be closed.
-                let _ = waiter.reply.send(Err(outcome_unknown()));
-            }
+        }
+        self.fail_waiters(ended.map(|mut log| log.take_waiters()));
+    }
+
+    /// Responds to producers whose batches may or may not be kept, and lets the long polls check the leader again.
+    fn fail_waiters(&self, waiters: Option<Vec<Waiter>>) {
+        for waiter in waiters.into_iter().flatten() {
+            // The connection may be closed.
+            let _ = waiter.reply.send(Err(outcome_unknown()));
         }
         self.purgatory.wake_all();
     }
@@ -297,8 +307,11 @@ impl Replica {
     /// Waits until this node serves a term and returns it. Parked requests resume in any order.
     ///
     /// # Errors
-    /// `NotLeader` if this node is not the leader or the deadline passes.
+    /// `NotLeader` if this node is not the leader, is suspended, or the deadline passes.
     pub(crate) async fn served_term(&self, deadline: tokio::time::Instant) -> ItemResult<Arc<LeaderTerm>> {
+        if self.group().is_suspended() {
+            return Err(self.not_leader());
+        }
         if let Some(term) = self.term() {
             return Ok(term);
         }
@@ -402,7 +415,7 @@ impl Replica {
     pub(crate) async fn coordinator_term(&self) -> ItemResult<Arc<LeaderTerm>> {
         match self.served_term(tokio::time::Instant::now() + PARK_MAX).await {
             Ok(term) if term.has_lease() => Ok(term),
-            Err(_) if self.leadership().is_self => Err(BrokerError::CoordinatorLoading),
+            Err(_) if self.accepts_requests() => Err(BrokerError::CoordinatorLoading),
             Ok(_) | Err(_) => Err(BrokerError::NotCoordinator),
         }
     }
@@ -455,7 +468,7 @@ impl Replica {
 ///
 /// `NotLeader` would be wrong: clients treat it as a definite failure and reuse the sequences for other batches.
 pub(crate) fn outcome_unknown() -> BrokerError {
-    BrokerError::RequestTimedOut("the leader's term has ended; the batch may have been kept".to_owned())
+    BrokerError::RequestTimedOut("the leader has lost its term or its quorum; the batch may have been kept".to_owned())
 }
 
 impl Replica {

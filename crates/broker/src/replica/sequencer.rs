@@ -80,6 +80,7 @@ struct Task {
     start_tasks: StartTasks,
     sequencer: Sequencer,
     leading: Option<Term>,
+    is_suspended: bool,
     waiting: HashMap<WaiterId, Unsequenced>,
     /// The number of items in `waiting`, by ack point.
     in_flight: [usize; 4],
@@ -120,11 +121,13 @@ pub(crate) async fn run(
     let group = replica.group();
     let (mut leadership, mut watermarks, applied) = (group.leadership(), group.watermarks(), group.applied());
     let mut transferring_leadership = group.transferring_leadership();
+    let mut suspension = group.suspension();
     let mut task = Task {
         replica: replica.clone(),
         start_tasks,
         sequencer: Sequencer::with_cached_producers_max(cached_producers_max),
         leading: None,
+        is_suspended: false,
         waiting: HashMap::new(),
         in_flight: [0; 4],
         outcomes: FuturesUnordered::new(),
@@ -137,6 +140,8 @@ pub(crate) async fn run(
     loop {
         let now = *leadership.borrow_and_update();
         task.follow_leadership(now).await;
+        let is_suspended = *suspension.borrow_and_update();
+        task.follow_suspension(is_suspended).await;
         // The outcome of a proposal follows its apply, and wakes this task.
         if let Some(mark) = *applied.borrow() {
             task.sequencer.applied(LogIndex(mark.index));
@@ -165,6 +170,7 @@ pub(crate) async fn run(
                 task.on_timer().await;
             }
             () = replica.inbox().changed() => {}
+            _ = suspension.changed() => {}
         }
     }
     task.follow_leadership(Leadership::default()).await;
@@ -174,7 +180,7 @@ pub(crate) async fn run(
 impl Drop for Task {
     fn drop(&mut self) {
         self.replica.inbox().close();
-        self.waiting.drain().for_each(|(_, waiting)| drop(waiting.reply.send(Err(outcome_unknown()))));
+        self.fail_unsequenced();
         self.replica.end_term();
     }
 }
@@ -183,7 +189,9 @@ impl Task {
     /// Proposes the requests that are due. Returns whether further ones are held.
     async fn run_rounds(&mut self, is_paused: bool) -> bool {
         loop {
-            if !is_paused {
+            if self.is_suspended {
+                self.reject_unproposed().await;
+            } else if !is_paused {
                 self.propose().await;
             }
             let held = self.held();
@@ -302,6 +310,28 @@ impl Task {
             let output = self.sequencer.start(term, 0);
             self.execute(output).await;
         }
+    }
+
+    /// Ends all waits when a suspension begins. The term and its entries stay, because the quorum may return.
+    async fn follow_suspension(&mut self, is_suspended: bool) {
+        let was_suspended = std::mem::replace(&mut self.is_suspended, is_suspended);
+        if is_suspended && !was_suspended {
+            self.reject_unproposed().await;
+            self.fail_unsequenced();
+            let waiters = self.replica.leader().lock().as_mut().map(LeaderLog::take_waiters);
+            self.replica.fail_waiters(waiters);
+        }
+    }
+
+    async fn reject_unproposed(&mut self) {
+        let output = self.sequencer.reject_unproposed();
+        self.execute(output).await;
+    }
+
+    /// Responds to the items that have no log index yet. Raft may still append them.
+    fn fail_unsequenced(&mut self) {
+        self.in_flight = [0; 4];
+        self.waiting.drain().for_each(|(_, waiting)| drop(waiting.reply.send(Err(outcome_unknown()))));
     }
 
     async fn submit(&mut self, QueuedItem { item, ack_point, reply, .. }: QueuedItem) {

@@ -42,7 +42,10 @@ pub(super) async fn update(
         (update.now, update.written) =
             (service.replicas.clock().now(), row.as_ref().and_then(|row| term.transactions.written(row)));
         let result = match transaction::update(&mut row, &update) {
-            (_, true) => term.transactions.update(update.clone()).await?,
+            (_, true) => {
+                let applied = term.replica.group().unless_suspended(term.transactions.update(update.clone()));
+                applied.await.ok_or(BrokerError::NotCoordinator)??
+            }
             (result, false) => result,
         };
         match result {

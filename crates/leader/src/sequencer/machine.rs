@@ -118,6 +118,13 @@ impl Sequencer {
         output
     }
 
+    /// Rejects the items that are not proposed yet, while the leader has no quorum. The run continues.
+    pub fn reject_unproposed(&mut self) -> Output {
+        let mut output = Output::default();
+        self.reject_queue(ProduceError::NotLeading, &mut output);
+        output
+    }
+
     /// Reports that Raft rejected the barrier, or that it was applied without opening its run. [`Sequencer::reopen`]
     /// retries.
     pub fn barrier_rejected(&mut self, barrier: RunBarrier) {
@@ -299,6 +306,11 @@ impl Sequencer {
             }
             entry.reject(&mut output.replies);
         }
+        self.reject_queue(queued, output);
+        self.clear_run();
+    }
+
+    fn reject_queue(&mut self, error: ProduceError, output: &mut Output) {
         self.queued_bytes = 0;
         for item in std::mem::take(&mut self.queue) {
             if let Item::Produce(item) = &item
@@ -306,9 +318,8 @@ impl Sequencer {
             {
                 self.rejected_sequences.note((item.partition, id), &claim);
             }
-            output.reject(item.waiter(), queued);
+            output.reject(item.waiter(), error);
         }
-        self.clear_run();
     }
 
     /// Removes a skipped entry from the producers' first batches of the term.

@@ -62,7 +62,7 @@ impl Binding {
 pub(super) async fn enter(term: &LeaderTerm, queue: &mut Queue) -> ItemResult<u64> {
     if let Some(barrier) = queue.pop.lite_barrier(term.replica.clock().now()) {
         queue.is_unbound = false;
-        term.update_queue(queue, barrier).wait().await?;
+        term.update_queue(queue, barrier).outcome().await?;
         queue.pop.pass_lite_barrier(rand::random());
     }
     Ok(queue.pop.lite_epoch().expect("a barrier was passed"))

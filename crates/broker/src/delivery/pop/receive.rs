@@ -196,7 +196,7 @@ fn led_partitions(service: &PopService, request: &Receive) -> ItemResult<Vec<Par
         let at = service.metadata.locate_by_id(TopicPartition { topic: first.topic.id, partition })?;
         if at.topic.access(partition).rocketmq.may_read {
             is_readable = true;
-            let led = service.replicas.local(at.group).filter(|replica| replica.leadership().is_self);
+            let led = service.replicas.local(at.group).filter(|replica| replica.accepts_requests());
             readers.extend(led.map(|replica| PartitionReader {
                 topic: at.topic,
                 partition: at.partition,

@@ -85,7 +85,7 @@ async fn visit(service: &PopService, term: &LeaderTerm, group: &GroupId, partiti
     let (letters, mut commit) = expire.await;
     if let Some((letters, decided)) = letters {
         // A record must not be delivered after its dead letter. A failure discards the queue, with `is_storing`.
-        decided.wait().await?;
+        decided.outcome().await?;
         let (mut stored, letters): (Vec<_>, Vec<_>) = letters.into_iter().unzip();
         if let Err(error) = dead_letters::store_share(service, &reader, group, &letters).await {
             tracing::warn!(consumer_group = %group, %partition, %error, "failed to store a dead letter; will retry");
@@ -102,7 +102,7 @@ async fn visit(service: &PopService, term: &LeaderTerm, group: &GroupId, partiti
         commit = settle.await.1;
     }
     match commit {
-        Some(commit) => commit.wait().await,
+        Some(commit) => commit.outcome().await,
         None => Ok(()),
     }
 }

@@ -350,7 +350,7 @@ impl LeaderTerm {
         let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
         let mut update = PopUpdate::new(group.clone(), partition);
         update.delete = true;
-        self.update_queue(queue, update).wait().await?;
+        self.update_queue(queue, update).outcome().await?;
         let mut inner = self.queues.inner.lock();
         if inner.queue_epoch == queue.queue_epoch {
             inner.queues.remove(&(QueueKind::Pop, group, partition));
@@ -369,6 +369,12 @@ pub(crate) struct Commit {
 impl Commit {
     /// After an error the outcome is unknown: a consumer that retries gets the messages after their invisible time.
     pub(crate) async fn wait(self) -> ItemResult<()> {
+        let replica = self.replica.clone();
+        replica.group().unless_suspended(self.outcome()).await.unwrap_or(Err(BrokerError::LeaderNotAvailable))
+    }
+
+    /// As [`Self::wait`], but it also waits while the leader is suspended. After an error, the queue has been discarded.
+    pub(crate) async fn outcome(self) -> ItemResult<()> {
         self.applied.await.map_err(|_| match self.replica.not_leader() {
             moved @ BrokerError::NotLeader { leader: Some(_), .. } => moved,
             _ => BrokerError::LeaderNotAvailable,
