@@ -75,9 +75,11 @@ impl From<JoinError> for ApiError {
 impl From<CallError> for ApiError {
     fn from(error: CallError) -> Self {
         match error {
-            CallError::NoLeader(_) | CallError::NotSent(_) | CallError::NotServed(_) | CallError::NoResponse(_) => {
-                Self::unavailable(error)
-            }
+            CallError::NoLeader(_)
+            | CallError::NoQuorum(_)
+            | CallError::NotSent(_)
+            | CallError::NotServed(_)
+            | CallError::NoResponse(_) => Self::unavailable(error),
             CallError::OutcomeUnknown(_) => Self::new(ErrorCode::TimedOut, error),
             CallError::VersionMismatch(_) => Self::internal(error),
         }

@@ -59,7 +59,9 @@ impl Controller {
 
     /// Proposes a change to the catalog's leader. This node may apply it later.
     pub(crate) async fn propose(&self, command: CatalogCommand, deadline: Instant) -> ItemResult<Response> {
-        self.replicas.propose(BrokerGroupId::SYSTEM, &Command::Catalog(command), FlushPolicy::Now, deadline).await
+        let command = Command::Catalog(command);
+        let proposal = self.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline);
+        self.metadata.with_catalog_quorum(proposal).await
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use duolog_cluster::{DiskState, NodeReport};
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, NodeId, TopicId, TopicPartition};
+use futures_util::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -189,7 +190,7 @@ impl MetadataCache {
             ))
             .into());
         }
-        if self.replicas.catch_up(&system, deadline).await.is_none() {
+        if self.with_catalog_quorum(self.replicas.catch_up(&system, deadline).map(Ok)).await?.is_none() {
             return Err(BrokerError::RequestTimedOut("this node's catalog is behind".to_owned()));
         }
         let version = reader::catalog_version(&*system.tables())?;

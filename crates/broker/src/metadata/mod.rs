@@ -10,6 +10,7 @@ pub(crate) mod liveness;
 pub(crate) mod loader;
 pub(crate) mod produce_config;
 pub(crate) mod queues;
+mod quorum;
 mod readiness;
 pub(crate) mod route_refresh;
 pub(crate) mod routing;

@@ -155,13 +155,19 @@ pub enum CallError {
         "node {0} does not serve this request: it runs an older Duolog version, lacks the listener, or is starting or stopping"
     )]
     NotServed(NodeId),
+    /// The request was not sent, because this node has lost the quorum of the broker group.
+    #[error("this node reaches no quorum of broker group {0}: use another node, or see `duolog cluster health`")]
+    NoQuorum(BrokerGroupId),
 }
 
 impl CallError {
     /// Whether the call may be retried.
     #[must_use]
     pub fn is_transient(self) -> bool {
-        matches!(self, Self::NoLeader(_) | Self::NotSent(_) | Self::NotServed(_) | Self::NoResponse(_))
+        matches!(
+            self,
+            Self::NoLeader(_) | Self::NoQuorum(_) | Self::NotSent(_) | Self::NotServed(_) | Self::NoResponse(_)
+        )
     }
 }
 
@@ -211,7 +217,8 @@ impl Calls {
         retry::<C>(Box::new(move || locate().map(|node| (node, self.send(node, envelope.clone())))))
     }
 
-    /// Calls the leader of a broker group, and retries after transient errors. An attempt ends when its leader is replaced.
+    /// Calls the leader of a broker group, and retries after transient errors. An attempt ends when its leader is replaced, or
+    /// when this node loses the quorum.
     pub fn call_leader<C: Call>(&self, group: BrokerGroupId, call: C) -> BoxFuture<'_, CallResult<C>> {
         let envelope = Envelope::new(&call);
         retry::<C>(Box::new(move || Ok(self.send_to_leader(group, envelope.clone())?)))
@@ -268,7 +275,9 @@ impl Calls {
         let options = envelope.options;
         let replaced = async move {
             let mut routes = self.0.watch_routes();
-            while self.leader(group).is_none_or(|leader| leader == node) && routes.changed().await.is_ok() {}
+            let may_respond =
+                || self.leader(group).is_none_or(|leader| leader == node) && !self.0.has_lost_quorum(group);
+            while may_respond() && routes.changed().await.is_ok() {}
             sleep(REPLACED_LEADER_WAIT).await;
         };
         let response = async move {

@@ -38,7 +38,7 @@ use crate::backup::{self, BackupRequest, Progress};
 use crate::control::Shared;
 use crate::control::calls::Calls;
 use crate::control::membership::rollback;
-use crate::control::peers::leader_table::{GroupRoute, LEADER_MISSED_MAX};
+use crate::control::peers::leader_table::GroupRoute;
 use crate::control::peers::reports::NodeReport;
 use crate::control::peers::stop_notice;
 use crate::control::placement::leader_balancer;
@@ -399,8 +399,7 @@ impl Cluster {
     /// Whether a broker group has had no leader for some seconds, and too few of its voters respond to elect one.
     #[must_use]
     pub fn has_lost_quorum(&self, group: BrokerGroupId) -> bool {
-        self.leader_missed(group) >= LEADER_MISSED_MAX
-            && !self.topology().has_quorum(group, |node| !self.shared.reports.silent.borrow().contains(&node))
+        self.shared.has_lost_quorum(group)
     }
 
     /// The last report of each member that has responded to a liveness probe, this node included, and when it arrived.

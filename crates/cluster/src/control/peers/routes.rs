@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Request;
 
 use crate::control::Shared;
-use crate::control::peers::leader_table::{Announcement, GroupRoute, LeaderTable};
+use crate::control::peers::leader_table::{Announcement, GroupRoute, LEADER_MISSED_MAX, LeaderTable};
 
 /// How often a new leader checks whether a quorum has confirmed it.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -97,6 +97,18 @@ impl Shared {
         }
         let is_suspended = local.is_self && replica.is_some_and(|replica| replica.is_suspended());
         (local.term, local.leader.filter(|_| !is_suspended))
+    }
+
+    /// See [`crate::Cluster::has_lost_quorum`].
+    pub(crate) fn has_lost_quorum(&self, group: BrokerGroupId) -> bool {
+        if self.routes.missed_rounds(group) < LEADER_MISSED_MAX {
+            return false;
+        }
+        let topology = self.topology();
+        let silent = self.reports.silent.borrow();
+        // The topology of a starting node may lack the group.
+        let is_only_starting = silent.is_empty() && !topology.groups.contains_key(&group);
+        !is_only_starting && !topology.has_quorum(group, |node| !silent.contains(&node))
     }
 
     /// The leader and the voters of a broker group.

@@ -121,7 +121,11 @@ fn code_of(error: &BrokerError) -> Code {
         | BrokerError::Group(_) => Code::BadRequest,
         BrokerError::RequestTimedOut(_) => Code::MasterPersistenceTimeout,
         BrokerError::Call(
-            CallError::NoLeader(_) | CallError::NotSent(_) | CallError::NotServed(_) | CallError::NoResponse(_),
+            CallError::NoLeader(_)
+            | CallError::NoQuorum(_)
+            | CallError::NotSent(_)
+            | CallError::NotServed(_)
+            | CallError::NoResponse(_),
         ) => Code::HaNotAvailable,
         BrokerError::Call(CallError::OutcomeUnknown(_)) => Code::ProxyTimeout,
         BrokerError::Call(CallError::VersionMismatch(_)) => Code::InternalServerError,
