@@ -17,6 +17,8 @@
 //!   enqueued.
 //! - Commits that the broker has not accepted by then are dropped, because the member may continue on another
 //!   connection. They are kept if the member left its group.
+//! - A node with stale metadata closes a connection after a request that any node can serve (ADR 0090). Java and librdkafka
+//!   would otherwise repeat that request on the same connection.
 
 use std::future::poll_fn;
 use std::io;
@@ -59,6 +61,10 @@ use crate::server_state::ServerState;
 
 /// Time allowed for writing earlier responses after a request that closes the connection.
 const DRAIN_AFTER_ERROR: Duration = Duration::from_secs(1);
+
+/// A node with stale metadata serves a new connection for this long. So a client learns of the other nodes, and one that
+/// reconnects for a working partition can stay.
+const STALE_METADATA_GRACE: Duration = Duration::from_secs(1);
 
 /// A larger request that must wait also pauses reading, because waiting requests hold memory.
 const WAITING_BYTES_MAX: usize = 64 << 10;
@@ -106,6 +112,8 @@ enum ConnectionError {
     Closed(#[from] CloseReason),
     #[error(transparent)]
     Write(#[from] WriteError),
+    #[error("the metadata of this node is stale")]
+    StaleMetadata,
 }
 
 /// Serves a connection until the client closes it, violates the protocol, or `stop` is cancelled. After `stop`, pending
@@ -215,6 +223,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     let idle_max = Duration::from_millis(server.config.idle_timeout_ms);
     let frame_time_max = Duration::from_millis(server.config.frame_timeout_ms);
     let mut idle = pin!(sleep(idle_max));
+    let opened_at = Instant::now();
     loop {
         // Backpressure: a client that does not read its responses blocks here.
         advance_until(responses, |queue| queue.has_room() && !authenticator.peer.throttle().is_held()).await?;
@@ -245,6 +254,12 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
             let starting = pin!(begin(server, &authenticator.peer, &response_turn, &mut commits, header, api, frame));
             let item = advance_during(responses, starting).await??;
             responses.push(item);
+            if matches!(api.key, ApiKey::Metadata | ApiKey::FindCoordinator | ApiKey::InitProducerId)
+                && opened_at.elapsed() >= STALE_METADATA_GRACE
+                && server.broker.metadata().is_cut_off()
+            {
+                return Err(ConnectionError::StaleMetadata);
+            }
         }
     }
 }
@@ -348,6 +363,7 @@ fn log_end(server: &ServerState, listener: &str, peer: SocketAddr, error: &Conne
         {
             tracing::debug!(%peer, %error, "client disconnected");
         }
+        ConnectionError::StaleMetadata => tracing::debug!(%peer, %error, "connection closed"),
         ConnectionError::Frame(FrameError::Tls) => {
             server.metrics.connections.broken.inc();
             log_rejection("Kafka", listener, peer, error);
