@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use duolog_net::{ServerSocket, Socket, oldest_of_busiest};
 use futures_util::future::select_all;
+use futures_util::stream::{BoxStream, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -42,6 +43,7 @@ pub struct Listener {
     protocol: &'static str,
     ports: Vec<Port>,
     added_ports: Option<mpsc::Receiver<Port>>,
+    disconnects: Option<BoxStream<'static, ()>>,
     connections_max: usize,
     metrics: Arc<ConnectionMetrics>,
     /// Has one token per open connection.
@@ -100,7 +102,7 @@ pub struct ConnectionPermit {
 }
 
 impl ConnectionPermit {
-    /// Resolves on eviction, or when the grace period of a shutdown has expired. The holder must then close the connection.
+    /// Resolves on eviction, on a disconnect, or when the grace period of a shutdown has expired. The holder must then close the connection.
     pub fn aborted(&self) -> WaitForCancellationFutureOwned {
         self.abort.clone().cancelled_owned()
     }
@@ -125,6 +127,7 @@ impl Listener {
             protocol,
             ports,
             added_ports: None,
+            disconnects: None,
             connections_max,
             metrics,
             open: TaskTracker::new(),
@@ -139,6 +142,12 @@ impl Listener {
     #[must_use]
     pub fn with_added_ports(self, added_ports: mpsc::Receiver<Port>) -> Self {
         Self { added_ports: Some(added_ports), ..self }
+    }
+
+    /// Makes [`Self::serve`] abort all open connections at each item.
+    #[must_use]
+    pub fn with_disconnects(self, disconnects: BoxStream<'static, ()>) -> Self {
+        Self { disconnects: Some(disconnects), ..self }
     }
 
     /// Waits for the next connection within the limit. Cancelling the future loses no connection.
@@ -226,12 +235,17 @@ impl Listener {
     ) {
         tokio::pin!(shutdown);
         let mut added_ports = self.added_ports.take();
+        let mut disconnects = self.disconnects.take();
         loop {
             let accepted = tokio::select! {
                 () = &mut shutdown => break,
                 accepted = self.accept() => accepted,
                 Some(port) = async { added_ports.as_mut()?.recv().await } => {
                     self.ports.push(port);
+                    continue;
+                }
+                Some(()) = async { disconnects.as_mut()?.next().await } => {
+                    std::mem::take(&mut self.abort).cancel();
                     continue;
                 }
             };

@@ -115,7 +115,7 @@ impl MetadataCache {
     }
 
     /// The broker group that coordinates a consumer group, once the catalog is initialized.
-    pub(crate) fn coordinating_group(&self, group_id: &str) -> ItemResult<BrokerGroupId> {
+    pub fn coordinating_group(&self, group_id: &str) -> ItemResult<BrokerGroupId> {
         if group_id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId.into());
         }

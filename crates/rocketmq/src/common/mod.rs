@@ -1,6 +1,7 @@
 //! The rules that the gRPC and remoting protocols share.
 
 pub(crate) mod filter;
+pub(crate) mod isolation;
 pub(crate) mod lite;
 pub(crate) mod message;
 pub(crate) mod names;

@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
-use crate::common::tasks;
 use crate::common::transaction_checks::Producers;
+use crate::common::{isolation, tasks};
 use crate::config::RocketmqConfig;
 use crate::grpc::api::sync_lite_subscription::{NotifyEvicted, SyncLite};
 use crate::grpc::auth::access::{admit, connect};
@@ -97,7 +97,8 @@ impl RocketmqServer {
             tasks.spawn(response_budget::run(server.responses.clone(), server.stop.clone()));
             let grace = Duration::from_millis(server.config.shutdown_grace_ms);
             let listener =
-                Listener::new("RocketMQ", ports, server.config.connections_max, self.state.metrics.connections.clone());
+                Listener::new("RocketMQ", ports, server.config.connections_max, self.state.metrics.connections.clone())
+                    .with_disconnects(isolation::disconnects(&server.broker));
             let begin = |accepted| begin_connection(server.clone(), accepted, established.clone());
             tokio::join!(listener.serve(shutdown, &server.stop, grace, begin), tasks::join(tasks));
         })

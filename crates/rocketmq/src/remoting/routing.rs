@@ -1,4 +1,4 @@
-//! Routing of requests to a leader, with retries while there is none, and of calls to all nodes.
+//! Routing of requests to a leader, with retries during an election, and of calls to all nodes.
 //!
 //! Clients refresh their routes only every 30 s, so every node serves every request. A forwarded request is served
 //! locally or rejected, and the forwarding node retries it.
@@ -87,6 +87,7 @@ pub(super) async fn poll_at_leader_with<F: Future<Output = Result<Command>>>(
     let (target, until): (Target, _) = (target.into(), Instant::now() + hold);
     let attempt = || async {
         let group = target.host(server)?;
+        server.broker.metadata().check_quorum(group)?;
         let node = server.broker.calls().leader(group).ok_or(BrokerError::LeaderNotAvailable)?;
         if node == server.broker.node_id() {
             return serve_locally().await;
@@ -96,7 +97,9 @@ pub(super) async fn poll_at_leader_with<F: Future<Output = Result<Command>>>(
         let forwarded = Forwarded { command: forwarded_command(), origin: request.origin.clone(), hold };
         server.broker.calls().call_leader_once(group, forwarded).await
     };
-    let is_transient = |error: &RemotingError| error.is_transient() && !server.stop.is_cancelled();
+    let has_lost_quorum = || target.host(server).is_ok_and(|group| server.broker.replication().has_lost_quorum(group));
+    let is_transient =
+        |error: &RemotingError| error.is_transient() && !server.stop.is_cancelled() && !has_lost_quorum();
     Backoff::until(until + LEADER_WAIT).retry(attempt, is_transient).await
 }
 

@@ -196,11 +196,12 @@ async fn request_for_known_topic_without_leader_is_retried_until_deadline() {
     let nodes = start_with::<2>(RocketmqConfig { retry_ms: 600, ..config() }).await;
     create_topic(&nodes, "t", "NORMAL", &[0]);
     let [leader, follower] = nodes;
-    // The follower votes in a new term, and the candidate dies.
+    // The follower votes in a new term, and stores no further vote. So the election lasts, although both nodes respond.
     let candidate = leader.stop().await;
     let vote = || request_vote(candidate.replication(), DATA_GROUP, NodeId(1), 100, Ballot::Vote);
     eventually("the follower votes", || candidate.run(vote()) == Ok(true)).await;
-    drop(candidate);
+    follower.broker.disk.hold_flushes();
+    tokio::time::sleep(Duration::from_secs(5)).await;
     let partition = TopicPartition { topic: follower.broker.topic_id("t"), partition: 0 };
     eventually("the partition has no leader", || follower.broker.metadata().leader(partition) == Ok(None)).await;
     let mut client = follower.client("c@1").await;

@@ -44,7 +44,12 @@ pub(crate) async fn handle(
     };
     let own = own.into_iter().filter_map(|position| topic.partitions.get(position));
     // A leaderless partition is omitted until the client's next query, a few seconds later.
-    let led = own.filter_map(|partition| Some((partition.leader?, partition.partition)));
+    let led = own.flat_map(|partition| {
+        let mut nodes = server.broker.metadata().voters_beyond_cut(partition.broker_group);
+        nodes.extend(partition.leader);
+        // Any node forwards the poll of one partition. A poll of any queue stays at a node that leads some.
+        nodes.into_iter().take(if any { usize::MAX } else { 1 }).map(|node| (node, partition.partition))
+    });
     let queues: BTreeSet<_> = led
         .map(|(leader, partition)| match any {
             true => (leader, ANY_QUEUE),

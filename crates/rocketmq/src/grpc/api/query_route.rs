@@ -37,7 +37,11 @@ fn fallback_queue(
     let mut written = topic.partitions.iter().filter(|partition| partition.access.rocketmq.may_write);
     let first = written.next().or(topic.partitions.first())?;
     let leader = first.leader.filter(|leader| written.all(|one| one.leader == Some(*leader)))?;
-    let others = first.reachable_replicas().filter(|node| *node != leader && addresses.of(*node).is_some());
+    let mut others = server.broker.metadata().voters_beyond_cut(first.broker_group);
+    if others.is_empty() {
+        others.extend(first.reachable_replicas());
+    }
+    let others = others.into_iter().filter(|node| *node != leader && addresses.of(*node).is_some());
     // A message group may hash to this queue, so it avoids a node that is about to stop.
     let other = others.min_by_key(|node| server.broker.metadata().avoids_leadership(*node))?;
     let id = i32::try_from(first.partition).unwrap_or(i32::MAX);
@@ -51,8 +55,9 @@ fn queue(
     topic: &TopicView,
     partition: &PartitionView,
 ) -> MessageQueue {
+    let beyond_cut = server.broker.metadata().voters_beyond_cut(partition.broker_group).first().copied();
     // Without a leader any replica will do, because it waits for the next leader.
-    let leader = partition.leader.or_else(|| partition.reachable_replicas().next());
+    let leader = beyond_cut.or(partition.leader).or_else(|| partition.reachable_replicas().next());
     let id = i32::try_from(partition.partition).unwrap_or(i32::MAX);
     queue_of(server, addresses, resource, topic, id, leader.unwrap_or_else(|| server.broker.node_id()))
 }

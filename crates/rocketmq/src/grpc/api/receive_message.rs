@@ -22,7 +22,7 @@ use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::protocol::time::{from_duration, to_duration};
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::forward;
-use crate::grpc::routing::route::{Leader, node_of, retries};
+use crate::grpc::routing::route::{Leader, leader_of_group, node_of, retries};
 use crate::grpc::server_state::ServerState;
 use crate::grpc::{names, quotas};
 use crate::proto::{Code, FilterExpression, FilterType, Message, ReceiveMessageRequest, Resource, Status};
@@ -129,7 +129,8 @@ async fn poll_all_leaders(
     resource: &Resource,
 ) -> Vec<Message> {
     let is_fifo = topic.config.message_type() == MessageType::Fifo;
-    for (leader, partition) in poll_order(topic, named) {
+    let order = poll_order(topic, named).into_iter();
+    for (leader, partition) in order.filter(|(leader, _)| server.broker.metadata().is_reachable(*leader)) {
         let receive = Receive { partition, ..receive.clone() };
         let found = match node_of(server, leader) {
             Leader::Local => receive_locally(server, receive, Duration::ZERO, resource, is_fifo).await,
@@ -235,17 +236,15 @@ fn leader(
     let topic = server.broker.metadata().topic(&TopicRef::Name(topic.to_owned()))?;
     let unknown = || BrokerError::UnknownPartition { topic: topic.name.clone(), partition: queue };
     let view = usize::try_from(queue).ok().map(|at| topic.partitions.get(at).ok_or_else(unknown)).transpose()?;
-    let leader = match view.filter(|view| view.access.rocketmq.may_read) {
-        Some(view) => view.leader,
-        None => {
-            let topic = topic.into_readable()?;
-            let leads = |node: &NodeId| topic.partitions.iter().any(|partition| partition.leader == Some(*node));
-            let own = server.broker.node_id();
-            let any = || topic.partitions.iter().find_map(|partition| partition.leader);
-            named.filter(leads).or_else(|| Some(own).filter(leads)).or_else(any)
-        }
-    };
-    leader.map(|node| node_of(server, node)).ok_or_else(|| BrokerError::LeaderNotAvailable.into())
+    if let Some(view) = view.filter(|view| view.access.rocketmq.may_read) {
+        return leader_of_group(server, view.broker_group);
+    }
+    let own = server.broker.node_id();
+    let best = topic.into_readable()?.partitions.into_iter().min_by_key(|view| {
+        let is_lost = server.broker.replication().has_lost_quorum(view.broker_group);
+        (is_lost, view.leader.is_none(), view.leader != named, view.leader != Some(own))
+    });
+    leader_of_group(server, best.expect("a readable topic has a partition").broker_group)
 }
 
 async fn receive_locally(

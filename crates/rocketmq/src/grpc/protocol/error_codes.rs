@@ -29,9 +29,10 @@ impl RequestError {
         }
     }
 
-    /// Whether the request had no effect because there is currently no leader, and so can be retried.
+    /// Whether the request had no effect because there is currently no leader, and so can be retried here. Without a quorum, the
+    /// client must retry it at another node.
     pub(crate) fn is_transient(&self) -> bool {
-        self.code() == Code::HaNotAvailable
+        self.code() == Code::HaNotAvailable && !matches!(self, Self::Broker(BrokerError::Call(CallError::NoQuorum(_))))
     }
 
     /// Replaces the code of a receipt handle error. Each RPC has its own code for an invalid handle.

@@ -1,4 +1,4 @@
-//! Request routing to the leader, with retries while there is none.
+//! Request routing to the leader, with retries during an election.
 //!
 //! ```text
 //! items ─┬─ led here ────▶ broker ───┐
@@ -13,7 +13,7 @@ use std::future::Future;
 
 use duolog_broker::api::{PartitionView, TopicView};
 use duolog_broker::{Backoff, BrokerError};
-use duolog_types::{NodeId, TopicPartition};
+use duolog_types::{BrokerGroupId, NodeId, TopicPartition};
 use futures_util::future::{join, join_all};
 use tokio::time::Instant;
 
@@ -44,7 +44,16 @@ pub(crate) fn leader_of(
     if context.is_forwarded {
         return Ok(Leader::Local);
     }
-    let leader = server.broker.metadata().leader(partition)?;
+    if server.broker.metadata().leader(partition)? == Some(server.broker.node_id()) {
+        return Ok(Leader::Local);
+    }
+    leader_of_group(server, server.broker.metadata().host_of(partition)?)
+}
+
+/// Returns a broker group's leader.
+pub(crate) fn leader_of_group(server: &ServerState, group: BrokerGroupId) -> Result<Leader, RequestError> {
+    server.broker.metadata().check_quorum(group)?;
+    let leader = server.broker.metadata().group_leader(group);
     leader.map(|node| node_of(server, node)).ok_or_else(|| BrokerError::LeaderNotAvailable.into())
 }
 
@@ -156,7 +165,7 @@ where
 {
     let coordinator = || match context.is_forwarded {
         true => Ok(Leader::Local),
-        false => Ok(node_of(server, server.broker.metadata().find_group_coordinator(group)?.id)),
+        false => leader_of_group(server, server.broker.metadata().coordinating_group(group)?),
     };
     at_node(server, context, coordinator, request, serve_locally).await
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use duolog_broker::BrokerError;
-use duolog_types::{AclOperation, BrokerGroupId, NodeId, Protocol, QueueSettings, TopicPermission, limits};
+use duolog_types::{AclOperation, BrokerGroupId, Protocol, QueueSettings, TopicPermission, limits};
 use serde_json::{Value, json};
 
 use crate::remoting::access;
@@ -30,7 +30,6 @@ const UNAUTHENTICATED_BROKER: &str = "unauthenticated";
 pub(super) async fn route(server: &Server, request: &Request) -> Result<Command> {
     let topic = request.command.text("topic")?;
     server.broker.metadata().record_rocketmq_client();
-    check_quorum(server)?;
     let hosts = match (queues_of_virtual_topic(server, topic), server.broker.metadata().queue_settings(topic)) {
         (Some(count), Err(BrokerError::UnknownTopic(_))) => server
             .broker
@@ -46,6 +45,10 @@ pub(super) async fn route(server: &Server, request: &Request) -> Result<Command>
         (Some(_), hosts) => hosts?,
         (None, hosts) => {
             access::require_topic(server, request, AclOperation::Describe, topic)?;
+            // The topic may have been created beyond a cut.
+            if hosts.is_err() && server.broker.metadata().is_cut_off() {
+                server.broker.metadata().check_quorum(BrokerGroupId::SYSTEM)?;
+            }
             hosts?
         }
     };
@@ -96,19 +99,6 @@ pub(in crate::remoting) fn rejection(
     Command::success().with_json(&json!({ "brokerDatas": [broker], "queueDatas": [queues], "filterServerTable": {} }))
 }
 
-/// An isolated node would name itself for every broker, and draw its clients away from the leaders.
-fn check_quorum(server: &Server) -> Result<()> {
-    let is_reachable =
-        |node: &&NodeId| **node == server.broker.node_id() || server.broker.metadata().is_reachable(**node);
-    let has_majority = |nodes: &[NodeId]| 2 * nodes.iter().filter(is_reachable).count() > nodes.len();
-    // A large cluster can serve clients without most of its nodes, and also without a quorum of the system group.
-    let nodes: Vec<NodeId> = server.broker.metadata().cluster().nodes.iter().map(|node| node.id).collect();
-    if has_majority(&nodes) || has_majority(&server.broker.replication().route(BrokerGroupId::SYSTEM).replicas) {
-        return Ok(());
-    }
-    Err(RemotingError::new(codes::SERVICE_NOT_AVAILABLE, "this node cannot reach a majority of the cluster"))
-}
-
 /// The queues per broker of a topic that has a route without existing.
 ///
 /// A retry topic has one before the group's first heartbeat, so that the first retry is on time. mqadmin also finds the
@@ -148,7 +138,7 @@ pub(super) async fn topic_list(server: &Server, request: &Request) -> Result<Com
 }
 
 /// The `BrokerData` of broker groups, by name. A broker's address is at its leader, or at this node if the client cannot
-/// reach one.
+/// reach one. A node that is cut off names a voter beyond the cut, which forwards to the leader.
 fn brokers(
     server: &Server,
     request: &Request,
@@ -163,7 +153,8 @@ fn brokers(
             .metadata()
             .group_leader(group)
             .filter(|leader| server.broker.metadata().is_reachable(*leader));
-        let endpoint = leader.and_then(endpoint).or(own).ok_or_else(|| {
+        let nodes = server.broker.metadata().voters_beyond_cut(group);
+        let endpoint = nodes.into_iter().chain(leader).find_map(endpoint).or(own).ok_or_else(|| {
             RemotingError::new(codes::SERVICE_NOT_AVAILABLE, "the cluster does not know this node's address yet")
         })?;
         let data = json!({

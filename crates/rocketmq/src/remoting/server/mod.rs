@@ -19,8 +19,8 @@ use tokio_util::sync::CancellationToken;
 use super::api::transaction::RemotingProducers;
 use super::server_state::{Server, ServerState};
 use super::{api, members};
-use crate::common::tasks;
 use crate::common::transaction_checks::Producers;
+use crate::common::{isolation, tasks};
 use crate::config::RemotingConfig;
 use crate::metrics::RemotingMetrics;
 
@@ -94,7 +94,8 @@ impl RemotingServer {
                 server.config.connections_max,
                 self.state.metrics.connections.clone(),
             )
-            .with_added_ports(added_ports);
+            .with_added_ports(added_ports)
+            .with_disconnects(isolation::disconnects(&server.broker));
             tokio::join!(listener.serve(shutdown, &server.stop, SHUTDOWN_GRACE, serve_connection), tasks::join(tasks));
         })
     }

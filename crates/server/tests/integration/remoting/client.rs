@@ -55,6 +55,18 @@ impl Client {
         response
     }
 
+    /// The frames that arrive until the node closes the connection.
+    pub fn read_until_closed(&mut self) -> Vec<Frame> {
+        let mut frames = Vec::new();
+        loop {
+            match self.socket.peek(&mut [0]).map_err(|error| error.kind()) {
+                Ok(0) | Err(ErrorKind::ConnectionReset) => return frames,
+                Ok(_) => frames.push(self.read()),
+                Err(error) => panic!("the node did not close the connection: {error}"),
+            }
+        }
+    }
+
     /// Waits for the next byte, and returns whether the node closed the connection instead.
     pub fn is_closed(&mut self) -> bool {
         self.socket.read(&mut [0]).map_or_else(|error| error.kind() == ErrorKind::ConnectionReset, |bytes| bytes == 0)

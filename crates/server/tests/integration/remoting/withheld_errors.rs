@@ -3,6 +3,8 @@
 //! A node counts a response after it has queued or withheld it. A response that is not withheld therefore precedes that
 //! of any request that is sent after the count.
 
+use std::io::Write;
+
 use super::client::{Frame, SUCCESS};
 use super::setup::{broker, start};
 use crate::common::{Cluster, wait_for};
@@ -41,22 +43,22 @@ fn error_is_withheld_only_from_the_clients_that_misread_it() {
 }
 
 #[test]
-fn node_without_a_majority_does_not_respond_to_route_requests() {
+fn isolated_node_routes_to_other_nodes_and_withholds_an_unknown_topic() {
     let mut cluster = start(3);
     let mut client = broker(&cluster, 0);
-    let before = counted(&cluster, SERVICE_NOT_AVAILABLE);
     for id in [1, 2] {
         cluster.node_mut(id).kill();
     }
-    wait_for("a route request that fails", || {
-        client.write(Frame::route("t"));
-        counted(&cluster, SERVICE_NOT_AVAILABLE) > before
+    assert!(client.is_closed());
+    let mut responses = Vec::new();
+    wait_for("a connection that lasts for three requests", || {
+        let mut client = broker(&cluster, 0);
+        let requests = [Frame::route("missing"), Frame::route("t"), Frame::send("t", "x")];
+        client.socket.write_all(&requests.map(|request| request.encode()).concat()).unwrap();
+        responses = client.read_until_closed();
+        responses.len() >= 2
     });
-    let unsupported = client.write(Frame::new(9_999, &[]));
-    // The node gave routes until it noticed the loss.
-    let mut response = client.response();
-    while response.opaque != unsupported {
-        assert_eq!(response.code, SUCCESS, "{response:?}");
-        response = client.response();
-    }
+    assert_eq!(Vec::from_iter(responses.iter().map(|response| response.code)), [SUCCESS, SERVICE_NOT_AVAILABLE]);
+    let address = &responses[0].json()["brokerDatas"][0]["brokerAddrs"]["0"];
+    assert!([1, 2].iter().any(|id| *address == cluster.node(*id).remoting_address(1)), "{address}");
 }
