@@ -2,7 +2,7 @@
 //!
 //! A node cannot tell a cut from the death of the other nodes. It assumes a cut, because only then can its clients be served.
 
-use duolog_cluster::CallError;
+use duolog_cluster::{CallError, UnfitReason};
 use duolog_types::{BrokerGroupId, NodeId};
 
 use crate::error::{BrokerError, ItemResult};
@@ -33,6 +33,11 @@ impl MetadataCache {
     pub fn is_cut_off(&self) -> bool {
         let cluster = &self.replicas.cluster;
         cluster.group_ids().into_iter().any(|group| cluster.has_lost_quorum(group)) && !self.reaches_majority()
+    }
+
+    /// Whether this node may miss changes that other nodes know: it is cut off, or its disk hangs.
+    pub fn is_stale(&self) -> bool {
+        self.is_cut_off() || self.replicas.cluster.fitness().has(UnfitReason::Flush)
     }
 
     /// Whether this node has lost the quorums of all broker groups.

@@ -2,6 +2,7 @@
 
 pub(crate) mod calls;
 pub(crate) mod clock_monitor;
+pub(crate) mod flush_monitor;
 pub(crate) mod guard_release;
 pub(crate) mod membership;
 pub(crate) mod peers;

@@ -34,7 +34,7 @@ use crate::control::peers::reports::{self, Reports};
 use crate::control::peers::routes::Routes;
 use crate::control::placement::drain::Drain;
 use crate::control::placement::{leader_balancer, replica_balancer};
-use crate::control::{PeerStates, Shared, clock_monitor, guard_release};
+use crate::control::{PeerStates, Shared, clock_monitor, flush_monitor, guard_release};
 use crate::node::opener::{Opened, Opener};
 use crate::node::replicas::Replicas;
 use crate::node::service;
@@ -175,6 +175,7 @@ pub(crate) async fn start(
     tasks.spawn("liveness-probe", None, reports::run(shared.clone()));
     tasks.spawn("replicas", None, Arc::new(Replicas { shared: shared.clone(), opener, list, epoch }).run());
     tasks.spawn("clock-monitor", None, clock_monitor::run(shared.clone(), saved_time));
+    tasks.spawn("flush-monitor", None, flush_monitor::run(shared.clone()));
     tasks.spawn("bootstrap", None, bootstrap::run(shared.clone(), hooks.skip_founding_delay));
     tasks.spawn("announcement", None, addresses::announce(shared.clone()));
     tasks.spawn("address-updater", None, addresses::update_members(shared.clone()));

@@ -256,7 +256,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
             responses.push(item);
             if matches!(api.key, ApiKey::Metadata | ApiKey::FindCoordinator | ApiKey::InitProducerId)
                 && opened_at.elapsed() >= STALE_METADATA_GRACE
-                && server.broker.metadata().is_cut_off()
+                && server.broker.metadata().is_stale()
             {
                 return Err(ConnectionError::StaleMetadata);
             }

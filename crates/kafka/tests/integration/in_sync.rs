@@ -45,6 +45,8 @@ async fn stalled_replica_is_out_of_sync_on_every_node_until_it_has_caught_up() {
     let partition = &metadata.topics[0].partitions[0];
     assert_eq!(partition.isr_nodes, [BrokerId(1), BrokerId(0)]);
     assert_eq!((metadata.brokers.len(), partition.offline_replicas.len()), (3, 0));
+    assert!(at_stalled.is_closed().await, "its catalog may be stale, so the client must ask another node");
+    let mut at_stalled = stalled_server.client().await;
     assert_eq!(offset_lags(&mut at_stalled).await, [0, 2]);
     assert_eq!(produce(&mut at_leader, "all").await, ResponseError::NotEnoughReplicas.code());
     assert!(stalled.unready().iter().any(|reason| reason == "this node is not in sync in broker group 1"));

@@ -19,9 +19,6 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for the target to take over.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A disk is considered stalled if a flush takes longer.
-const STALL_TIMEOUT: Duration = Duration::from_millis(1_500);
-
 impl RaftGroup {
     /// Transfers leadership to another voter if this node is the leader. Waits for the transfer, with a timeout.
     ///
@@ -79,11 +76,12 @@ impl RaftGroup {
         matches!(tokio::time::timeout(self.flush_limit(), flushed(self.log())).await, Ok(Ok(())))
     }
 
-    /// Whether a flush is stalled, which blocks applying committed entries. A disk that is only slow from the leader's
-    /// load must not count, or leadership would keep moving.
-    pub async fn is_disk_stalled(&self) -> bool {
-        let is_idle = self.log().last() == self.log().flushed();
-        !is_idle && tokio::time::timeout(STALL_TIMEOUT, flushed(self.log())).await.is_err()
+    /// Whether a quorum has flushed an entry of the local log that this node has not.
+    #[must_use]
+    pub fn flush_trails_commit(&self) -> bool {
+        let flushed = self.log().flushed();
+        flushed != self.log().last()
+            && self.raft.watch_commit_progress().get().map(|id| id.index) > flushed.map(|(_, index)| index.0)
     }
 
     /// Maximum flush time for [`RaftGroup::flushes_in_time`].

@@ -1,5 +1,5 @@
-//! Whether this node is fit to lead (ADR 0047). The monitors of the disk, the clock, the config and the bucket each set and clear
-//! their own reason. The leader balancer moves leadership away from a node with any reason.
+//! Whether this node is fit to lead (ADR 0047). Each monitor sets and clears its own reason.
+//! The leader balancer moves leadership away from a node with any reason.
 
 use std::collections::BTreeMap;
 
@@ -20,11 +20,13 @@ pub enum UnfitReason {
     FileLimit,
     /// It cannot read its tiered records, although another node reads the bucket.
     Bucket,
+    /// Its disk completes no flush, although other disks do.
+    Flush,
 }
 
 impl UnfitReason {
     /// All reasons.
-    pub const ALL: [Self; 5] = [Self::Disk, Self::Clock, Self::Config, Self::FileLimit, Self::Bucket];
+    pub const ALL: [Self; 6] = [Self::Disk, Self::Clock, Self::Config, Self::FileLimit, Self::Bucket, Self::Flush];
 
     /// The name in logs, in metrics and between nodes.
     #[must_use]
@@ -35,6 +37,7 @@ impl UnfitReason {
             Self::Config => "config",
             Self::FileLimit => "file_limit",
             Self::Bucket => "bucket",
+            Self::Flush => "flush",
         }
     }
 }
@@ -73,6 +76,12 @@ impl Fitness {
     /// Watches for a reason that is set or cleared.
     pub fn subscribe(&self) -> watch::Receiver<UnfitReasons> {
         self.0.subscribe()
+    }
+
+    /// Whether this reason is set.
+    #[must_use]
+    pub fn has(&self, reason: UnfitReason) -> bool {
+        self.0.borrow().contains_key(&reason)
     }
 
     /// Whether no reason is set.

@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_cluster::UnfitReason;
 use duolog_record::{BATCH_HEADER_BYTES, BatchView, gap_marker};
 use duolog_resources::Client;
 use duolog_state::rows::AbortedTransaction;
@@ -140,7 +141,8 @@ impl PartitionService {
     }
 
     async fn fetch_for(&self, origin: Origin<'_>, mut fetch: Fetch) -> Vec<ItemResult<Fetched>> {
-        if self.replicas.cluster.is_drained() || self.replicas.cluster.is_stopping() {
+        let cluster = &self.replicas.cluster;
+        if cluster.is_drained() || cluster.is_stopping() || cluster.fitness().has(UnfitReason::Flush) {
             // Consumers return to the leaders. A tool that reads every replica names no epoch.
             for FetchPartition { epoch, .. } in &mut fetch.partitions {
                 epoch.allows_follower &= epoch.current_leader_epoch.is_none();

@@ -56,14 +56,16 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 /// Transfers a group that this unfit node leads to a voter that has only some of its reasons, or none. Leadership therefore
-/// never circles among unfit nodes.
+/// never circles among unfit nodes. A hung disk serves nothing, so any node without one is fitter.
 async fn transfer_to_fitter(shared: &Shared, group: &RaftGroup) {
-    if !group.leadership().borrow().is_self {
+    if !group.leadership().borrow().is_self || group.is_suspended() {
         return;
     }
     let (members, own) = (group.members(), shared.fitness.reasons());
-    let is_fitter =
-        |other: &UnfitReasons| other.len() < own.len() && other.keys().all(|reason| own.contains_key(reason));
+    let is_fitter = |other: &UnfitReasons| {
+        let has_fewer = other.len() < own.len() && other.keys().all(|reason| own.contains_key(reason));
+        has_fewer || own.contains_key(&UnfitReason::Flush) && !other.contains_key(&UnfitReason::Flush)
+    };
     let mut targets = successors(shared, group, &members, is_fitter).await;
     retain_electable(shared, group, &members, &mut targets).await;
     if let Some(to) = group.transfer_to_any(targets).await {
@@ -100,14 +102,14 @@ pub(crate) async fn transfer_to_preferred(shared: &Shared, group: &RaftGroup) ->
     group.transfer_leadership(preferred).await
 }
 
-/// Returns the preferred leader if it is ready to take over from this node. If this node is drained or its disk is
-/// stalled, returns all ready voters, best first.
+/// Returns the preferred leader if it is ready to take over from this node. If this node is drained, returns
+/// all ready voters, best first.
 async fn transfer_targets(shared: &Shared, group: &RaftGroup) -> Vec<NodeId> {
     if !group.leadership().borrow().is_self {
         return Vec::new();
     }
     let members = group.members();
-    let mut targets = if shared.drain.avoids_leadership() || group.is_disk_stalled().await {
+    let mut targets = if shared.drain.avoids_leadership() {
         successors(shared, group, &members, |_| true).await
     } else {
         ready_preferred(shared, group, &members).await.into_iter().collect()
