@@ -22,11 +22,14 @@ pub enum UnfitReason {
     Bucket,
     /// Its disk completes no flush, although other disks do.
     Flush,
+    /// The network between it and another running node is cut.
+    Network,
 }
 
 impl UnfitReason {
     /// All reasons.
-    pub const ALL: [Self; 6] = [Self::Disk, Self::Clock, Self::Config, Self::FileLimit, Self::Bucket, Self::Flush];
+    pub const ALL: [Self; 7] =
+        [Self::Disk, Self::Clock, Self::Config, Self::FileLimit, Self::Bucket, Self::Flush, Self::Network];
 
     /// The name in logs, in metrics and between nodes.
     #[must_use]
@@ -38,6 +41,7 @@ impl UnfitReason {
             Self::FileLimit => "file_limit",
             Self::Bucket => "bucket",
             Self::Flush => "flush",
+            Self::Network => "network",
         }
     }
 }

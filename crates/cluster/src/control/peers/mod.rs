@@ -2,6 +2,7 @@
 
 pub(crate) mod discovery;
 pub(crate) mod leader_table;
+pub(crate) mod partial_cut;
 pub(crate) mod peer_client;
 pub(crate) mod reports;
 pub(crate) mod routes;

@@ -21,6 +21,7 @@ use tonic::{Code, Request};
 
 use crate::control::Shared;
 use crate::control::membership::decommission;
+use crate::control::peers::partial_cut::{CutMonitor, Reach, cut_peers};
 
 /// The interval between rounds of probes, and the timeout of a probe.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -54,6 +55,15 @@ pub(crate) struct Reports {
     latest: Mutex<BTreeMap<NodeId, (NodeReport, Instant)>>,
     /// The members that did not respond in the last round. It is sent after every round.
     pub(crate) silent: watch::Sender<BTreeSet<NodeId>>,
+    reach: Mutex<Reach>,
+}
+
+/// The result of one probe.
+enum Probe {
+    Responded(Reach),
+    /// The network works, but the node has another identity, or does not accept this one.
+    Rejected,
+    Failed,
 }
 
 impl Shared {
@@ -64,6 +74,7 @@ impl Shared {
 
     pub(crate) fn own_report(&self) -> proto::ReportReply {
         let disk = self.disk_space();
+        let reach = self.reports.reach.lock().clone();
         let sizes = self.groups().map(|group| proto::ReplicaSize {
             group: group.id().0,
             bytes: group.stored_bytes(),
@@ -79,6 +90,8 @@ impl Shared {
             replicas: sizes.collect(),
             leaderships: Some(self.leaderships()),
             clocks: Some(codec::clocks_to_wire(self.clock.report())),
+            reached: reach.reached.iter().map(|node| node.0).collect(),
+            unreached: reach.unreached.iter().map(|node| node.0).collect(),
         }
     }
 }
@@ -88,22 +101,44 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let (shared, incarnation) = (&shared, shared.identity.get().incarnation.0);
     let mut tick = tokio::time::interval(PROBE_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut cut_monitor = CutMonitor::default();
     loop {
         tick.tick().await;
         let (started_at, mut peers) = (Instant::now(), shared.members());
         peers.remove(&shared.node_id());
         record(shared, shared.node_id(), incarnation.clone(), shared.own_report(), started_at);
         shared.reports.latest.lock().retain(|node, _| *node == shared.node_id() || peers.contains_key(node));
-        let probes =
-            peers.into_iter().map(|(node, member)| async move { (!probe(shared, node, member).await).then_some(node) });
-        let silent = join_all(probes).await.into_iter().flatten().collect();
+        let probes = peers.into_iter().map(|(node, member)| async move { (node, probe(shared, node, member).await) });
+        let probes = join_all(probes).await;
+        let silent = probes.iter().filter(|(_, probe)| !matches!(probe, Probe::Responded(_))).map(|(node, _)| *node);
         shared.routes.end_round(&shared.group_ids(), started_at);
-        shared.reports.silent.send_replace(silent);
+        shared.reports.silent.send_replace(silent.collect());
+        check_links(shared, &mut cut_monitor, probes);
     }
 }
 
-/// Returns whether the node has responded.
-async fn probe(shared: &Arc<Shared>, node: NodeId, member: Member) -> bool {
+/// Publishes which nodes this one reaches, and compares that with what they reach.
+fn check_links(shared: &Shared, monitor: &mut CutMonitor, probes: Vec<(NodeId, Probe)>) {
+    let mut own = Reach::default();
+    let mut reaches = BTreeMap::new();
+    for (node, probe) in probes {
+        match probe {
+            Probe::Responded(reach) => {
+                own.reached.insert(node);
+                reaches.insert(node, reach);
+            }
+            Probe::Rejected => {}
+            Probe::Failed => _ = own.unreached.insert(node),
+        }
+    }
+    shared.reports.reach.lock().clone_from(&own);
+    reaches.insert(shared.node_id(), own);
+    let heard =
+        shared.groups().filter(|group| group.hears_leader()).filter_map(|group| group.current_leadership().leader);
+    monitor.update(&shared.fitness, cut_peers(shared.node_id(), &reaches, heard.collect()));
+}
+
+async fn probe(shared: &Arc<Shared>, node: NodeId, member: Member) -> Probe {
     // A response from before the notice must not cancel it.
     let had_announced_stop = shared.peers.stopping.lock().contains(&node);
     let mut client = shared.dialer.connect(node, &member);
@@ -112,13 +147,12 @@ async fn probe(shared: &Arc<Shared>, node: NodeId, member: Member) -> bool {
     let (sent_at, sent_at_us) = (Instant::now(), monotonic_us());
     let reply = match client::within(PROBE_INTERVAL, request, |request| client.report(request)).await {
         Ok(reply) => reply,
-        Err(status) => {
-            // The node has another data directory, which must learn of this cluster. Or it no longer accepts this node.
-            if status.code() == Code::FailedPrecondition {
-                decommission::poll(shared, shared.dialer.address(node, &member));
-            }
-            return false;
+        // The node has another data directory, which must learn of this cluster. Or it no longer accepts this node.
+        Err(status) if status.code() == Code::FailedPrecondition => {
+            decommission::poll(shared, shared.dialer.address(node, &member));
+            return Probe::Rejected;
         }
+        Err(_) => return Probe::Failed,
     };
     if let Some(clocks) = reply.clocks {
         shared.clock.observe(node, sent_at_us, codec::clocks_from_wire(clocks));
@@ -126,8 +160,10 @@ async fn probe(shared: &Arc<Shared>, node: NodeId, member: Member) -> bool {
     if had_announced_stop && !reply.stopping {
         shared.peers.stopping.lock().remove(&node);
     }
+    let ids = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect();
+    let reach = Reach { reached: ids(&reply.reached), unreached: ids(&reply.unreached) };
     record(shared, node, member.incarnation, reply, sent_at);
-    true
+    Probe::Responded(reach)
 }
 
 fn record(shared: &Shared, node: NodeId, incarnation: String, reply: proto::ReportReply, sent_at: Instant) {
