@@ -5,8 +5,10 @@
 
 mod eviction;
 mod network;
+mod resolver;
 mod socket;
 
 pub use eviction::oldest_of_busiest;
 pub use network::{CONNECT_TIMEOUT, Net, Network, connect_tcp, connect_tcp_within};
+pub use resolver::Resolver;
 pub use socket::{ServerSocket, SimulatedServerSocket, SimulatedSocket, Socket};

@@ -25,7 +25,7 @@ enum Change {
     Ended,
 }
 
-/// The absence of a node or of a quorum.
+/// The absence of a node, of its DNS record or of a quorum.
 #[derive(Default)]
 struct Outage {
     since: Option<Instant>,
@@ -49,6 +49,7 @@ impl Outage {
 #[derive(Default)]
 pub(super) struct HealthLog {
     peers: BTreeMap<NodeId, Outage>,
+    host_names: BTreeMap<NodeId, Outage>,
     quorums: BTreeMap<BrokerGroupId, Outage>,
 }
 
@@ -71,7 +72,15 @@ impl HealthLog {
     fn update_peers(&mut self, metadata: &MetadataCache, now: Instant) {
         let members = metadata.replicas.cluster.members();
         self.peers.retain(|node, _| members.contains_key(node));
+        self.host_names.retain(|node, _| members.contains_key(node));
+        let dns_failures = metadata.replicas.cluster.dns_failures();
         for (&peer, address) in &members {
+            let cause = dns_failures.get(&peer);
+            match self.host_names.entry(peer).or_default().update(cause.is_none(), now) {
+                Some(Change::Began) => tracing::warn!(%peer, %address, cause, "DNS does not resolve a peer"),
+                Some(Change::Ended) => tracing::info!(%peer, %address, "DNS resolves a peer again"),
+                None => {}
+            }
             match self.peers.entry(peer).or_default().update(metadata.is_alive(peer), now) {
                 Some(Change::Began) if metadata.replicas.cluster.has_announced_stop(peer) => {
                     tracing::info!(%peer, %address, "peer has shut down");

@@ -402,6 +402,13 @@ impl Cluster {
         self.shared.has_lost_quorum(group)
     }
 
+    /// The other members whose host names DNS does not resolve, each with the cause.
+    #[must_use]
+    pub fn dns_failures(&self) -> BTreeMap<NodeId, String> {
+        let peers = self.members().into_iter().filter(|(node, _)| *node != self.shared.node_id());
+        peers.filter_map(|(node, member)| Some((node, self.shared.dialer.dns_failure(node, &member)?))).collect()
+    }
+
     /// The last report of each member that has responded to a liveness probe, this node included, and when it arrived.
     #[must_use]
     pub fn reports(&self) -> BTreeMap<NodeId, (NodeReport, tokio::time::Instant)> {

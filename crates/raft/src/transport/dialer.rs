@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_net::{Network, Resolver};
 use duolog_security::tls::Connector;
 use duolog_types::NodeId;
 use duolog_types::topology::Topology;
@@ -30,6 +31,8 @@ use crate::types::type_config::Member;
 /// How long new requests share a connection, which stays open until they have ended. A connection to an outdated address
 /// is not used for longer.
 const REUSE_TIME: Duration = Duration::from_secs(5);
+/// A connection for short requests is also kept for this long after each response to a liveness probe.
+const HEALTHY_TIME: Duration = Duration::from_secs(2);
 /// After a failed attempt, the requests that share the connection fail for this long without another attempt.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a connected node may take to accept a lane.
@@ -56,7 +59,8 @@ type Attempt = BoxFuture<'static, io::Result<Connection>>;
 
 /// Creates the clients of one node.
 pub struct Dialer {
-    hooks: Hooks,
+    network: Network,
+    resolver: Resolver,
     tls: Option<Connector>,
     /// The control runtime. It drives the connections for short requests, whose votes a busy caller's runtime must not delay.
     pub(crate) runtime: Handle,
@@ -69,14 +73,16 @@ pub struct Dialer {
 
 struct Reusable {
     client: Client,
-    created: Instant,
+    expires_at: Instant,
 }
 
 impl Dialer {
     /// Must be called on the control runtime.
     pub fn new(hooks: Hooks, tls: Option<Connector>, configured: Vec<Address>) -> Self {
+        let resolver = Resolver::default();
         Self {
-            hooks,
+            network: hooks.network.with_resolver(resolver.clone()),
+            resolver,
             tls,
             runtime: Handle::current(),
             configured,
@@ -86,8 +92,8 @@ impl Dialer {
     }
 
     /// The network of this node.
-    pub fn network(&self) -> &duolog_net::Network {
-        &self.hooks.network
+    pub fn network(&self) -> &Network {
+        &self.network
     }
 
     /// Records a node's description of itself, unless it would move a node that still runs at its previous address.
@@ -170,13 +176,30 @@ impl Dialer {
         self.reuse(self.address(node, member), Some(traffic))
     }
 
+    /// Keeps the connection of [`Self::connect`], because the member has responded on it.
+    pub fn keep_connection(&self, node: NodeId, member: &Member) {
+        let address = self.address(node, member);
+        self.resolver.refresh(&address.0);
+        if let Some(known) = self.reusable.lock().get_mut(&(address, None)) {
+            known.expires_at = known.expires_at.max(Instant::now() + HEALTHY_TIME);
+        }
+    }
+
+    /// Why DNS does not resolve the host of a member.
+    pub fn dns_failure(&self, node: NodeId, member: &Member) -> Option<String> {
+        self.resolver.failure(&self.address(node, member).0)
+    }
+
     fn reuse(&self, address: Address, traffic: Option<Traffic>) -> Client {
         let mut reusable = self.reusable.lock();
-        reusable.retain(|_, known| known.created.elapsed() < REUSE_TIME);
+        reusable.retain(|_, known| Instant::now() < known.expires_at);
         let open = || {
             let dial = self.dial(address.clone());
             let dial = move || if traffic.is_some() { with_calls_magic(dial()) } else { dial() };
-            Reusable { client: client::over(client::channel(with_retry_delay(dial))), created: Instant::now() }
+            Reusable {
+                client: client::over(client::channel(with_retry_delay(dial))),
+                expires_at: Instant::now() + REUSE_TIME,
+            }
         };
         reusable.entry((address.clone(), traffic)).or_insert_with(open).client.clone()
     }
@@ -202,13 +225,13 @@ impl Dialer {
     }
 
     fn dial(&self, (host, port): Address) -> impl Fn() -> Attempt + Send + 'static {
-        let (network, tls) = (self.hooks.network.clone(), self.tls.clone());
+        let (network, tls) = (self.network.clone(), self.tls.clone());
         move || Box::pin(client::dial(network.clone(), host.clone(), port, tls.clone()))
     }
 
     /// Explains a failed request, if TLS is the cause.
     pub async fn tls_mismatch(&self, host: &str, port: u16) -> Option<String> {
-        let found = tls::mismatch(&self.hooks.network, host, port, self.tls.as_ref()).await?;
+        let found = tls::mismatch(&self.network, host, port, self.tls.as_ref()).await?;
         Some(format!("{host}:{port} {found}; set [tls] on all nodes or on none, with the same CA and tls.node_name"))
     }
 }

@@ -38,6 +38,7 @@ pub struct NodeReport {
     /// Its addresses.
     pub member: Member,
     led: Vec<GroupStatus>,
+    dns_failures: BTreeMap<NodeId, String>,
     /// The highest broker group that it knows.
     last_group: Option<BrokerGroupId>,
     dependency_problems: Vec<Problem>,
@@ -61,6 +62,7 @@ impl Call for Report {
             free_bytes: space.usage.free_bytes,
             member: replication.own_member(),
             led: local_view(broker, led).await,
+            dns_failures: replication.dns_failures(),
             last_group: replication.group_ids().into_iter().max(),
             dependency_problems: broker.0.dependency_problems.lock().clone(),
         })
@@ -121,6 +123,7 @@ pub async fn cluster_health(broker: &Broker) -> ClusterHealth {
     }
     // These affect no client, so they must not block a rolling restart that waits for `healthy`.
     health.problems.extend(warnings.into_iter().map(|message| Problem { status: HealthStatus::Healthy, message }));
+    health.problems.extend(reports.iter().filter_map(|(node, report)| dns_problem(*node, report)));
     if broker.is_expiry_paused() {
         health.problems.push(Problem { status: HealthStatus::Healthy, message: EXPIRY_PAUSED.to_owned() });
     }
@@ -134,4 +137,13 @@ pub async fn cluster_health(broker: &Broker) -> ClusterHealth {
         health.problems.push(Problem { status: HealthStatus::Healthy, message });
     }
     ClusterHealth { reports, groups, health }
+}
+
+fn dns_problem(node: NodeId, report: &NodeReport) -> Option<Problem> {
+    let cause = report.dns_failures.values().next()?;
+    let peers = health::named("node", &Vec::from_iter(report.dns_failures.keys()));
+    let message = format!(
+        "DNS on node {node} does not resolve {peers} ({cause}): it keeps the addresses that it knows, but only until it restarts"
+    );
+    Some(Problem { status: HealthStatus::Healthy, message })
 }

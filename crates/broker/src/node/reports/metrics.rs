@@ -279,6 +279,11 @@ impl Broker {
             ("node_read_only", "1 while the disk is nearly full.", u64::from(space.state != DiskState::Writable)),
             ("node_lite_subscriptions", "Subscriptions to lite topics.", self.0.pop.lite_subscription_count() as u64),
             ("node_refilling_replicas", "Lost replicas that wait for a refill.", cluster.refilling().len() as u64),
+            (
+                "node_unresolved_peers",
+                "Other nodes whose host names DNS does not resolve.",
+                cluster.dns_failures().len() as u64,
+            ),
             ("feature_level", "The cluster's feature level.", cluster.topology().feature_level.0.into()),
             ("feature_level_highest", "The highest feature level of this build.", FeatureLevel::highest().0.into()),
             ("node_drained", "1 while the node is drained of leaderships.", u64::from(cluster.is_drained())),

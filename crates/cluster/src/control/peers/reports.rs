@@ -154,6 +154,7 @@ async fn probe(shared: &Arc<Shared>, node: NodeId, member: Member) -> Probe {
         }
         Err(_) => return Probe::Failed,
     };
+    shared.dialer.keep_connection(node, &member);
     if let Some(clocks) = reply.clocks {
         shared.clock.observe(node, sent_at_us, codec::clocks_from_wire(clocks));
     }
