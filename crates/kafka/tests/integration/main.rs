@@ -15,6 +15,7 @@ mod login;
 mod moves;
 mod neighbours;
 mod offsets_topic;
+mod outages;
 mod quotas;
 mod routing;
 mod share_groups;

@@ -21,7 +21,7 @@ pub async fn send(client: &mut Client, messages: Vec<Message>) -> Vec<Code> {
     sent.entries.iter().map(|entry| code(&entry.status)).collect()
 }
 
-fn receive_request(topic: &str, id: i32, broker: &str, wait_ms: u64) -> ReceiveMessageRequest {
+pub fn receive_request(topic: &str, id: i32, broker: &str, wait_ms: u64) -> ReceiveMessageRequest {
     let broker = Some(Broker { name: broker.to_owned(), ..Broker::default() });
     ReceiveMessageRequest {
         group: resource("g"),

@@ -2,6 +2,7 @@
 
 mod access;
 mod budget;
+mod cut_off;
 mod forwarding;
 mod listener;
 mod lite;

@@ -124,6 +124,13 @@ impl TestNode {
         self.run(self.wait_until_loaded(TIMEOUT));
     }
 
+    /// Starts or stops dropping all data between two nodes. Clients still reach both.
+    pub fn set_cut(&self, other: &Self, is_cut: bool) {
+        let [own, other] = [self, other].map(|node| node.runtime().process().host());
+        links().set_dropping(own, other, is_cut);
+        links().set_dropping(other, own, is_cut);
+    }
+
     /// Runs a future on the node's runtime, and returns its output.
     pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime().block_on(future)
