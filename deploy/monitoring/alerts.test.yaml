@@ -89,6 +89,19 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologNodeUnfit", job="duolog", instance="a", reason="disk"}', value: 1 }
 
+  - name: DuologPeerUnresolved
+    interval: 1m
+    input_series:
+      - { series: 'duolog_node_unresolved_peers{job="duolog", instance="a"}', values: 2x60 }
+      - { series: 'duolog_node_unresolved_peers{job="duolog", instance="b"}', values: 0x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="DuologPeerUnresolved", job="duolog", instance="a"}', value: 1 }
+
   - name: DuologClockSkew
     interval: 1m
     input_series:

@@ -76,6 +76,14 @@ groups:
           summary: "{{ $labels.instance }} is unfit to lead because of its {{ $labels.reason }}."
           runbook_url: docs/operations/runbook.md#when-a-node-is-unwell
 
+      - alert: DuologPeerUnresolved
+        expr: duolog_node_unresolved_peers > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "DNS on {{ $labels.instance }} does not resolve another node."
+          runbook_url: docs/operations/runbook.md#when-a-node-is-unwell
+
       - alert: DuologClockSkew
         expr: abs(duolog_node_clock_skew_seconds) > 1
         for: 5m

@@ -84,7 +84,7 @@ pub struct Node {
     pub drained: Option<bool>,
     /// Whether it lost power and does not vote in some broker group until it has caught up.
     pub guarded: Option<bool>,
-    /// Why it is unfit to lead: a description for each of `disk`, `clock`, `config`, `file_limit` and `bucket` that applies.
+    /// Why it is unfit to lead: a description for each of `disk`, `flush`, `clock`, `network`, `config`, `file_limit` and `bucket` that applies.
     pub unfit: Option<BTreeMap<String, String>>,
     /// The broker groups that it leads.
     pub leads: Vec<u32>,
