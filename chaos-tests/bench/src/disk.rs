@@ -1,17 +1,16 @@
-//! The disk: the highest rate of flushed writes, and slow flushes.
+//! The disk: the highest rate of flushed writes.
 
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::thread;
 use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 
-use crate::{chaos_tests_dir, page_cache};
+use crate::page_cache;
 
 /// One per replica.
 const WRITERS: usize = 3;
@@ -66,13 +65,4 @@ fn write_file(path: &Path, way: Way) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Compiles `chaos-tests/bench/load/slow_flush.c` into `dir`, and returns the path for `LD_PRELOAD`.
-pub fn build_slow_flush(dir: &Path) -> Result<PathBuf> {
-    let (library, source) = (dir.join("slow_flush.so"), chaos_tests_dir().join("bench/load/slow_flush.c"));
-    let status = Command::new("cc").args(["-O2", "-shared", "-fPIC", "-o"]).arg(&library).arg(source).status();
-    let status = status.context("slow flushes need a C compiler: cannot run `cc`")?;
-    ensure!(status.success(), "cannot compile slow_flush.c ({status})");
-    Ok(library)
 }

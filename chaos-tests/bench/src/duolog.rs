@@ -42,6 +42,8 @@ pub struct Setup {
     pub secure: Option<SecurityFiles>,
     /// A library for the nodes' `LD_PRELOAD`.
     pub preload: Option<PathBuf>,
+    /// The name that the nodes advertise in place of 127.0.0.1.
+    pub host: Option<&'static str>,
     pub data_groups: Option<u32>,
     /// The round trip that proxies add between the nodes.
     pub round_trip_ms: Option<u32>,
@@ -282,6 +284,9 @@ impl Duolog {
 
     /// Adds the keys of the setup. Omits the memory limit for a binary that does not know the key.
     fn write_config(&self, mut config: Config, node: &Node) -> Result<()> {
+        if let Some(host) = self.setup.host {
+            config.set_host(host);
+        }
         if let Some(keys) = &self.setup.config {
             config.merge(keys.clone());
         }

@@ -11,6 +11,7 @@ mod load;
 mod measure;
 mod page_cache;
 mod plot;
+mod preload;
 mod proxy;
 mod report;
 mod rocketmq;
@@ -80,12 +81,15 @@ struct Options {
     /// The warm-up of a peer starts no further pass over the cases after this many seconds.
     #[arg(long, default_value_t = 600)]
     warm_up_seconds: u64,
-    /// The duration of the cases `elections` and `elections-busy`, in seconds.
+    /// The duration of the cases `elections…`, in seconds.
     #[arg(long, default_value_t = 600, value_parser = value_parser!(u32).range(1..))]
     election_seconds: u32,
     /// The kills per side in the cases `fail-over-kill` and `fail-over-classic`.
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
     kills: u32,
+    /// The faults per side in the cases `fail-over-cut`, `fail-over-hung-disk` and `fail-over-dns`.
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
+    outages: u32,
     /// The payload of a run of Kafka's Java tools, and of a topic of `latency-beside-cleaner`, in MiB.
     /// The backlog of a `bucket` case is twice as large.
     #[arg(long, default_value_t = 400)]
@@ -119,6 +123,7 @@ struct Lab {
     warm_up_limit: Duration,
     election_seconds: u32,
     kills: u32,
+    outages: u32,
     load_bytes: u64,
     retained_bytes: u64,
     shrink: u32,
@@ -214,6 +219,7 @@ fn measure(options: &Options, dir: PathBuf, report: &mut Report) -> Result<()> {
         warm_up_limit: Duration::from_secs(options.warm_up_seconds),
         election_seconds: options.election_seconds,
         kills: options.kills,
+        outages: options.outages,
         load_bytes: options.load_mib << 20,
         retained_bytes: options.retained_gib << 30,
         shrink: options.shrink,
@@ -240,7 +246,7 @@ impl Peer {
 
     fn case_names(self) -> Vec<String> {
         match self {
-            Peer::Kafka => kafka::case_names().into_iter().chain(fail_over::WITHOUT_PEER.names()).collect(),
+            Peer::Kafka => kafka::case_names().into_iter().chain(fail_over::OF_KAFKA.names()).collect(),
             Peer::Nats => kafka::nats::case_names(),
             Peer::Rocketmq => rocketmq::case_names().into_iter().chain(fail_over::OF_ROCKETMQ.names()).collect(),
             Peer::S3 => kafka::bucket::case_names(),
@@ -258,9 +264,7 @@ impl Peer {
 
     fn run(self, script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
         match self {
-            Peer::Kafka => {
-                kafka::run(script, lab, report).and_then(|()| fail_over::WITHOUT_PEER.run(script, lab, report))
-            }
+            Peer::Kafka => kafka::run(script, lab, report).and_then(|()| fail_over::OF_KAFKA.run(script, lab, report)),
             Peer::Nats => kafka::nats::run(script, lab, report),
             Peer::Rocketmq => {
                 rocketmq::run(script, lab, report).and_then(|()| fail_over::OF_ROCKETMQ.run(script, lab, report))

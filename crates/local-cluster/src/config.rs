@@ -51,6 +51,13 @@ impl Config {
         config
     }
 
+    /// Gives all nodes a host name, which must resolve to 127.0.0.1.
+    pub fn set_host(&mut self, host: &str) {
+        for member in self.0["nodes"].as_array_mut().into_iter().flatten() {
+            member["host"] = host.into();
+        }
+    }
+
     /// Puts the node in a rack.
     pub fn set_rack(&mut self, rack: &str) {
         self.merge(json!({ "rack": rack }));

@@ -29,7 +29,21 @@ public final class KafkaProbe extends Probe {
     void startConsumer(String addresses, String topic, boolean isTuned, Runnable onSuccess) {
         var consumer = new KafkaConsumer<>(config(addresses, isTuned), new ByteArrayDeserializer(), new ByteArrayDeserializer());
         consumer.assign(List.of(new TopicPartition(topic, 0)));
-        repeat(() -> !consumer.poll(Duration.ofSeconds(1)).isEmpty(), 0, onSuccess);
+        repeat(() -> !consumer.poll(Duration.ofSeconds(1)).isEmpty(), 0, onSuccess, () -> {});
+    }
+
+    @Override
+    void startMember(String addresses, String topic, String group, Runnable onSuccess) {
+        Map<String, Object> config = Map.of("bootstrap.servers", addresses, "group.id", group);
+        var consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
+        consumer.subscribe(List.of(topic));
+        repeat(() -> {
+            if (consumer.poll(Duration.ofSeconds(1)).isEmpty()) {
+                return false;
+            }
+            consumer.commitSync();
+            return true;
+        }, 0, onSuccess, () -> {});
     }
 
     private static Map<String, Object> config(String addresses, boolean isTuned) {

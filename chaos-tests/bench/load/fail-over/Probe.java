@@ -9,6 +9,10 @@ abstract class Probe {
 
     abstract void startConsumer(String addresses, String topic, boolean isTuned, Runnable onSuccess) throws Exception;
 
+    void startMember(String addresses, String topic, String group, Runnable onSuccess) {
+        throw new IllegalArgumentException("only Kafka's clients have the role member");
+    }
+
     final void run(String[] arguments) throws Exception {
         Thread.currentThread().setUncaughtExceptionHandler((thread, error) -> {
             error.printStackTrace();
@@ -23,7 +27,9 @@ abstract class Probe {
                 Callable<Boolean> send = producer(arguments[0], arguments[1], isTuned);
                 // The producers connect in sequence, so that a load balancer gives them different nodes.
                 succeeds(send);
-                repeat(send, pauseMs, onSuccess);
+                repeat(send, pauseMs, onSuccess, () -> System.out.println(index + " failed"));
+            } else if (arguments[position].startsWith("member=")) {
+                startMember(arguments[0], arguments[2], arguments[position].split("=")[1], onSuccess);
             } else {
                 startConsumer(arguments[0], arguments[2], isTuned, onSuccess);
             }
@@ -32,13 +38,11 @@ abstract class Probe {
         Runtime.getRuntime().halt(0); // The clients' threads would keep the JVM alive.
     }
 
-    static void repeat(Callable<Boolean> attempt, long pauseMs, Runnable onSuccess) {
+    static void repeat(Callable<Boolean> attempt, long pauseMs, Runnable onSuccess, Runnable onFailure) {
         new Thread(() -> {
             try {
                 for (; ; Thread.sleep(pauseMs)) {
-                    if (succeeds(attempt)) {
-                        onSuccess.run();
-                    }
+                    (succeeds(attempt) ? onSuccess : onFailure).run();
                 }
             } catch (InterruptedException error) {
                 throw new IllegalStateException(error);

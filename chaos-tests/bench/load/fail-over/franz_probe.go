@@ -30,6 +30,8 @@ func main() {
 			go produce(index, consumersTopic, pause, append(options, kgo.ProducerLinger(0)))
 		case strings.HasPrefix(role, "producer"):
 			go produce(index, producersTopic, pause, options)
+		case strings.HasPrefix(role, "member="):
+			go consumeInGroup(index, consumersTopic, strings.TrimPrefix(role, "member="), options)
 		default:
 			go consume(index, consumersTopic, options)
 		}
@@ -54,6 +56,8 @@ func produce(index int, topic string, pause time.Duration, options []kgo.Opt) {
 	for ; ; time.Sleep(pause) {
 		if client.ProduceSync(context.Background(), &kgo.Record{Topic: topic, Value: []byte("probe")}).FirstErr() == nil {
 			fmt.Println(index)
+		} else {
+			fmt.Println(index, "failed")
 		}
 	}
 }
@@ -63,6 +67,17 @@ func consume(index int, topic string, options []kgo.Opt) {
 	check(err)
 	for {
 		if client.PollFetches(context.Background()).NumRecords() > 0 {
+			fmt.Println(index)
+		}
+	}
+}
+
+func consumeInGroup(index int, topic, group string, options []kgo.Opt) {
+	client, err := kgo.NewClient(append(options, kgo.ConsumeTopics(topic), kgo.ConsumerGroup(group))...)
+	check(err)
+	for {
+		records := client.PollFetches(context.Background()).Records()
+		if len(records) > 0 && client.CommitRecords(context.Background(), records...) == nil {
 			fmt.Println(index)
 		}
 	}

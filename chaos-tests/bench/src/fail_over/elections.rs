@@ -14,6 +14,7 @@ use crate::figures::Figures;
 use crate::kafka::go;
 use crate::kafka::hot_path::{CALLS_64, HotPath, STREAM_1K};
 use crate::load::LoadProcess;
+use crate::preload;
 use crate::report::Report;
 use crate::side::Side;
 
@@ -27,16 +28,22 @@ enum Stress {
 }
 
 pub fn under_full_load(run: &Run, report: &mut Report) -> Result<()> {
-    measure(run, Stress::Streams, report)
+    measure(run, Setup::default(), Stress::Streams, report)
+}
+
+/// A disk that is as slow as the others is no reason for a transfer.
+pub fn on_slow_disks(run: &Run, report: &mut Report) -> Result<()> {
+    let preload = Some(preload::build("slow_disk", &run.lab.dir)?);
+    measure(run, Setup { preload, ..Setup::default() }, Stress::Streams, report)
 }
 
 pub fn beside_busy_loops(run: &Run, report: &mut Report) -> Result<()> {
-    measure(run, Stress::BusyLoops, report)
+    measure(run, Setup::default(), Stress::BusyLoops, report)
 }
 
-fn measure(run: &Run, stress: Stress, report: &mut Report) -> Result<()> {
+fn measure(run: &Run, setup: Setup, stress: Stress, report: &mut Report) -> Result<()> {
     let program = go::build("kafka", "load", &run.lab.dir)?;
-    let clusters = run.clusters(Setup::default()).into_iter();
+    let clusters = run.clusters(setup).into_iter();
     let sides: Vec<_> = clusters.map(|(name, cluster)| (name, Side::Duolog(cluster))).collect();
     sides.iter().try_for_each(|(_, side)| side.start())?;
     let loop_count = if stress == Stress::BusyLoops { BUSY_LOOPS } else { 0 };

@@ -14,7 +14,7 @@ use crate::report::Report;
 use crate::side::send_signal;
 
 /// librdkafka looks for partitions without a leader this often.
-const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+pub const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Subject {
     name: &'static str,
@@ -28,11 +28,8 @@ pub fn measure(run: &Run, report: &mut Report) -> Result<()> {
     let (programs, mut subjects) = (Programs::install(&run.lab.dir)?, Vec::new());
     for (name, cluster) in run.clusters(Setup::default()) {
         cluster.start()?;
-        let (leader, mut probes) = (create_topic(&cluster, TOPIC)?, Probes::default());
-        let mut add = |library, roles| probes.add(&programs, library, roles, &cluster.bootstrap(), &frequent_sends());
-        add("java", &["producer"])?;
-        add("librdkafka", &["producer"])?;
-        add("franz_go", &["producer", "eager"])?;
+        let leader = create_topic(&cluster, TOPIC)?;
+        let probes = start_producers(&programs, &cluster)?;
         subjects.push(Subject { name, cluster, leader, probes, phases: Phases::new(SCAN_INTERVAL, run.lab.kills) });
     }
     for _ in 0..run.lab.kills {
@@ -50,4 +47,13 @@ pub fn measure(run: &Run, report: &mut Report) -> Result<()> {
         subjects.iter().try_for_each(|subject| subject.cluster.restart_exited())?;
     }
     subjects.iter().try_for_each(|subject| subject.cluster.stop())
+}
+
+pub fn start_producers(programs: &Programs, cluster: &Duolog) -> Result<Probes> {
+    let mut probes = Probes::default();
+    let mut add = |library, roles| probes.add(programs, library, roles, &cluster.bootstrap(), &frequent_sends());
+    add("java", &["producer"])?;
+    add("librdkafka", &["producer"])?;
+    add("franz_go", &["producer", "eager"])?;
+    Ok(probes)
 }

@@ -1,11 +1,15 @@
 //! The fail-over cases. Each has its own ports, so that they can run at the same time with different values of `--dir`.
 
 mod classic;
+mod cut;
 mod elections;
+mod firewall;
 mod haproxy;
 mod hop;
 mod kill;
+mod outage;
 mod phases;
+mod placement;
 mod probes;
 mod silence;
 
@@ -26,16 +30,21 @@ type Measure = fn(&Run, &mut Report) -> Result<()>;
 /// The name, the first port id and the function of each case. Ids that are 12 apart give two clusters ports of their own.
 pub struct Cases(&'static [(&'static str, u16, Measure)]);
 
-pub const WITHOUT_PEER: Cases = Cases(&[
+pub const OF_KAFKA: Cases = Cases(&[
     ("fail-over-kill", 12, kill::measure),
     ("fail-over-freeze", 24, silence::freeze),
     ("fail-over-drop", 36, silence::drop_packets),
     ("elections", 48, elections::under_full_load),
     ("elections-busy", 60, elections::beside_busy_loops),
+    ("elections-slow-disks", 96, elections::on_slow_disks),
+    ("fail-over-cut", 108, cut::measure),
+    ("fail-over-hung-disk", 120, outage::hung_disk),
+    ("fail-over-dns", 132, outage::kill_without_dns),
 ]);
 pub const OF_ROCKETMQ: Cases = Cases(&[("fail-over-classic", 72, classic::measure), ("haproxy-hop", 84, hop::measure)]);
 
 const NODES: u16 = 3;
+const KAFKA_LIBRARIES: [&str; 3] = ["java", "librdkafka", "franz_go"];
 const TOPIC: &str = "probes";
 const RETURN_LIMIT: Duration = Duration::from_secs(60);
 /// franz-go requests metadata at most every five seconds. An earlier request must not delay the one after the fault.

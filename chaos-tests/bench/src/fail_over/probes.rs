@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
+use std::ops::Range;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -17,7 +18,9 @@ use crate::figures::Figures;
 /// Several times the longest default timeout, which is librdkafka's minute.
 const SUCCESS_LIMIT: Duration = Duration::from_secs(240);
 /// A success that is reported this soon after a fault may have preceded it.
-const REPORT_DELAY_MAX: Duration = Duration::from_secs(1);
+pub const REPORT_DELAY_MAX: Duration = Duration::from_secs(1);
+/// One success is no recovery: a consumer may only have processed the records that it had fetched before the fault.
+const RECOVERY_SUCCESSES: usize = 10;
 
 /// The command of each client library's probe.
 pub struct Programs(BTreeMap<String, Vec<String>>);
@@ -30,9 +33,17 @@ impl Programs {
         ensure!(output.status.success(), "cannot build the probes ({})", output.status);
         Ok(Programs(serde_json::from_slice(&output.stdout)?))
     }
+
+    pub fn command(&self, name: &str) -> Command {
+        let words = &self.0[name];
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]);
+        command
+    }
 }
 
 /// What all probes of a cluster send and read.
+#[derive(PartialEq, Eq)]
 pub struct Traffic {
     pub producers_topic: String,
     pub consumers_topic: String,
@@ -47,19 +58,21 @@ pub struct Probes {
     clients: Vec<Arc<Client>>,
 }
 
+#[derive(Default)]
 struct Client {
     /// The library and the role. Several clients may share it.
     name: String,
     pause: Duration,
     successes: Mutex<Vec<Instant>>,
+    failed_sends: Mutex<Vec<Instant>>,
 }
 
 impl Client {
-    /// The longest time between two successes that ends after `begin`, without the pause.
-    fn longest_wait_since(&self, begin: Instant) -> Duration {
+    /// The longest time between two successes that ends in `period`, without the pause. A wait in progress counts.
+    fn longest_wait(&self, period: Range<Instant>) -> Duration {
         let successes = self.successes.lock();
-        let gaps = successes.windows(2).filter(|pair| pair[1] > begin).map(|pair| pair[1] - pair[0]);
-        gaps.max().unwrap_or_default().saturating_sub(self.pause)
+        let gaps = successes.windows(2).filter(|pair| pair[1] > period.start).map(|pair| pair[1] - pair[0]);
+        gaps.chain(successes.last().map(|last| period.end - *last)).max().unwrap_or_default().saturating_sub(self.pause)
     }
 }
 
@@ -73,19 +86,26 @@ impl Probes {
         addresses: &str,
         traffic: &Traffic,
     ) -> Result<()> {
-        let (Traffic { producers_topic, consumers_topic, pause }, words) = (traffic, &programs.0[library]);
-        let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).args([addresses, producers_topic, consumers_topic, &pause.as_millis().to_string()]);
+        let mut command = programs.command(library);
+        command.args([addresses, &traffic.producers_topic, &traffic.consumers_topic]);
+        command.arg(traffic.pause.as_millis().to_string());
         let process = command.args(roles).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-        let mut process = process.with_context(|| format!("cannot run {}", words[0]))?;
+        let mut process = process.with_context(|| format!("cannot run {}", command.get_program().display()))?;
         let output = BufReader::new(process.stdout.take().context("the probe's output is piped")?);
         self.processes.push(process);
-        let client = |role| Client { name: format!("{library}_{role}"), pause: *pause, successes: Mutex::default() };
+        let client = |role: &&str| {
+            let role = role.split_once('=').map_or(*role, |(role, _group)| role);
+            Client { name: format!("{library}_{role}"), pause: traffic.pause, ..Client::default() }
+        };
         let clients: Vec<_> = roles.iter().map(client).map(Arc::new).collect();
         self.clients.extend(clients.iter().cloned());
         thread::spawn(move || {
-            for index in output.lines().map_while(Result::ok).filter_map(|line| line.parse::<usize>().ok()) {
-                clients[index].successes.lock().push(Instant::now());
+            for line in output.lines().map_while(Result::ok) {
+                if let Ok(index) = line.parse::<usize>() {
+                    clients[index].successes.lock().push(Instant::now());
+                } else if let Some(Ok(index)) = line.strip_suffix(" failed").map(str::parse::<usize>) {
+                    clients[index].failed_sends.lock().push(Instant::now());
+                }
             }
         });
         Ok(())
@@ -95,11 +115,17 @@ impl Probes {
     pub fn await_success(&mut self, time: Instant) -> Result<()> {
         while let Some(client) = self.clients.iter().find(|client| client.successes.lock().last() < Some(&time)) {
             ensure!(time.elapsed() < SUCCESS_LIMIT, "{} had no success for {} s", client.name, SUCCESS_LIMIT.as_secs());
-            if let Some(status) = self.processes.iter_mut().find_map(|process| process.try_wait().ok()?) {
-                bail!("a probe has exited ({status})");
-            }
-            sleep(Duration::from_millis(50));
+            self.pause()?;
         }
+        Ok(())
+    }
+
+    /// Sleeps between two checks of the clients.
+    fn pause(&mut self) -> Result<()> {
+        if let Some(status) = self.processes.iter_mut().find_map(|process| process.try_wait().ok()?) {
+            bail!("a probe has exited ({status})");
+        }
+        sleep(Duration::from_millis(50));
         Ok(())
     }
 
@@ -108,9 +134,32 @@ impl Probes {
     pub fn measure(&mut self) -> Result<Figures> {
         let begin = Instant::now();
         self.await_success(begin + REPORT_DELAY_MAX)?;
+        Ok(self.waits_since(begin))
+    }
+
+    /// Like [`Probes::measure`], for a fault from which clients may never recover. Their waits end at `length.end`.
+    /// Successes before `length.start` are no recovery, because a fault may take effect late.
+    /// Adds the number of waiting clients as `unrecovered`, and the producers' failed sends as `NAME_failed`.
+    pub fn measure_within(&mut self, length: Range<Duration>) -> Result<Figures> {
+        let begin = Instant::now();
+        let mut waiting = self.clients.clone();
+        while !waiting.is_empty() && begin.elapsed() < length.end {
+            self.pause()?;
+            waiting.retain(|client| count_since(&client.successes, begin + length.start) < RECOVERY_SUCCESSES);
+        }
+        let mut figures = self.waits_since(begin);
+        figures.insert("unrecovered", waiting.len() as f64);
+        for client in self.clients.iter().filter(|client| client.name.ends_with("producer")) {
+            let name = format!("{}_failed", client.name);
+            figures.insert(&name, figures.get(&name).unwrap_or(0.0) + count_since(&client.failed_sends, begin) as f64);
+        }
+        Ok(figures)
+    }
+
+    fn waits_since(&self, begin: Instant) -> Figures {
         let mut waits = BTreeMap::<&str, Vec<Duration>>::new();
         for client in &self.clients {
-            waits.entry(&client.name).or_default().push(client.longest_wait_since(begin));
+            waits.entry(&client.name).or_default().push(client.longest_wait(begin..Instant::now()));
         }
         let mut figures = Figures::default();
         for (name, mut waits) in waits {
@@ -120,8 +169,12 @@ impl Probes {
                 figures.insert(&format!("{name}_best_ms"), waits[0].as_secs_f64() * 1e3);
             }
         }
-        Ok(figures)
+        figures
     }
+}
+
+fn count_since(times: &Mutex<Vec<Instant>>, begin: Instant) -> usize {
+    times.lock().iter().rev().take_while(|time| **time > begin).count()
 }
 
 impl Drop for Probes {
@@ -143,7 +196,8 @@ mod tests {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let successes = Mutex::new([0, 900, 1_210, 1_220].map(at).into());
-        let client = Client { name: String::new(), pause: Duration::from_millis(10), successes };
-        assert_eq!(client.longest_wait_since(at(905)), Duration::from_millis(300));
+        let client = Client { pause: Duration::from_millis(10), successes, ..Client::default() };
+        assert_eq!(client.longest_wait(at(905)..at(1_230)), Duration::from_millis(300));
+        assert_eq!(client.longest_wait(at(905)..at(2_230)), Duration::from_secs(1));
     }
 }

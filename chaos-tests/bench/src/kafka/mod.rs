@@ -31,7 +31,7 @@ use super::report::Report;
 use super::round::{self, Against, Bench};
 use super::script::Script;
 use super::side::Side;
-use super::{Lab, disk, page_cache};
+use super::{Lab, page_cache, preload};
 use cases::{Case, END_TO_END_RECORDS, LATENCY_RECORDS_PER_SECOND, LATENCY_SECONDS, Suite, ToolLoad};
 use hot_path::HotPath;
 use payload::Payload;
@@ -78,7 +78,7 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
             script = script.with("KAFKA_SECURITY", &secure.dir);
         }
         let tools = Tools::new(script.clone(), &lab.dir)?;
-        let preload = has_slow_flushes.then(|| disk::build_slow_flush(&lab.dir)).transpose()?;
+        let preload = has_slow_flushes.then(|| preload::build("slow_flush", &lab.dir)).transpose()?;
         let setup = Setup { secure, preload, data_groups, round_trip_ms, ..Setup::default() };
         let sides = round::sides(lab, against, &script, nodes, setup);
         let prepare = |side| Ok(KafkaBench { side, lab, tools: &tools, program: &program });
