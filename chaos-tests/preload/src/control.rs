@@ -3,6 +3,9 @@
 //! ```text
 //!  0         8                 16              24                  32             40
 //!  │ alive   │ flush delay, ms │ flushes fail  │ wall clock + ms   │ disk full      │     native-endian u64; the clock is i64
+//!
+//!  40             48              56                                       64
+//!  │ flushes hang │ output stalls │ lookups: 0 work, 1 fail, 2 time out    │
 //! ```
 
 use std::fs::OpenOptions;
@@ -23,6 +26,9 @@ struct Control {
     flush_fails: AtomicU64,
     clock_offset_ms: AtomicI64,
     no_space: AtomicU64,
+    flush_hangs: AtomicU64,
+    output_stalls: AtomicU64,
+    dns: AtomicU64,
 }
 
 /// `None` if the runner did not name a control file.
@@ -47,6 +53,31 @@ pub fn flush_fails() -> bool {
 
 pub fn has_capacity() -> bool {
     control().is_none_or(|control| control.no_space.load(Ordering::Relaxed) == 0)
+}
+
+pub fn wait_for_disk() {
+    wait_while(|control| &control.flush_hangs);
+}
+
+pub fn wait_for_log_reader() {
+    wait_while(|control| &control.output_stalls);
+}
+
+fn wait_while(flag: fn(&Control) -> &AtomicU64) {
+    while control().is_some_and(|control| flag(control).load(Ordering::Relaxed) != 0) {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// The time after which a lookup fails. `None` if lookups work.
+pub fn lookup_failure_delay() -> Option<Duration> {
+    /// The default of `resolv.conf`.
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    match control()?.dns.load(Ordering::Relaxed) {
+        0 => None,
+        1 => Some(Duration::ZERO),
+        _ => Some(TIMEOUT),
+    }
 }
 
 /// Runs when the library is loaded, so that the first clock read already has the offset.

@@ -1,5 +1,5 @@
-//! An `LD_PRELOAD` library for chaos tests. It simulates slow and failing disks, the loss of unflushed data, and wall
-//! clock errors (ADR 0022).
+//! An `LD_PRELOAD` library for chaos tests. It simulates slow, hung and failing disks, the loss of unflushed data, wall
+//! clock errors, DNS outages and a stalled reader of the output (ADR 0022).
 //!
 //! The library wraps C library functions. It keeps a copy of the durable data in a shadow directory:
 //!
@@ -57,6 +57,13 @@ fn room(fd: c_int, length: usize) -> Option<usize> {
     }
 }
 
+/// Blocks a write to the standard output or the standard error while their reader stalls, as a full pipe does.
+fn wait_for_reader(fd: c_int) {
+    if matches!(fd, 1 | 2) {
+        control::wait_for_log_reader();
+    }
+}
+
 fn no_space() -> isize {
     real::set_errno(real::ENOSPC);
     -1
@@ -74,6 +81,7 @@ fn wrote(fd: c_int, at: Option<i64>, result: isize) -> isize {
 /// Same contract as `write(2)`. Every wrapper here has the contract of the function that it replaces.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn write(fd: c_int, buffer: *const c_void, length: usize) -> isize {
+    wait_for_reader(fd);
     room(fd, length).map_or_else(no_space, |room| wrote(fd, None, unsafe { real::write(fd, buffer, room) }))
 }
 
@@ -81,6 +89,7 @@ pub unsafe extern "C" fn write(fd: c_int, buffer: *const c_void, length: usize) 
 /// As `writev(2)`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn writev(fd: c_int, slices: *const Iovec, count: c_int) -> isize {
+    wait_for_reader(fd);
     // Short writes are not simulated here.
     room(fd, 0).map_or_else(no_space, |_| wrote(fd, None, unsafe { real::writev(fd, slices, count) }))
 }
@@ -171,6 +180,7 @@ fn flush(fd: c_int, real: unsafe fn(c_int) -> c_int) -> c_int {
     let mut fails = false;
     untracked(|| {
         if disk::is_watched(fd) {
+            control::wait_for_disk();
             std::thread::sleep(control::flush_delay());
             fails = control::flush_fails();
         }
@@ -212,6 +222,22 @@ pub unsafe extern "C" fn unlinkat(dir: c_int, path: *const c_char, flags: c_int)
         untracked(|| disk::removing(real::path(dir, path)));
     }
     unsafe { real::unlinkat(dir, path, flags) }
+}
+
+/// # Safety
+/// As `getaddrinfo(3)`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn getaddrinfo(
+    name: *const c_char,
+    service: *const c_char,
+    hints: *const c_void,
+    addresses: *mut *mut c_void,
+) -> c_int {
+    if let Some(delay) = control::lookup_failure_delay() {
+        std::thread::sleep(delay);
+        return real::EAI_AGAIN;
+    }
+    unsafe { real::getaddrinfo(name, service, hints, addresses) }
 }
 
 /// # Safety

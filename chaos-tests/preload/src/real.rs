@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
 pub const AT_FDCWD: c_int = -100;
+pub const EAI_AGAIN: c_int = -3;
 pub const EIO: c_int = 5;
 pub const ENOSPC: c_int = 28;
 
@@ -91,6 +92,7 @@ real! {
     rename: fn(from: *const c_char, to: *const c_char) -> c_int = c"rename";
     unlink: fn(path: *const c_char) -> c_int = c"unlink";
     unlinkat: fn(dir: c_int, path: *const c_char, flags: c_int) -> c_int = c"unlinkat";
+    getaddrinfo: fn(name: *const c_char, service: *const c_char, hints: *const c_void, addresses: *mut *mut c_void) -> c_int = c"getaddrinfo";
     clock_gettime: fn(clock: c_int, time: *mut Timespec) -> c_int = c"clock_gettime";
     gettimeofday: fn(time: *mut Timeval, zone: *mut c_void) -> c_int = c"gettimeofday";
     pthread_cond_timedwait: fn(cond: *mut c_void, mutex: *mut c_void, until: *const Timespec) -> c_int = c"pthread_cond_timedwait";

@@ -94,8 +94,8 @@ struct Options {
     /// Test only this mode. May be repeated.
     #[arg(long, value_parser = ["sync-sync", "sync-async", "async-sync", "async-async"])]
     mode: Vec<String>,
-    /// Records per second and topic.
-    #[arg(long, default_value_t = 300)]
+    /// Records per second and topic. A run is inconclusive unless a third of them, or 100, are acknowledged.
+    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u32).range(2..))]
     rate: u32,
     /// How often the clients send requests. Default: light for a quick build, and for a scenario on fewer than six cores; otherwise full.
     #[arg(long)]

@@ -16,7 +16,19 @@ const FLUSH_DELAY_AT: u64 = 8;
 const FLUSH_FAILS_AT: u64 = 16;
 const CLOCK_AT: u64 = 24;
 const NO_SPACE_AT: u64 = 32;
-const LENGTH_BYTES: u64 = 40;
+const FLUSH_HANGS_AT: u64 = 40;
+const OUTPUT_STALLS_AT: u64 = 48;
+const DNS_AT: u64 = 56;
+const LENGTH_BYTES: u64 = 64;
+
+/// What happens to a name lookup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Dns {
+    Works = 0,
+    Fails = 1,
+    /// It fails after five seconds.
+    TimesOut = 2,
+}
 
 /// Writes the library into `dir` and returns its path.
 pub fn write_library(dir: &Path) -> Result<PathBuf> {
@@ -45,6 +57,19 @@ impl Control {
 
     pub fn set_flush_fails(&self, fails: bool) -> Result<()> {
         self.put(FLUSH_FAILS_AT, u64::from(fails))
+    }
+
+    pub fn set_flush_hangs(&self, hangs: bool) -> Result<()> {
+        self.put(FLUSH_HANGS_AT, u64::from(hangs))
+    }
+
+    /// Blocks all writes to the standard output and the standard error.
+    pub fn set_output_stalls(&self, stalls: bool) -> Result<()> {
+        self.put(OUTPUT_STALLS_AT, u64::from(stalls))
+    }
+
+    pub fn set_dns(&self, state: Dns) -> Result<()> {
+        self.put(DNS_AT, state as u64)
     }
 
     /// Makes all writes fail, as on a full disk.

@@ -1,6 +1,7 @@
 //! The Kafka addresses of a cluster, with the TLS files and the login for them.
 
 use std::fmt;
+use std::net::ToSocketAddrs;
 
 use duolog_kafka_client::Security;
 use duolog_security::tls::ClientFiles;
@@ -35,6 +36,11 @@ impl fmt::Display for Bootstrap {
 }
 
 impl Bootstrap {
+    /// Plaintext without a login, for nodes that listen on IPv4 and may advertise `host`.
+    pub fn local(servers: String, host: &str) -> Self {
+        Self { prefers_ipv4: has_both_families((host, 0)), ..Self::from(servers) }
+    }
+
     pub fn addresses(&self) -> impl Iterator<Item = &str> {
         self.servers.split(',')
     }
@@ -64,6 +70,11 @@ impl Bootstrap {
             }
         }
     }
+}
+
+pub(super) fn has_both_families(server: impl ToSocketAddrs) -> bool {
+    let addresses = Vec::from_iter(server.to_socket_addrs().into_iter().flatten());
+    addresses.iter().any(|one| one.is_ipv4()) && addresses.iter().any(|one| one.is_ipv6())
 }
 
 #[cfg(test)]

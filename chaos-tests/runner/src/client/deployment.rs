@@ -1,6 +1,5 @@
 //! A running cluster that the runner did not start: its listeners, the credentials for them, and its admin API.
 
-use std::net::ToSocketAddrs;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -12,6 +11,7 @@ use duolog_workloads::{Access, Node, Signer, check_access};
 use serde::de::DeserializeOwned;
 
 use super::Bootstrap;
+use super::bootstrap::has_both_families;
 use super::wire::Link;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(15);
@@ -29,11 +29,6 @@ impl Deployment {
     pub fn connect(address: Option<&str>, profile: Option<&str>) -> Result<Self> {
         let remote = block_on(Remote::discover(address, profile))?;
         let servers: Vec<String> = remote.kafka.iter().map(ToString::to_string).collect();
-        let has_both_families = |server: &String| {
-            server
-                .to_socket_addrs()
-                .is_ok_and(|mut all| all.clone().any(|one| one.is_ipv4()) && all.any(|one| one.is_ipv6()))
-        };
         let mut bootstrap = Bootstrap {
             security: remote.security.clone(),
             tls_files: remote.tls_files.clone(),

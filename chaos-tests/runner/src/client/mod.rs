@@ -13,7 +13,15 @@ pub use bootstrap::Bootstrap;
 /// The timeout of a single query to the cluster.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The settings common to all clients.
+/// Only what a client needs to connect and to log in.
+pub fn defaults(bootstrap: &Bootstrap) -> ClientConfig {
+    let mut config = ClientConfig::new();
+    bootstrap.configure(&mut config);
+    config.set("bootstrap.servers", bootstrap.to_string()).remove("socket.connection.setup.timeout.ms");
+    config
+}
+
+/// The settings common to all other clients. They are eager, so that the load continues during short faults.
 pub fn base(bootstrap: &Bootstrap) -> ClientConfig {
     let mut config = ClientConfig::new();
     config

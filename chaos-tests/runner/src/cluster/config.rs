@@ -9,6 +9,9 @@ use super::node::{BOOT_ID_FILE, FREE_BYTES_FILE};
 use crate::load::Load;
 use crate::net::Route;
 
+/// Clients get this name too, so it must resolve without the preloaded library.
+pub const HOST_NAME: &str = "localhost";
+
 /// Small, so that a short run fills several.
 const SEGMENT_SIZE_BYTES: u64 = 4 << 20;
 
@@ -29,6 +32,8 @@ pub const SCALED_NODES: u32 = 6;
 
 /// The free space below which a node is read-only. It is small, because a simulated power loss copies the reserve file.
 pub const DISK_FREE_BYTES_MIN: u64 = 128 << 20;
+/// A new consumer waits this long even without a fault, and again after each change of its coordinator. The default is 3 s.
+const INITIAL_REBALANCE_DELAY_MS: u64 = 500;
 /// Every clock jump lasts long enough for a check of what has expired.
 const EXPIRY_INTERVAL_MS: u64 = 1_000;
 
@@ -43,6 +48,8 @@ pub struct Plan {
     pub disk_space: bool,
     /// Nodes run with the preloaded library.
     pub preload: bool,
+    /// Nodes know each other by a name, and not by an address.
+    pub host_names: bool,
     /// Nodes use mutual TLS.
     pub tls: bool,
     /// The newer build has one more feature level.
@@ -89,6 +96,7 @@ impl Plan {
             // An older build may reject the limit, so the newer one gets it from its environment.
             "memory": null,
             "broker": {
+                "group_initial_rebalance_delay_ms": INITIAL_REBALANCE_DELAY_MS,
                 "retention_check_interval_ms": EXPIRY_INTERVAL_MS,
                 "offsets_retention_check_interval_ms": EXPIRY_INTERVAL_MS,
                 "producer_id_expiration_check_interval_ms": EXPIRY_INTERVAL_MS,
@@ -104,6 +112,9 @@ impl Plan {
         }));
         if let Some(interval) = self.collect_interval {
             config.merge(json!({ "bucket": { "collect_interval_ms": interval.as_millis() } }));
+        }
+        if self.host_names {
+            config.set_host(HOST_NAME);
         }
         if self.slow_elections {
             config.set_slow_elections();

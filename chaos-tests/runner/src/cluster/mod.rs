@@ -25,7 +25,7 @@ use crate::net::Network;
 use crate::preload::{self, Control};
 
 pub use bucket::Backup;
-pub use config::{DISK_FREE_BYTES_MIN, Plan, SCALED_NODES, SCRUB_BYTES_PER_SECOND};
+pub use config::{DISK_FREE_BYTES_MIN, HOST_NAME, Plan, SCALED_NODES, SCRUB_BYTES_PER_SECOND};
 pub use guest::{Guest, Step};
 pub use node::{Build, Node};
 pub use restored::RestoredNode;
@@ -188,6 +188,11 @@ impl Cluster {
         }
     }
 
+    pub fn describe(&self, limit: Duration) -> Result<duolog_admin_api::Cluster> {
+        let page = self.nodes[0].local.get("/api/v1/cluster", limit)?;
+        serde_json::from_str(&page.body).with_context(|| format!("node 0 did not describe the cluster: {}", page.body))
+    }
+
     /// `None` unless every node reports its level.
     pub fn feature_levels(&self) -> Option<FeatureLevels> {
         let page = self.staying().next()?.local.get("/api/v1/cluster/upgrade", PAGE_LIMIT).ok()?;
@@ -232,7 +237,7 @@ impl Cluster {
         if self.preload.is_some() && !self.nodes.iter().all(|node| node.control.is_alive()) {
             bail!(
                 "{} did not load the preloaded library: expected a dynamically linked binary for this machine; omit \
-                 --faults slow-disk, failing-disk, power and clock",
+                 --faults slow-disk, hung-disk, failing-disk, power, clock, dns and stalled-log",
                 self.binary.display()
             );
         }

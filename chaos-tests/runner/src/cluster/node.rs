@@ -71,6 +71,13 @@ impl Node {
         self.is_running() && self.local.is_healthy_within(HEALTH_LIMIT)
     }
 
+    pub fn send_sighup(&self) {
+        if let Some(pid) = self.local.pid() {
+            // SAFETY: a plain system call. The child is not reaped, so no other process has its id.
+            unsafe { libc::kill(pid as libc::pid_t, libc::SIGHUP) };
+        }
+    }
+
     /// Starts the process, with the `preload` library if given.
     pub(super) fn spawn(&mut self, preload: Option<&Path>, rehearsal_level: bool) -> Result<()> {
         let variables = [

@@ -16,19 +16,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use duolog_checker::check::{self, Verdict};
-use duolog_checker::history::{Event, History, Run, Subject};
+use duolog_checker::history::{Event, History, Origin, Run, Subject};
 use duolog_checker::recorder::{Recorder, wait_until};
 use duolog_kafka_client::Address;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::client::deployment::Deployment;
+use crate::client::deployment::{Deployment, LIMIT};
 use crate::faults;
 use crate::load::Load;
 use crate::observe::Leaders;
 use crate::report::{ReportNotes, progress};
 use crate::run::clients::{self, Workloads};
-use crate::run::{Outcome, STEP_LIMIT_BASE, store};
+use crate::run::{Outcome, STEP_LIMIT_BASE, origin, store};
 use crate::watchdog::Watchdog;
 use crate::workload::messages::{self, Messages};
 use crate::workload::topics::{self, ConfigNames};
@@ -75,6 +75,7 @@ struct Target<'a> {
     admin_api: Option<&'a AdminApi<'a>>,
     monitor: &'a dyn Monitor,
     nodes: Vec<Node>,
+    origin: Origin,
     shared: Arc<Shared>,
 }
 
@@ -93,6 +94,10 @@ pub fn run(mut settings: Settings, on_fault: &dyn Fn(&Event)) -> Result<Outcome>
         admin_api: admin_api.as_ref(),
         monitor: admin_api.as_ref().map_or(&metadata as &dyn Monitor, |admin_api| admin_api),
         nodes: metadata.nodes()?,
+        origin: match is_plain {
+            true => origin::of_kafka(metadata.cluster_id()?, &deployment.bootstrap),
+            false => origin::of_duolog(deployment.get("/cluster", LIMIT)?, &deployment.bootstrap),
+        },
         shared: Arc::new(shared(&settings, &deployment, admin_api.as_ref())?),
     };
     removal::check_alone(&target.shared)?;
@@ -195,6 +200,8 @@ impl Target<'_> {
             without_faults: commands.faults.is_empty(),
             load_begin_ms,
             load_end_ms,
+            records_per_second: Some(workloads.records_per_second),
+            origin: Some(self.origin.clone()),
         };
         Ok(History {
             run,

@@ -5,7 +5,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use duolog_checker::history::{Event, Fault};
+use duolog_checker::check::availability::Waits;
+use duolog_checker::history::{DefaultClient, Event, Fault};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -14,6 +15,7 @@ use super::Kind;
 use crate::cluster::Cluster;
 use crate::observe::{self, Leaders};
 use crate::workload::Shared;
+use crate::workload::defaults::{VERDICT_TIME, WaitWatch};
 
 const CALM_MS: Range<u64> = 200..1_000;
 /// The time from a process's exit to its restart.
@@ -24,6 +26,9 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 /// After this many consecutive kills, the node is given time to recover.
 const AGAIN_MAX: u32 = 2;
 const LONG_HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A client with default settings that has waited this long delays the next fault.
+const LATE_CLIENT_MS: u64 = 3_000;
 
 const METRICS_EVERY: Duration = Duration::from_secs(1);
 
@@ -39,6 +44,7 @@ pub struct FaultContext<'a> {
     pub unseen_flips: Option<u32>,
     /// Consecutive rounds that hit a recovering node.
     again: u32,
+    watch: WaitWatch,
     progress: &'a dyn Fn(&str),
     on_fault: &'a mut dyn FnMut(&Event),
 }
@@ -62,6 +68,7 @@ impl<'a> FaultContext<'a> {
             round: 0,
             unseen_flips: Some(0),
             again: 0,
+            watch: WaitWatch::default(),
             progress,
             on_fault,
         }
@@ -154,6 +161,37 @@ impl<'a> FaultContext<'a> {
         Ok(true)
     }
 
+    /// Waits until every client with default settings has been served anew, or has exceeded the checker's limit.
+    pub fn wait_until_served(&mut self) -> Result<()> {
+        let begin_ms = self.shared.recorder.now_ms();
+        self.wait_for_clients(|waits| {
+            DefaultClient::ALL.iter().all(|client| waits.is_served_since(*client, begin_ms))
+        })?;
+        // A consumer's wait proves little until the producers have been served. The next one has new records to receive.
+        let produced_ms = self.shared.recorder.now_ms();
+        self.wait_for_clients(|waits| waits.is_served_since(DefaultClient::Consumer, produced_ms))
+    }
+
+    pub fn has_late_client(&mut self) -> bool {
+        let late_ms = self.shared.recorder.now_ms().saturating_sub(LATE_CLIENT_MS);
+        self.watch.update(&self.shared.recorder).has_older_than(late_ms)
+    }
+
+    /// Waits for the clients that an earlier fault still delays. The next fault could rescue them, or excuse their wait.
+    pub fn wait_for_late_clients(&mut self) -> Result<()> {
+        let late_ms = self.shared.recorder.now_ms().saturating_sub(LATE_CLIENT_MS);
+        self.wait_for_clients(|waits| !waits.has_older_than(late_ms))
+    }
+
+    fn wait_for_clients(&mut self, is_done: impl Fn(&Waits) -> bool) -> Result<()> {
+        let end = Instant::now() + VERDICT_TIME;
+        while !is_done(self.watch.update(&self.shared.recorder)) && Instant::now() < end {
+            self.cluster.notice_exits(&self.shared.recorder)?;
+            sleep(Duration::from_millis(50));
+        }
+        Ok(())
+    }
+
     /// Discards part of a stopped node's unflushed data and restarts it later. `is_new_boot` also changes the boot id.
     pub fn lose_unflushed(&mut self, node: u32, is_new_boot: bool) -> Result<()> {
         let seed = self.random.random();
@@ -181,6 +219,9 @@ impl<'a> FaultContext<'a> {
         loop {
             self.cluster.notice_exits(&self.shared.recorder)?;
             let sick = self.cluster.unhealthy().first().copied();
+            if sick.is_none() {
+                self.shared.recorder.record(Event::Healthy { time_ms: self.shared.recorder.now_ms() });
+            }
             if sick.is_none() || Instant::now() >= limit {
                 return Ok(sick);
             }

@@ -1,4 +1,4 @@
-//! Disk faults: slow, failing and full disks.
+//! Disk faults: slow, hung, failing and full disks.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const SLOW_MS: Range<u64> = 1_500..6_000;
 /// A node under load flushes at least once per `flush.ms`. A stalling machine takes longer.
 const FAILS_LIMIT: Duration = Duration::from_secs(30);
 
-/// Slows down a node's flushes. Elections do not wait for record flushes, so leaders stay.
+/// Slows down a node's flushes.
 pub fn slow(context: &mut FaultContext) -> Result<()> {
     let node = context.victim();
     let delay = context.millis(FLUSH_DELAY_MS);
@@ -29,6 +29,17 @@ pub fn slow(context: &mut FaultContext) -> Result<()> {
     context.cluster.control(node).set_flush_delay(delay)?;
     context.wait_random(SLOW_MS)?;
     context.cluster.control(node).set_flush_delay(Duration::ZERO)?;
+    context.end(node);
+    Ok(())
+}
+
+/// Holds a node's flushes until the other nodes serve its clients.
+pub fn hung(context: &mut FaultContext) -> Result<()> {
+    let node = context.victim();
+    context.begin(node, Fault::HungDisk, "no flush completes");
+    context.cluster.control(node).set_flush_hangs(true)?;
+    context.wait_until_served()?;
+    context.cluster.control(node).set_flush_hangs(false)?;
     context.end(node);
     Ok(())
 }

@@ -21,6 +21,7 @@ pub mod neighbours;
 mod network;
 mod pause;
 pub mod scale;
+mod surroundings;
 mod transfer;
 mod upgrade;
 
@@ -35,6 +36,7 @@ use rand::seq::SliceRandom;
 use crate::observe::Leaders;
 use crate::workload::Shared;
 pub use context::FaultContext;
+use network::Length;
 use upgrade::Upgrade;
 
 /// A kind of fault.
@@ -84,6 +86,20 @@ pub enum Kind {
     Bucket,
     /// Slow uplinks, readers that stop, greedy fetches and HTTP tails use one node.
     Neighbours,
+    /// One node is isolated until the clients with default settings are served.
+    LongPartition,
+    /// Like one-way, until those clients are served.
+    LongOneWay,
+    /// Like pair, until those clients are served.
+    LongPair,
+    /// No flush of a node completes.
+    HungDisk,
+    /// Name lookups fail on all nodes, and one node is killed meanwhile.
+    Dns,
+    /// Nothing reads the output of the nodes, and one node is killed meanwhile.
+    StalledLog,
+    /// SIGHUP to a node, which must keep running.
+    Sighup,
 }
 
 impl Kind {
@@ -111,20 +127,60 @@ impl Kind {
         self.needs_network()
             || matches!(
                 self,
-                Kind::Transfer | Kind::Drain | Kind::Members | Kind::FailingDisk | Kind::FlippedBit | Kind::Power
+                Kind::Transfer
+                    | Kind::Drain
+                    | Kind::Members
+                    | Kind::FailingDisk
+                    | Kind::FlippedBit
+                    | Kind::Power
+                    | Kind::HungDisk
+                    | Kind::Dns
+                    | Kind::StalledLog
             )
     }
 
     pub fn needs_network(self) -> bool {
-        matches!(self, Kind::Partition | Kind::OneWay | Kind::Pair | Kind::Ring | Kind::Delay | Kind::Reset)
+        matches!(
+            self,
+            Kind::Partition
+                | Kind::OneWay
+                | Kind::Pair
+                | Kind::Ring
+                | Kind::Delay
+                | Kind::Reset
+                | Kind::LongPartition
+                | Kind::LongOneWay
+                | Kind::LongPair
+        )
     }
 
     /// Whether the fault needs the preloaded library.
     pub fn needs_preload(self) -> bool {
-        matches!(self, Kind::SlowDisk | Kind::FailingDisk | Kind::Power | Kind::Clock)
+        matches!(
+            self,
+            Kind::SlowDisk
+                | Kind::FailingDisk
+                | Kind::Power
+                | Kind::Clock
+                | Kind::HungDisk
+                | Kind::Dns
+                | Kind::StalledLog
+        )
+    }
+
+    /// Whether the fault lasts until the other nodes have taken over. A guarded replica could prevent that.
+    fn needs_all_replicas(self) -> bool {
+        matches!(
+            self,
+            Kind::LongPartition | Kind::LongOneWay | Kind::LongPair | Kind::HungDisk | Kind::Dns | Kind::StalledLog
+        )
     }
 
     fn inject(self, context: &mut FaultContext) -> Result<()> {
+        context.wait_for_late_clients()?;
+        if self.needs_all_replicas() && !context.wait_until_loaded()? {
+            return Ok(());
+        }
         match self {
             Kind::Kill => kill::one(context),
             Kind::KillAll => kill::all(context),
@@ -135,8 +191,8 @@ impl Kind {
             Kind::Drain => drain::drain(context),
             Kind::Members => members::change(context),
             Kind::Partition => network::partition(context),
-            Kind::OneWay => network::one_way(context),
-            Kind::Pair => network::pair(context),
+            Kind::OneWay => network::one_way(context, Length::Random),
+            Kind::Pair => network::pair(context, Length::Random),
             Kind::Ring => network::ring(context),
             Kind::Delay => network::delay(context),
             Kind::Reset => network::reset(context),
@@ -148,6 +204,13 @@ impl Kind {
             Kind::Clock => clock::jump(context),
             Kind::Bucket => bucket::outage(context),
             Kind::Neighbours => neighbours::crowd(context),
+            Kind::LongPartition => network::isolate(context, Length::UntilServed),
+            Kind::LongOneWay => network::one_way(context, Length::UntilServed),
+            Kind::LongPair => network::pair(context, Length::UntilServed),
+            Kind::HungDisk => disk::hung(context),
+            Kind::Dns => surroundings::dns(context),
+            Kind::StalledLog => surroundings::stalled_log(context),
+            Kind::Sighup => surroundings::sighup(context),
         }
     }
 }
@@ -182,6 +245,7 @@ pub fn run(context: &mut FaultContext, kinds: &[Kind], duration: Duration) -> Re
                 context.next_round();
                 kind.inject(context)?;
             }
+            Some(_) if context.has_late_client() => context.wait_for_late_clients()?,
             // A node that recovers slowly is killed during recovery.
             Some(node) if kinds.contains(&Kind::Storm) || kinds.contains(&Kind::Kill) => {
                 context.next_round();

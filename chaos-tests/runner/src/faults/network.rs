@@ -17,24 +17,38 @@ const SLOW_MS: Range<u64> = 1_500..5_000;
 const DELAY_MS: Range<u64> = 10..250;
 const RESETS: Range<u64> = 3..15;
 const BETWEEN_RESETS_MS: Range<u64> = 30..400;
+/// The range spans the time that a node takes to notice the loss of its quorum.
+const LONG_CUT_MIN_MS: Range<u64> = 2_000..5_000;
+
+/// How long a cut lasts.
+#[derive(Clone, Copy)]
+pub enum Length {
+    Random,
+    /// The end of the cut must not be what rescues the clients with default settings.
+    UntilServed,
+}
 
 pub fn partition(context: &mut FaultContext) -> Result<()> {
     if context.chance(1, 5) {
         let (all, links) = (context.slots(), ordered_pairs(context));
-        return cut(context, &all, &links, "all nodes isolated");
+        return cut(context, &all, &links, Length::Random, "all nodes isolated");
     }
+    isolate(context, Length::Random)
+}
+
+pub fn isolate(context: &mut FaultContext, length: Length) -> Result<()> {
     let node = context.victim();
     let links =
         ordered_pairs(context).into_iter().filter(|(from, to)| *from == node || *to == node).collect::<Vec<_>>();
-    cut(context, &[node], &links, "alone")
+    cut(context, &[node], &links, length, "alone")
 }
 
-pub fn one_way(context: &mut FaultContext) -> Result<()> {
+pub fn one_way(context: &mut FaultContext, length: Length) -> Result<()> {
     let node = context.victim();
     let is_deaf = context.chance(1, 2);
     let is_cut = |(from, to): &(u32, u32)| if is_deaf { *to == node } else { *from == node };
     let links = ordered_pairs(context).into_iter().filter(is_cut).collect::<Vec<_>>();
-    cut(context, &[node], &links, if is_deaf { "cannot receive" } else { "cannot send" })
+    cut(context, &[node], &links, length, if is_deaf { "cannot receive" } else { "cannot send" })
 }
 
 pub fn ring(context: &mut FaultContext) -> Result<()> {
@@ -48,6 +62,7 @@ pub fn ring(context: &mut FaultContext) -> Result<()> {
         context,
         &nodes,
         &links,
+        Length::Random,
         &format!(
             "each receives only from its predecessor in the ring of nodes {}",
             duolog_checker::text::list(&nodes, "")
@@ -56,14 +71,14 @@ pub fn ring(context: &mut FaultContext) -> Result<()> {
 }
 
 /// Cuts the link between two nodes. Both reach the third, so leadership may change at any moment.
-pub fn pair(context: &mut FaultContext) -> Result<()> {
+pub fn pair(context: &mut FaultContext, length: Length) -> Result<()> {
     let slots = context.shuffled_slots();
     let (one, other) = (slots[0], slots[1]);
     let nodes = [context.node_at(one), context.node_at(other)];
     for (node, peer) in [(nodes[0], nodes[1]), (nodes[1], nodes[0])] {
         context.begin(node, Fault::Links, &format!("cannot reach node {peer}"));
     }
-    hold(context, &[(one, other), (other, one)])?;
+    hold(context, &[(one, other), (other, one)], length)?;
     nodes.iter().for_each(|node| context.end(*node));
     Ok(())
 }
@@ -101,24 +116,29 @@ pub fn reset(context: &mut FaultContext) -> Result<()> {
 }
 
 /// Cuts `links`, which leaves the nodes in `slots` without a quorum.
-fn cut(context: &mut FaultContext, slots: &[u32], links: &[(u32, u32)], detail: &str) -> Result<()> {
+fn cut(context: &mut FaultContext, slots: &[u32], links: &[(u32, u32)], length: Length, detail: &str) -> Result<()> {
     let nodes: Vec<u32> = slots.iter().map(|slot| context.node_at(*slot)).collect();
     for node in &nodes {
         context.begin(*node, Fault::CutOff, detail);
     }
-    hold(context, links)?;
+    hold(context, links, length)?;
     nodes.iter().for_each(|node| context.end(*node));
     Ok(())
 }
 
 /// Blocks `links` for a while. Half of the time the connections are also reset, which drops their buffered data.
-fn hold(context: &mut FaultContext, links: &[(u32, u32)]) -> Result<()> {
-    let length = context.millis(CUT_MS);
+fn hold(context: &mut FaultContext, links: &[(u32, u32)], length: Length) -> Result<()> {
     let is_reset = context.chance(1, 2);
     for (from, to) in links {
         context.cluster.network().set(*from, *to, Link::Held);
     }
-    context.wait(length)?;
+    match length {
+        Length::Random => context.wait_random(CUT_MS)?,
+        Length::UntilServed => {
+            context.wait_random(LONG_CUT_MIN_MS)?;
+            context.wait_until_served()?;
+        }
+    }
     if is_reset {
         links.iter().for_each(|(from, to)| context.cluster.network().reset(*from, *to));
         context.wait(Duration::from_millis(20))?;

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use duolog_checker::check::availability::LongestWaits;
 use duolog_checker::check::check_back::CheckBackCounts;
 use duolog_checker::check::messages::MessageCounts;
 use duolog_checker::check::nodes::memory::PeakMemory;
@@ -12,7 +13,7 @@ use duolog_checker::check::restored::RestoredCounts;
 use duolog_checker::check::shares::ShareCounts;
 use duolog_checker::check::transactions::TransactionCounts;
 use duolog_checker::check::{Findings, TopicCounts, Verdict, Violation};
-use duolog_checker::history::{BucketCounts, History, Subject, Sync, Topic};
+use duolog_checker::history::{BucketCounts, DefaultClient, History, Origin, Subject, Sync, Topic};
 use serde::Serialize;
 
 pub mod html;
@@ -45,13 +46,16 @@ struct Summary<'a> {
     /// Rounds by kind of fault.
     faults: &'a BTreeMap<&'static str, u64>,
     acked: u64,
+    longest_wait_ms: u64,
     longest_no_ack_ms: u64,
+    origin: Option<&'a Origin>,
     seed: u64,
     duration_ms: u64,
     /// By mode, as `sync/async`.
     modes: BTreeMap<String, &'a TopicCounts>,
     /// By topic.
     messages: BTreeMap<&'a str, &'a MessageCounts>,
+    default_clients: &'a BTreeMap<DefaultClient, LongestWaits>,
     kafka_transactions: &'a TransactionCounts,
     share_group: Option<ShareCounts>,
     check_back: Option<CheckBackCounts>,
@@ -87,7 +91,9 @@ pub fn json(history: &History, findings: &Findings, remarks: &ReportNotes) -> St
         pauses: findings.pauses,
         faults: &findings.faults,
         acked: findings.topics.iter().map(|counts| counts.acked).sum(),
+        longest_wait_ms: longest_wait_ms(findings),
         longest_no_ack_ms: longest_no_ack_ms(findings),
+        origin: history.run.origin.as_ref(),
         seed: history.run.seed,
         duration_ms: history.run.load_end_ms - history.run.load_begin_ms,
         modes: history
@@ -97,6 +103,7 @@ pub fn json(history: &History, findings: &Findings, remarks: &ReportNotes) -> St
             .map(|(topic, counts)| (mode(history, topic), counts))
             .collect(),
         messages: history.message_topics.iter().map(|topic| topic.name.as_str()).zip(&findings.messages).collect(),
+        default_clients: &findings.default_clients,
         kafka_transactions: &findings.transactions,
         share_group: findings.shares,
         check_back: findings.check_back,
@@ -111,7 +118,7 @@ pub fn json(history: &History, findings: &Findings, remarks: &ReportNotes) -> St
 }
 
 pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> String {
-    let mut text = String::new();
+    let mut text = origin(history).map_or(String::new(), |origin| format!("\n{origin}"));
     let seconds = (history.run.load_end_ms - history.run.load_begin_ms) / 1_000;
     let faults: Vec<String> = findings.faults.iter().map(|(name, rounds)| format!("{rounds} {name}")).collect();
     let _ = writeln!(
@@ -144,6 +151,7 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
         );
     }
     text += &messages::table(history, &findings.messages);
+    text += &default_clients(findings);
     for (title, counts) in workloads(findings) {
         let _ = writeln!(text, "\n{title}: {counts}");
     }
@@ -155,10 +163,7 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
         let _ =
             writeln!(text, "restored {backup}, taken {when}: {records} records; its cut required {required} writes");
     }
-    let _ = writeln!(text, "\nlongest time without an acknowledgement: {} ms", longest_no_ack_ms(findings));
-    let of_messages = findings.messages.iter().map(|counts| counts.longest_wait_ms);
-    let waits = findings.topics.iter().map(|counts| counts.longest_wait_ms).chain(of_messages);
-    let _ = writeln!(text, "longest wait of a producer: {} ms", waits.max().unwrap_or(0));
+    let _ = writeln!(text, "\nlongest wait of any client: {} ms", longest_wait_ms(findings));
     for note in &remarks.notes {
         let _ = writeln!(text, "note: {note}");
     }
@@ -188,6 +193,24 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
             Verdict::Violated => "VIOLATED",
         }
     );
+    text
+}
+
+fn origin(history: &History) -> Option<String> {
+    let Origin { started_at, versions, cluster, addresses } = history.run.origin.as_ref()?;
+    let kind = if history.run.subject == Subject::Temporary { "temporary cluster" } else { "cluster" };
+    let versions = duolog_checker::text::list(&Vec::from_iter(versions), "unknown");
+    Some(format!("{started_at}; {kind} {cluster} at {addresses}; version {versions}"))
+}
+
+fn default_clients(findings: &Findings) -> String {
+    if findings.default_clients.is_empty() {
+        return String::new();
+    }
+    let mut text = String::from("\ndefault settings     max wait, ms  with a quorum  with a silent node\n");
+    for (client, LongestWaits { any_ms, with_quorum_ms, with_silent_node_ms }) in &findings.default_clients {
+        let _ = writeln!(text, "{:<19} {any_ms:>13} {with_quorum_ms:>14} {with_silent_node_ms:>19}", client.as_str());
+    }
     text
 }
 
@@ -273,6 +296,14 @@ fn write_list(text: &mut String, title: &str, count: usize, lines: impl FnOnce()
     for line in lines() {
         let _ = writeln!(text, "  {line}");
     }
+}
+
+/// The headline: the longest wait in any table of the report.
+fn longest_wait_ms(findings: &Findings) -> u64 {
+    let of_kafka = findings.topics.iter().map(|counts| counts.longest_wait_ms);
+    let of_rocketmq = findings.messages.iter().map(|counts| counts.longest_wait_ms);
+    let of_defaults = findings.default_clients.values().map(|waits| waits.any_ms);
+    of_kafka.chain(of_rocketmq).chain(of_defaults).max().unwrap_or(0)
 }
 
 fn longest_no_ack_ms(findings: &Findings) -> u64 {

@@ -10,6 +10,7 @@ use crate::observe::{self, Leaders};
 use crate::report::ReportNotes;
 use crate::watchdog::Watchdog;
 use crate::workload::check_back::CheckBack;
+use crate::workload::defaults::Defaults;
 use crate::workload::messages::{self, Messages};
 use crate::workload::shares::Shares;
 use crate::workload::topics::ConfigNames;
@@ -47,9 +48,15 @@ pub(crate) struct Clients {
     transactions: Option<Transactions>,
     shares: Option<Shares>,
     check_back: Option<CheckBack>,
+    defaults: Option<Defaults>,
 }
 
 impl Workloads {
+    /// Their topic has Duolog's configs.
+    fn has_default_clients(&self) -> bool {
+        self.config_names != ConfigNames::PlainKafka
+    }
+
     /// Admin requests are not retried, so they all precede the load.
     pub(crate) fn create_topics(
         &self,
@@ -68,6 +75,9 @@ impl Workloads {
         }
         if self.with_share_group {
             Shares::create_topics(shared, alter_group)?;
+        }
+        if self.has_default_clients() {
+            Defaults::create_topic(shared)?;
         }
         if self.with_check_back {
             CheckBack::create_topics(shared)?;
@@ -90,6 +100,7 @@ impl Workloads {
             transactions: self.with_transactions.then(|| Transactions::start(shared)),
             shares: self.with_share_group.then(|| Shares::start(shared)),
             check_back: self.with_check_back.then(|| CheckBack::start(shared)),
+            defaults: self.has_default_clients().then(|| Defaults::start(shared)),
         })
     }
 }
@@ -102,9 +113,11 @@ impl Clients {
 
     /// Waits for outstanding records and messages, probes each topic, and stops all clients.
     pub fn finish(self, shared: &Arc<Shared>, watchdog: &Watchdog) -> Result<()> {
-        let Self { messages, readers, observers, producers, transactions, shares, check_back } = self;
+        let Self { messages, readers, observers, producers, transactions, shares, check_back, defaults } = self;
+        watchdog.begin("the clients with default settings");
+        let finished = defaults.map_or(Ok(()), Defaults::finish);
         watchdog.begin("the Kafka producers and the probes");
-        let finished = quiesce(shared, producers);
+        let finished = finished.and(quiesce(shared, producers));
         watchdog.begin("the RocketMQ consumers");
         let finished = finished.and_then(|()| messages.map_or(Ok(()), Messages::drain));
         watchdog.begin("the share group");

@@ -1,6 +1,7 @@
 //! One chaos run: startup, load and faults, recovery, final read and verdict.
 
 pub mod clients;
+pub(crate) mod origin;
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
@@ -13,7 +14,8 @@ use duolog_checker::check::{self, Findings, Verdict};
 use duolog_checker::history::{BucketCounts, Event, History, Run, Subject};
 use duolog_checker::recorder::{Recorder, wait_until};
 
-use crate::cluster::{Cluster, Plan};
+use crate::client::Bootstrap;
+use crate::cluster::{Cluster, HOST_NAME, Plan};
 use crate::faults::{self, FaultContext, Kind, members, neighbours, scale};
 use crate::load::Load;
 use crate::observe::{self, Leaders};
@@ -86,6 +88,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         relays: settings.faults.iter().any(|kind| kind.needs_network()),
         disk_space: settings.faults.contains(&Kind::FullDisk),
         preload: settings.faults.iter().any(|kind| kind.needs_preload()),
+        host_names: settings.faults.contains(&Kind::Dns),
         slow_elections: false,
         collect_interval: Some(COLLECT_INTERVAL_MIN.max(settings.duration / COLLECTIONS_PER_RUN)),
     };
@@ -94,7 +97,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     cluster.wait_healthy(START_LIMIT)?;
     progress(&format!("bootstrap servers {}, namesrvAddr {}", cluster.bootstrap(), cluster.name_servers()));
     let shared = Arc::new(Shared {
-        bootstrap: cluster.bootstrap().into(),
+        bootstrap: Bootstrap::local(cluster.bootstrap(), HOST_NAME),
         prefix: String::new(),
         topics: topics::of_modes(&settings.workloads.modes, settings.workloads.with_groups),
         message_topics: if settings.workloads.with_messages {
@@ -106,6 +109,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         with_bucket: settings.with_bucket,
         recorder: Arc::new(Recorder::start()),
     });
+    let origin = origin::of_duolog(cluster.describe(START_LIMIT)?, &shared.bootstrap);
     settings.workloads.create_topics(&shared, |group, configs| cluster.alter_group(group, configs))?;
     if shared.with_bucket {
         cluster.schedule_backups()?;
@@ -198,6 +202,8 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         without_faults: false,
         load_begin_ms,
         load_end_ms,
+        records_per_second: Some(settings.workloads.records_per_second),
+        origin: Some(origin),
     };
     let (topics, message_topics) = (shared.topics.clone(), shared.message_topics.clone());
     let history = History { run, topics, message_topics, events: shared.recorder.take() };
@@ -220,6 +226,9 @@ fn recover(shared: &Arc<Shared>, cluster: &mut Cluster, backup_limit: Duration, 
         unhealthy = cluster.unhealthy();
         unhealthy.is_empty()
     });
+    if unhealthy.is_empty() {
+        shared.recorder.record(Event::Healthy { time_ms: shared.recorder.now_ms() });
+    }
     for node in unhealthy {
         shared.recorder.record(Event::NodeNotReady { node, waited_ms: RECOVERY_LIMIT.as_millis() as u64 });
     }

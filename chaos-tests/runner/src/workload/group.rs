@@ -56,7 +56,10 @@ pub fn run_member(shared: &Arc<Shared>, topic: u16, reader: u32, is_classic: boo
 
 /// Polls once. librdkafka 2.12 retries most errors, but not an OffsetFetch that reached a former coordinator. It reports
 /// that error and starts the partitions only with the next assignment, so the member rejoins.
-fn poll<'a, C: ConsumerContext>(consumer: &'a BaseConsumer<C>, topic: &str) -> Result<Option<BorrowedMessage<'a>>> {
+pub(super) fn poll<'a, C: ConsumerContext>(
+    consumer: &'a BaseConsumer<C>,
+    topic: &str,
+) -> Result<Option<BorrowedMessage<'a>>> {
     let result = consumer.poll(POLL);
     if let Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::NotCoordinator))) = result {
         consumer.unsubscribe();

@@ -1,4 +1,5 @@
-//! The removal of a run's topics and groups from a deployment. It goes by exact names, except for the members of a broadcasting group.
+//! The removal of a run's topics and groups from a deployment. It goes by exact names, except for the members of a broadcasting group
+//! and the groups of the clients with default settings.
 //!
 //! Transactional ids remain until they expire, because Kafka's protocol cannot delete them.
 
@@ -16,7 +17,7 @@ use rdkafka::client::DefaultClientContext;
 use rdkafka::error::RDKafkaErrorCode::{GroupIdNotFound, UnknownTopicOrPartition};
 
 use super::messages::BROADCASTING_CONFIGS;
-use super::{Shared, check_back, group, shares, transactions};
+use super::{Shared, check_back, defaults, group, shares, transactions};
 use crate::client;
 use crate::client::deployment::{Deployment, block_on};
 use crate::client::wire::Link;
@@ -24,14 +25,14 @@ use crate::client::wire::Link;
 const PREFIX_START: &str = "duolog-chaos-";
 const REQUEST_LIMIT: Duration = Duration::from_secs(15);
 /// Longer than the session of a member that could not leave its group.
-const RETRY_LIMIT: Duration = Duration::from_secs(30);
+const RETRY_LIMIT: Duration = Duration::from_secs(60);
 const BACKOFF: Duration = Duration::from_secs(1);
 
 type Admin = AdminClient<DefaultClientContext>;
 
 /// Every topic that the run may create, or that the broker may create for its groups.
 pub fn topics(shared: &Shared) -> Vec<String> {
-    let fixed = [transactions::INPUT_TOPIC, check_back::TOPIC, check_back::CHECK_TOPIC, shares::NAME];
+    let fixed = [transactions::INPUT_TOPIC, check_back::TOPIC, check_back::CHECK_TOPIC, shares::NAME, defaults::TOPIC];
     let mut names = Vec::from(fixed.map(|name| shared.prefixed(name)));
     names.push(shares::dead_letter_topic(shared));
     for topic in 0..shared.topics.len() as u16 {
@@ -109,9 +110,11 @@ pub fn remove(shared: &Shared, deployment: &Deployment) -> Result<()> {
 }
 
 /// The broker keeps a group `GROUP@MEMBER` for each member of a broadcasting group. The member's name depends on its login.
+/// Each consumer with default settings also has a group of its own.
 fn member_groups(shared: &Shared, deployment: &Deployment) -> Result<Vec<String>> {
     let mut names = Vec::new();
-    for start in broadcasting_groups(shared).map(|group| format!("{group}@")) {
+    let of_defaults = deployment.has_admin_api().then(|| shared.prefixed(defaults::TOPIC));
+    for start in broadcasting_groups(shared).map(|group| format!("{group}@")).chain(of_defaults) {
         let GroupList { groups, .. } = deployment.get("/groups", REQUEST_LIMIT)?;
         names.extend(groups.into_iter().map(|group| group.id).filter(|id| id.starts_with(&start)));
     }

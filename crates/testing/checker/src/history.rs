@@ -4,6 +4,7 @@
 //! client's delivery report arrives, and a fault just before the signal is sent. [`crate::check`] evaluates the
 //! history.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufRead, Write};
 
 use duolog_types::fnv1a;
@@ -46,6 +47,50 @@ pub struct Run {
     pub load_begin_ms: u64,
     /// The end of load and faults. Recovery and the final read follow.
     pub load_end_ms: u64,
+    /// The intended rate of each Kafka topic. `None` in the simulation, like `origin`.
+    pub records_per_second: Option<u32>,
+    pub origin: Option<Origin>,
+}
+
+/// When and on which cluster a run took place.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Origin {
+    /// In UTC, as in RFC 3339.
+    pub started_at: String,
+    /// The versions of the nodes at the start. Empty for another broker.
+    pub versions: BTreeSet<String>,
+    /// The name, if any, and the id.
+    pub cluster: String,
+    /// The bootstrap servers.
+    pub addresses: String,
+}
+
+/// A client with default settings. A new one is replaced after each wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DefaultClient {
+    Producer,
+    Consumer,
+    /// The same consumer, while it commits its offsets.
+    CommittingConsumer,
+    NewProducer,
+    NewConsumer,
+}
+
+impl DefaultClient {
+    pub const ALL: [Self; 5] =
+        [Self::Producer, Self::Consumer, Self::CommittingConsumer, Self::NewProducer, Self::NewConsumer];
+
+    /// The name in a report.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Producer => "producer",
+            Self::Consumer => "consumer",
+            Self::CommittingConsumer => "committing consumer",
+            Self::NewProducer => "new producer",
+            Self::NewConsumer => "new consumer",
+        }
+    }
 }
 
 /// The kind of cluster that a run tests.
@@ -156,6 +201,14 @@ pub enum Fault {
     Bucket,
     /// Slow, stalled and greedy clients use the node.
     Neighbours,
+    /// No flush completes.
+    HungDisk,
+    /// Name lookups fail.
+    Dns,
+    /// Writes to the standard output and the standard error block.
+    StalledLog,
+    /// SIGHUP.
+    Sighup,
 }
 
 impl Fault {
@@ -177,6 +230,10 @@ impl Fault {
             Fault::FlippedBit => "flipped_bit",
             Fault::Bucket => "bucket",
             Fault::Neighbours => "neighbours",
+            Fault::HungDisk => "hung_disk",
+            Fault::Dns => "dns",
+            Fault::StalledLog => "stalled_log",
+            Fault::Sighup => "sighup",
         }
     }
 }
@@ -323,6 +380,20 @@ pub enum Event {
     FaultEnded {
         time_ms: u64,
         node: u32,
+    },
+    /// All nodes of a temporary cluster were found healthy.
+    Healthy {
+        time_ms: u64,
+    },
+    /// A client with default settings began to send or to receive. It has one wait at a time.
+    WaitBegan {
+        time_ms: u64,
+        client: DefaultClient,
+    },
+    /// The client was served, or the run ended.
+    WaitEnded {
+        time_ms: u64,
+        client: DefaultClient,
     },
     /// The node did not become ready after the faults.
     NodeNotReady {

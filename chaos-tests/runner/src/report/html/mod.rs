@@ -8,7 +8,9 @@ use std::fmt::Write;
 use duolog_checker::check::{Findings, TopicCounts, Verdict};
 use duolog_checker::history::{History, Subject};
 
-use super::{ReportNotes, besides, describe, guarantee, longest_no_ack_ms, mode, shown, violations_of, workloads};
+use super::{
+    ReportNotes, besides, describe, guarantee, longest_wait_ms, mode, origin, shown, violations_of, workloads,
+};
 use series::Timeline;
 
 const THEME: &str = include_str!("../../../../../crates/console/web/src/theme.css");
@@ -30,6 +32,7 @@ pub fn page(history: &History, findings: &Findings, remarks: &ReportNotes) -> St
     html += &section("Timeline", &(plot::timeline(&timeline, numbered_nodes) + hint));
     html += &list("Violations", findings.violations.len(), shown(findings).map(|found| describe(history, found)));
     html += &list("Why the run is inconclusive", findings.inconclusive.len(), findings.inconclusive.iter().cloned());
+    html += &default_clients(findings);
     html += &modes(history, findings);
     html += &messages(history, findings);
     for (title, counts) in workloads(findings) {
@@ -58,23 +61,38 @@ fn header(history: &History, findings: &Findings, faults: usize) -> String {
     let (run, (class, verdict, meaning)) = (&history.run, verdict(findings));
     let total = |count: fn(&TopicCounts) -> u64| grouped(findings.topics.iter().map(count).sum());
     let mut html = format!(
-        "<header class='{class}'>\n<p class='muted'>Duolog chaos, seed {}</p>\n<h1>{verdict}</h1>\n<p>{meaning}</p>\n<dl>\n",
-        run.seed
+        "<header class='{class}'>\n<p class='muted'>Duolog chaos, seed {}{}</p>\n<h1>{verdict}</h1>\n<p>{meaning}</p>\n<dl>\n",
+        run.seed,
+        origin(history).map_or(String::new(), |origin| format!("; {}", escape(&origin)))
     );
     let injected =
         if run.without_faults { "none".to_string() } else { format!("{faults} in a cluster of {}", run.node_count) };
     for (name, value) in [
+        ("Longest wait of any client", format!("{} ms", grouped(longest_wait_ms(findings)))),
         ("Load", format!("{} s", (run.load_end_ms - run.load_begin_ms) / 1_000)),
         ("Node faults", injected),
         ("Kafka records acknowledged", total(|counts| counts.acked)),
         ("Lost, allowed by the mode", total(|counts| counts.lost_allowed)),
         ("Lost, not allowed", total(|counts| counts.lost_violation)),
-        ("Longest without an ack", format!("{} ms", grouped(longest_no_ack_ms(findings)))),
         ("Violations", findings.violations.len().to_string()),
     ] {
         let _ = writeln!(html, "<div><dt>{name}</dt><dd>{value}</dd></div>");
     }
     html + "</dl>\n</header>\n"
+}
+
+fn default_clients(findings: &Findings) -> String {
+    if findings.default_clients.is_empty() {
+        return String::new();
+    }
+    let mut html = String::from(
+        "<table>\n<tr><th>Client<th>Longest wait, ms<th>With a healthy quorum<th>With a frozen node or a dead machine\n",
+    );
+    for (client, waits) in &findings.default_clients {
+        let waits = cells(&[waits.any_ms, waits.with_quorum_ms, waits.with_silent_node_ms]);
+        let _ = writeln!(html, "<tr><td>{}{waits}", client.as_str());
+    }
+    section("Kafka clients with default settings", &(html + "</table>"))
 }
 
 fn modes(history: &History, findings: &Findings) -> String {
@@ -180,7 +198,7 @@ mod tests {
     use super::*;
     use duolog_checker::check::check;
     use duolog_checker::check::fixture::{Fixture, SYNC};
-    use duolog_checker::history::Event;
+    use duolog_checker::history::{DefaultClient, Event, Origin};
 
     fn of(fixture: &Fixture, remarks: &ReportNotes) -> String {
         page(&fixture.history, &check(&fixture.history), remarks)
@@ -195,6 +213,25 @@ mod tests {
         assert_eq!(html.matches("<svg").count(), 1);
         let parts = ["<h1>Passed", "kill of node 1 at 2.0 s, 500 ms", "class='rate'", "class='tail'", "<table"];
         assert!(parts.map(|part| html.find(part).expect(part)).is_sorted(), "{html}");
+    }
+
+    #[test]
+    fn header_has_the_origin_and_the_longest_wait_of_any_client() {
+        let mut history = Fixture::clean().history;
+        history.run.origin = Some(Origin {
+            started_at: "2027-01-02T10:00:00Z".into(),
+            versions: ["0.1.0".into()].into(),
+            cluster: "<staging>".into(),
+            addresses: "broker:9092".into(),
+        });
+        let mut findings = check(&history);
+        findings.messages[0].longest_wait_ms = 66_000;
+        assert!(header(&history, &findings, 0).contains("any client</dt><dd>66,000 ms"));
+        findings.default_clients.entry(DefaultClient::Consumer).or_default().any_ms = 71_000;
+        let html = header(&history, &findings, 0);
+        for part in ["any client</dt><dd>71,000 ms", "2027-01-02", "0.1.0", "&lt;staging&gt;", "broker:9092"] {
+            assert!(html.contains(part), "{part} is missing in {html}");
+        }
     }
 
     #[test]

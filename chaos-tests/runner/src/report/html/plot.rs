@@ -51,10 +51,15 @@ fn color_of_line(name: &str) -> &'static str {
 fn color_of_fault(fault: Fault) -> &'static str {
     match fault {
         Fault::Kill | Fault::PowerLoss => "var(--bad)",
-        Fault::Pause | Fault::Clock | Fault::Neighbours => "var(--warn)",
-        Fault::CutOff | Fault::Links => "var(--accent)",
-        Fault::FullDisk | Fault::SlowDisk | Fault::FailingDisk | Fault::FlippedBit | Fault::Bucket => "var(--text)",
-        Fault::Stop | Fault::Transfer | Fault::Members => "var(--text-muted)",
+        Fault::Pause | Fault::Clock | Fault::Neighbours | Fault::StalledLog => "var(--warn)",
+        Fault::CutOff | Fault::Links | Fault::Dns => "var(--accent)",
+        Fault::FullDisk
+        | Fault::SlowDisk
+        | Fault::HungDisk
+        | Fault::FailingDisk
+        | Fault::FlippedBit
+        | Fault::Bucket => "var(--text)",
+        Fault::Stop | Fault::Transfer | Fault::Members | Fault::Sighup => "var(--text-muted)",
     }
 }
 

@@ -18,7 +18,7 @@ pub const FAULT_EVERY_MS: u64 = 12_000;
 /// The minimum number of rounds, however long each lasts, if the run is long enough.
 const FAULTS_MIN: u64 = 3;
 
-/// Acknowledged records per second in which the topic acknowledged anything.
+/// Acknowledged records per second in which the topic acknowledged anything. A run with a lower rate needs a third of it.
 pub const ACKED_PER_AVAILABLE_SECOND: u64 = 100;
 
 pub fn check(view: &View, findings: &mut Findings) {
@@ -85,11 +85,14 @@ fn check_topic(view: &View, findings: &mut Findings, topic: usize) {
     times.sort_unstable();
     let seconds: BTreeSet<u64> = times.iter().map(|time_ms| (time_ms - run.load_begin_ms) / 1_000).collect();
     let (acked, available) = (times.len() as u64, seconds.len() as u64);
-    if available == 0 || acked < available * ACKED_PER_AVAILABLE_SECOND {
-        let name = &view.history.topics[topic].name;
-        findings
-            .inconclusive
-            .push(format!("topic {name}: {acked} acknowledged in {available} seconds of availability"));
+    let of_rate = run.records_per_second.map_or(u64::MAX, |rate| rate.div_ceil(3).into());
+    let required = ACKED_PER_AVAILABLE_SECOND.min(of_rate);
+    if available == 0 || acked < available * required {
+        findings.inconclusive.push(format!(
+            "topic {}: {acked} records were acknowledged in {available} seconds of availability, but a run needs \
+             {required} per second; the machines may be overloaded",
+            of_topic.name
+        ));
     }
     let mut last_ms = run.load_begin_ms;
     let longest = &mut findings.topics[topic].longest_no_ack_ms;
@@ -147,6 +150,10 @@ mod tests {
         });
         let findings = check(&fixture.history);
         assert_eq!(findings.verdict(), Verdict::Inconclusive, "{:?}", findings.violations);
+        fixture.history.run.records_per_second = Some(300);
+        assert_eq!(check(&fixture.history).verdict(), Verdict::Inconclusive);
+        fixture.history.run.records_per_second = Some(50);
+        passes(&fixture);
     }
 
     #[test]

@@ -71,6 +71,8 @@ impl Fixture {
             node_count: 3,
             faults: vec![],
             without_faults: false,
+            records_per_second: None,
+            origin: None,
             load_begin_ms: 0,
             load_end_ms: LOAD_MS,
         };

@@ -3,6 +3,7 @@
 //! Each file has one `check(&View, &mut Findings)`. A finding is a violation or makes the run inconclusive
 //! ([`Findings::inconclusive`]). A run passes if it has neither.
 
+pub mod availability;
 pub mod bucket;
 pub mod check_back;
 pub mod committed_offsets;
@@ -23,7 +24,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::history::{BucketCounts, History, PartitionKey};
+use crate::history::{BucketCounts, DefaultClient, History, PartitionKey};
 use check_back::CheckBackCounts;
 use messages::MessageCounts;
 use shares::ShareCounts;
@@ -66,6 +67,8 @@ pub struct Findings {
     pub topics: Vec<TopicCounts>,
     /// Indexed like [`History::message_topics`].
     pub messages: Vec<MessageCounts>,
+    /// Empty in a run without clients with default settings.
+    pub default_clients: BTreeMap<DefaultClient, availability::LongestWaits>,
     /// All zero in a run without Kafka transactions.
     pub transactions: TransactionCounts,
     /// `None` in a run without a share group.
@@ -133,6 +136,7 @@ pub fn check(history: &History) -> Findings {
     nodes::full_disk::check(&view, &mut findings);
     nodes::memory::check(&view, &mut findings);
     nodes::processes::check(&view, &mut findings);
+    availability::check(&view, &mut findings);
     bucket::check(&view, &mut findings);
     restored::check(&view, &mut findings);
     deployment::check(&view, &mut findings);

@@ -175,6 +175,8 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         node_count: NODES,
         faults: Vec::new(),
         without_faults: false,
+        records_per_second: None,
+        origin: None,
         load_begin_ms: load.0,
         load_end_ms: load.1.max(load.0 + 1),
     };

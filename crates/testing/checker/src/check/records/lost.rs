@@ -55,6 +55,10 @@ fn reach(fault: Fault) -> Reach {
         | Fault::Clock
         | Fault::Bucket
         | Fault::Neighbours
+        | Fault::HungDisk
+        | Fault::Dns
+        | Fault::StalledLog
+        | Fault::Sighup
         | Fault::Members
         | Fault::FlippedBit => Reach::Not,
     }
@@ -274,6 +278,10 @@ mod tests {
             Fault::Clock,
             Fault::Bucket,
             Fault::Neighbours,
+            Fault::HungDisk,
+            Fault::Dns,
+            Fault::StalledLog,
+            Fault::Sighup,
             Fault::Members,
             Fault::FlippedBit,
         ] {

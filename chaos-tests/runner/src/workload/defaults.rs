@@ -1,0 +1,219 @@
+//! librdkafka clients with default settings, on a topic of their own. They record only how long they wait.
+//!
+//! A producer and a group consumer run throughout. New ones start again and again, so some start during a fault.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::Result;
+use duolog_checker::check::availability::{LIMIT_MS, Waits};
+use duolog_checker::history::{DefaultClient, Event};
+use duolog_checker::recorder::{Recorder, wait_until};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
+use rdkafka::{ClientContext, Message};
+
+use super::{Shared, Stop, Threads, group, topics};
+use crate::client;
+
+/// The names of the groups start with it too.
+pub const TOPIC: &str = "chaos-defaults";
+/// Enough for one in every data group of a new cluster.
+const PARTITIONS: usize = 4;
+const POLL: Duration = Duration::from_millis(20);
+/// Between two waits of a client, and between two new clients.
+const PAUSE: Duration = Duration::from_millis(500);
+const NEW_CLIENT_PAUSE: Duration = Duration::from_secs(2);
+/// Within this time, every client begins a wait and either ends it or exceeds the checker's limit.
+pub const VERDICT_TIME: Duration = Duration::from_millis(LIMIT_MS + 1_000).saturating_add(NEW_CLIENT_PAUSE);
+
+/// The running clients.
+pub struct Defaults {
+    shared: Arc<Shared>,
+    threads: Threads,
+}
+
+impl Defaults {
+    pub fn create_topic(shared: &Shared) -> Result<()> {
+        topics::create_durable(shared, &shared.prefixed(TOPIC), PARTITIONS as i32, &[])
+    }
+
+    pub fn start(shared: &Arc<Shared>) -> Self {
+        let acked_offsets = Arc::default();
+        let mut threads = Threads::default();
+        for run in [Client::run_producer, Client::run_consumer, Client::run_new_producers, Client::run_new_consumers] {
+            let client = Client {
+                shared: Arc::clone(shared),
+                topic: shared.prefixed(TOPIC),
+                acked_offsets: Arc::clone(&acked_offsets),
+                stop: threads.stop.clone(),
+            };
+            threads.spawn("a client with default settings".into(), move |_| run(&client));
+        }
+        Self { shared: Arc::clone(shared), threads }
+    }
+
+    /// Lets the waits in progress end or exceed the limit, and stops the clients.
+    pub fn finish(self) -> Result<()> {
+        let recorder = &self.shared.recorder;
+        let end_ms = recorder.now_ms();
+        let mut watch = WaitWatch::default();
+        wait_until(VERDICT_TIME, || !watch.update(recorder).has_older_than(end_ms));
+        self.threads.join()
+    }
+}
+
+/// The waits of a run in progress.
+#[derive(Default)]
+pub struct WaitWatch {
+    waits: Waits,
+    event_count: usize,
+}
+
+impl WaitWatch {
+    pub fn update(&mut self, recorder: &Recorder) -> &Waits {
+        recorder.with_events(self.event_count, |events| {
+            self.event_count += events.len();
+            for event in events {
+                self.waits.observe(event);
+            }
+        });
+        &self.waits
+    }
+}
+
+/// The last offset that a consumer has received, by partition.
+type ReceivedOffsets = [Option<i64>; PARTITIONS];
+
+struct Client {
+    shared: Arc<Shared>,
+    topic: String,
+    /// The highest offset that any producer has had acknowledged, by partition.
+    acked_offsets: Arc<[AtomicI64; PARTITIONS]>,
+    stop: Stop,
+}
+
+impl Client {
+    fn run_producer(&self) -> Result<()> {
+        let producer = self.producer()?;
+        self.repeat(PAUSE, || self.produce(DefaultClient::Producer, &producer))
+    }
+
+    fn run_consumer(&self) -> Result<()> {
+        let consumer = self.consumer("group")?;
+        let mut offsets = [None; PARTITIONS];
+        self.repeat(PAUSE, || {
+            self.receive(DefaultClient::Consumer, &consumer, &mut offsets)?;
+            self.wait(DefaultClient::CommittingConsumer, || {
+                // With NoOffset, an earlier commit has left nothing to do.
+                match consumer.commit_consumer_state(CommitMode::Sync) {
+                    Ok(()) | Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::NoOffset)) => Ok(true),
+                    Err(_) => self.poll(&consumer, &mut offsets).map(|()| false),
+                }
+            })
+        })
+    }
+
+    fn run_new_producers(&self) -> Result<()> {
+        self.repeat(NEW_CLIENT_PAUSE, || self.produce(DefaultClient::NewProducer, &self.producer()?))
+    }
+
+    fn run_new_consumers(&self) -> Result<()> {
+        self.repeat(NEW_CLIENT_PAUSE, || {
+            // In a used group, it would wait out the session of a member whose LeaveGroup was lost.
+            let consumer = self.consumer(&format!("group-{}", self.shared.recorder.now_ms()))?;
+            self.receive(DefaultClient::NewConsumer, &consumer, &mut [None; PARTITIONS])
+        })
+    }
+
+    fn repeat(&self, pause: Duration, mut round: impl FnMut() -> Result<()>) -> Result<()> {
+        while !wait_until(pause, || self.stop.is_requested()) {
+            round()?;
+        }
+        Ok(())
+    }
+
+    fn producer(&self) -> Result<BaseProducer<Reports>> {
+        Ok(client::defaults(&self.shared.bootstrap).create_with_context(Reports::default())?)
+    }
+
+    fn consumer(&self, group: &str) -> Result<BaseConsumer> {
+        let mut config = client::defaults(&self.shared.bootstrap);
+        let consumer: BaseConsumer = config.set("group.id", format!("{}-{group}", self.topic)).create()?;
+        consumer.subscribe(&[&self.topic])?;
+        Ok(consumer)
+    }
+
+    /// Waits until every partition has acknowledged a record. A record that fails is sent again.
+    fn produce(&self, client: DefaultClient, producer: &BaseProducer<Reports>) -> Result<()> {
+        let mut unsent = Vec::from_iter(0..PARTITIONS);
+        let mut acked_count = 0;
+        self.wait(client, || {
+            for partition in unsent.drain(..) {
+                let record = BaseRecord::<(), _>::to(&self.topic).partition(partition as i32).payload("default");
+                producer.send(record).map_err(|(error, _)| error)?;
+            }
+            // A poll with a timeout spins during its last millisecond.
+            std::thread::sleep(POLL);
+            (0..PARTITIONS).for_each(|_| producer.poll(Duration::ZERO));
+            for (partition, offset) in producer.context().take() {
+                if let Some(offset) = offset {
+                    self.acked_offsets[partition].fetch_max(offset, Ordering::Relaxed);
+                    acked_count += 1;
+                } else {
+                    unsent.push(partition);
+                }
+            }
+            Ok(acked_count == PARTITIONS)
+        })
+    }
+
+    /// Waits until the consumer has received what is acknowledged by now.
+    fn receive(&self, client: DefaultClient, consumer: &BaseConsumer, offsets: &mut ReceivedOffsets) -> Result<()> {
+        let targets = self.acked_offsets.each_ref().map(|offset| Some(offset.load(Ordering::Relaxed)));
+        self.wait(client, || {
+            self.poll(consumer, offsets)?;
+            Ok(offsets.iter().zip(&targets).all(|(offset, target)| offset >= target))
+        })
+    }
+
+    fn poll(&self, consumer: &BaseConsumer, offsets: &mut ReceivedOffsets) -> Result<()> {
+        if let Some(record) = group::poll(consumer, &self.topic)? {
+            offsets[record.partition() as usize] = Some(record.offset());
+        }
+        Ok(())
+    }
+
+    /// Records one wait, which lasts until `step` returns true or the run ends.
+    fn wait(&self, client: DefaultClient, mut step: impl FnMut() -> Result<bool>) -> Result<()> {
+        let recorder = &self.shared.recorder;
+        recorder.record(Event::WaitBegan { time_ms: recorder.now_ms(), client });
+        while !self.stop.is_requested() && !step()? {}
+        recorder.record(Event::WaitEnded { time_ms: recorder.now_ms(), client });
+        Ok(())
+    }
+}
+
+/// The partition of each delivery report, and the offset unless the record has failed.
+#[derive(Default)]
+struct Reports(Mutex<Vec<(usize, Option<i64>)>>);
+
+impl Reports {
+    fn take(&self) -> Vec<(usize, Option<i64>)> {
+        std::mem::take(&mut self.0.lock().expect("one thread uses a producer"))
+    }
+}
+
+impl ClientContext for Reports {}
+
+impl ProducerContext for Reports {
+    type DeliveryOpaque = ();
+
+    fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
+        let (Ok(record) | Err((_, record))) = result;
+        let report = (record.partition() as usize, result.is_ok().then(|| record.offset()));
+        self.0.lock().expect("one thread uses a producer").push(report);
+    }
+}
