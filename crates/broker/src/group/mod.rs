@@ -81,16 +81,20 @@ impl Coordinator {
         Self { replica }
     }
 
-    /// The caller must not hold the term while it waits: a request that races with its end is dropped only with the channel.
-    async fn send(&self, request: GroupRequest) -> ItemResult<()> {
+    /// It does not hold the term while it waits: a request that races with its end is dropped only with the channel.
+    async fn call<T>(&self, request: GroupRequest, response: oneshot::Receiver<T>) -> ItemResult<T> {
         let term = self.replica.coordinator_term().await?;
-        term.groups.requests.send(request).await.map_err(|_| BrokerError::NotCoordinator)
+        let exchange = async {
+            term.groups.requests.send(request).await.ok()?;
+            drop(term);
+            response.await.ok()
+        };
+        self.replica.group().unless_suspended(exchange).await.flatten().ok_or(BrokerError::NotCoordinator)
     }
 
     async fn send_event(&self, event: impl FnOnce(RequestId) -> Event + Send + 'static) -> ItemResult<ReplyBody> {
         let (reply, response) = oneshot::channel();
-        self.send(GroupRequest::Submit { event: Box::new(event), reply }).await?;
-        response.await.map_err(|_| BrokerError::NotCoordinator)
+        self.call(GroupRequest::Submit { event: Box::new(event), reply }, response).await
     }
 
     /// As [`Self::send_event`], for a change that may have to reach the partitions of a share group.
@@ -111,8 +115,7 @@ impl Coordinator {
             let _ = if machine.leads() { reply.send(inspect(machine)) } else { Ok(()) };
             None
         };
-        self.send(GroupRequest::Inspector(Box::new(inspector))).await?;
-        response.await.map_err(|_| BrokerError::NotCoordinator)
+        self.call(GroupRequest::Inspector(Box::new(inspector)), response).await
     }
 }
 
