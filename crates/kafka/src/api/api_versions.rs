@@ -1,5 +1,7 @@
 //! ApiVersions (18), versions 0–4: the supported APIs and versions. KIP-35, KIP-511.
 
+use std::time::Duration;
+
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
@@ -31,6 +33,10 @@ const FEATURES: [(StrBytes, i16, i16); 4] = [
     (TRANSACTION_VERSION, TRANSACTION_LEVEL, TRANSACTION_LEVEL),
 ];
 
+/// How long an isolated node delays the handshake of librdkafka. That client often reconnects at once to the node that has closed
+/// its connection. It selects another one only if it has no connection at its next query, a second later.
+const ISOLATED_DELAY: Duration = Duration::from_millis(1_500);
+
 impl Handler for ApiVersionsRequest {
     const SUPPORTED: Versions = 0..=4;
     const PERMISSIONS: Permissions = Permissions::Open;
@@ -45,6 +51,9 @@ impl Handler for ApiVersionsRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         context.introduce(&request.client_software_name, &request.client_software_version);
+        if context.is_librdkafka() && server.broker.metadata().is_isolated() {
+            tokio::time::sleep(ISOLATED_DELAY).await;
+        }
         response(server.apis)
     }
 }

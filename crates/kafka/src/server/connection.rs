@@ -62,8 +62,8 @@ use crate::server_state::ServerState;
 /// Time allowed for writing earlier responses after a request that closes the connection.
 const DRAIN_AFTER_ERROR: Duration = Duration::from_secs(1);
 
-/// A node with stale metadata serves a new connection for this long. So a client learns of the other nodes, and one that
-/// reconnects for a working partition can stay.
+/// A node with stale metadata serves a connection for this long after its handshake. So a client learns of the other nodes, and
+/// one that reconnects for a working partition can stay.
 const STALE_METADATA_GRACE: Duration = Duration::from_secs(1);
 
 /// A larger request that must wait also pauses reading, because waiting requests hold memory.
@@ -223,7 +223,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     let idle_max = Duration::from_millis(server.config.idle_timeout_ms);
     let frame_time_max = Duration::from_millis(server.config.frame_timeout_ms);
     let mut idle = pin!(sleep(idle_max));
-    let opened_at = Instant::now();
+    let mut served_since = None;
     loop {
         // Backpressure: a client that does not read its responses blocks here.
         advance_until(responses, |queue| queue.has_room() && !authenticator.peer.throttle().is_held()).await?;
@@ -247,6 +247,9 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
             continue;
         }
         let (header, api) = registry::find(&frame.bytes)?;
+        if api.key != ApiKey::ApiVersions {
+            served_since.get_or_insert_with(Instant::now);
+        }
         if api.key == ApiKey::Produce {
             let response = registry::dispatch(server, &authenticator.peer, header, api, frame)?;
             responses.push_produce(response).await;
@@ -255,7 +258,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
             let item = advance_during(responses, starting).await??;
             responses.push(item);
             if matches!(api.key, ApiKey::Metadata | ApiKey::FindCoordinator | ApiKey::InitProducerId)
-                && opened_at.elapsed() >= STALE_METADATA_GRACE
+                && served_since.is_some_and(|since| since.elapsed() >= STALE_METADATA_GRACE)
                 && server.broker.metadata().is_stale()
             {
                 return Err(ConnectionError::StaleMetadata);

@@ -36,6 +36,7 @@ async fn stalled_replica_is_out_of_sync_on_every_node_until_it_has_caught_up() {
     let (leader_server, mut at_leader) = TestServer::with_client(leader.clone()).await;
     let (stalled_server, mut at_stalled) = TestServer::with_client(stalled.clone()).await;
 
+    assert_eq!(offset_lags(&mut at_stalled).await, [0, 0]);
     stalled.disk.hold_flushes();
     for _ in 0..2 {
         assert_eq!(produce(&mut at_leader, "quorum").await, 0);

@@ -3,12 +3,14 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use duolog_simulator::{DiskOperation, links, scenario};
+use duolog_simulator::{DiskOperation, assert_elapsed, links, scenario};
 use duolog_test_broker::DATA_GROUP;
 use duolog_types::{BrokerGroupId, NodeId};
 use kafka_protocol::ResponseError::{CoordinatorNotAvailable, NotCoordinator, NotLeaderOrFollower, RequestTimedOut};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest, MetadataRequest, MetadataResponse};
+use kafka_protocol::messages::{
+    ApiVersionsRequest, FindCoordinatorRequest, InitProducerIdRequest, MetadataRequest, MetadataResponse,
+};
 use tokio::time::sleep;
 
 use crate::connections::{long_poll, produce};
@@ -101,6 +103,22 @@ async fn cut_off_node_lists_all_nodes_and_disconnects_a_client_that_asks_again()
 }
 
 #[scenario]
+async fn isolated_node_delays_only_the_handshake_of_librdkafka() {
+    let (nodes, server) = start().await;
+    set_leader_cut(&nodes, true);
+    sleep(4 * SECOND).await;
+    for (software, delay_ms) in [("apache-kafka-java", 0), ("librdkafka", 1_500)] {
+        let mut client = server.client().await;
+        let sent_at = Instant::now();
+        client.call(3, ApiVersionsRequest::default().with_client_software_name(text(software))).await;
+        assert_elapsed(sent_at, Duration::from_millis(delay_ms));
+        for _ in 0..2 {
+            assert_eq!(metadata(&mut client).await.brokers.len(), 3);
+        }
+    }
+}
+
+#[scenario]
 async fn suspended_leader_resumes_its_term_and_stores_no_rejected_batch() {
     let (nodes, server) = start().await;
     let before = nodes[1].replication().leader_of(DATA_GROUP);
@@ -132,6 +150,7 @@ async fn other_broker_groups_and_connections_continue() {
     move_group(&nodes, 2, &[0, 3, 4]);
     let [node, _second, _third, fourth, fifth] = nodes;
     let (server, mut client) = TestServer::with_client(node).await;
+    metadata(&mut client).await;
     drop((fourth, fifth));
     sleep(5 * SECOND).await;
     let partitions = metadata(&mut client).await.topics.remove(0).partitions;
@@ -180,7 +199,10 @@ async fn leader_with_a_hung_disk_names_its_successor_within_two_seconds() {
         nodes[1].disk.timing.hold(operation);
         let hung_at = Instant::now();
         let mut client = server.client().await;
-        assert_eq!(client.call(3, producer.add_offsets()).await.error_code, NotCoordinator.code());
+        let mut consumer = server.client().await;
+        let (added, committed) =
+            tokio::join!(client.call(3, producer.add_offsets()), consumer.call(8, simple_commit("g", &["t"])));
+        assert_eq!([added.error_code, committed.topics[0].partitions[0].error_code], [NotCoordinator.code(); 2]);
         let rejected = client.call(10, produce(-1, 0, "x")).await.responses.remove(0).partition_responses.remove(0);
         assert_eq!((rejected.error_code, rejected.current_leader.leader_id.0), (NotLeaderOrFollower.code(), 2));
         assert_within(hung_at, 2 * SECOND);
