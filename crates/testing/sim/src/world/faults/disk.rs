@@ -13,6 +13,8 @@ use crate::node::DISK_FREE_BYTES_MIN;
 
 /// The latency that a slow disk adds to each flush.
 const SLOW_MS: std::ops::Range<u64> = 50..300;
+/// The same for a hung disk.
+const HUNG_MS: std::ops::Range<u64> = 1_500..4_000;
 
 impl World {
     /// Fails a flush or a write, or stops the machine during one. The node must exit and never claim data that it
@@ -83,9 +85,11 @@ impl World {
         self.reach.set_full(None);
     }
 
-    /// Slows down each flush for a while. This must not cause a leader change.
+    /// Slows down each flush for a while. Half of these disks hang, which makes their node unfit.
     pub(super) fn slow_disk(&mut self, node: u32) {
-        let (added, time) = (self.random.ms(SLOW_MS), self.random.ms(500..4_000));
+        let range = if self.random.one_in(2) { HUNG_MS } else { SLOW_MS };
+        let added = self.random.ms(range);
+        let time = self.random.ms(500..4_000);
         self.slow_for(node, added, time);
     }
 
