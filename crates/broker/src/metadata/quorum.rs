@@ -17,8 +17,9 @@ impl MetadataCache {
         if self.replicas.cluster.has_lost_quorum(group) { Err(CallError::NoQuorum(group).into()) } else { Ok(()) }
     }
 
-    /// Runs a request to the catalog. Without a quorum it fails as after its timeout, so a change may still take effect.
+    /// Runs a request to the catalog. If the quorum is lost meanwhile, it fails as after its timeout, and may still take effect.
     pub(crate) async fn with_catalog_quorum<T>(&self, request: impl Future<Output = ItemResult<T>>) -> ItemResult<T> {
+        self.check_quorum(BrokerGroupId::SYSTEM)?;
         let cluster = &self.replicas.cluster;
         let mut rounds = cluster.watch_silent();
         let lost = async { while !cluster.has_lost_quorum(BrokerGroupId::SYSTEM) && rounds.changed().await.is_ok() {} };

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use duolog_broker::CallError;
 use duolog_simulator::{DiskOperation, assert_elapsed, links, scenario};
 use duolog_test_broker::DATA_GROUP;
 use duolog_types::{BrokerGroupId, NodeId};
@@ -96,6 +97,9 @@ async fn cut_off_node_lists_all_nodes_and_disconnects_a_client_that_asks_again()
     assert_eq!(metadata(&mut client).await.brokers.len(), 3);
     assert_ne!(client.call(4, InitProducerIdRequest::default().with_transactional_id(None)).await.error_code, 0);
     assert_within(sent_at, AT_ONCE);
+    // The command line tries another node only after an error without effect.
+    let error = nodes[1].controller().catch_up(SECOND).await.unwrap_err();
+    assert_eq!(error, CallError::NoQuorum(BrokerGroupId::SYSTEM).into());
     sleep(SECOND).await;
     assert_eq!(metadata(&mut client).await.brokers.len(), 3);
     assert!(client.is_closed().await);

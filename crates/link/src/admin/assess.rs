@@ -280,7 +280,7 @@ impl Assessor<'_> {
                     }
                 }
                 Err(BrokerError::TopicExists(_)) => self.report(Error, NAME_CONFLICT, name),
-                Err(error @ BrokerError::RequestTimedOut(_)) => return Err(error.into()),
+                Err(error @ (BrokerError::RequestTimedOut(_) | BrokerError::Call(_))) => return Err(error.into()),
                 Err(error) => self.report(Error, format!("cannot create the mirror: {error}"), name),
             }
         }

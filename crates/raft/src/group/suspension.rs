@@ -91,7 +91,7 @@ async fn check_quorum(group: &RaftGroup, term: Term) {
     }
 }
 
-/// A response that is too late for the lease still counts, because its follower is only slow.
+/// The response to an append counts even if it is too late for the lease. That to a heartbeat counts only within its timeout.
 async fn wait_for_silence(group: &RaftGroup, term: Term) {
     let mut silent_timeouts = 0;
     while silent_timeouts < SILENT_TIMEOUTS {

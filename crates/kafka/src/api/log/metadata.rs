@@ -219,7 +219,7 @@ async fn create_missing(server: &ServerState, context: &RequestContext, found: &
         found[index].1 = match created {
             Err(BrokerError::MutationQuotaExceeded { .. }) => Err(BrokerError::UnknownTopic(name)),
             // Another request created it first, or creation is still in progress. Return the current state.
-            Ok(_) | Err(BrokerError::TopicExists(_) | BrokerError::RequestTimedOut(_)) => {
+            Ok(_) | Err(BrokerError::TopicExists(_) | BrokerError::RequestTimedOut(_) | BrokerError::Call(_)) => {
                 server.broker.metadata().topic(&TopicRef::Name(name)).map_err(|_| BrokerError::LeaderNotAvailable)
             }
             Err(error) => Err(error),
