@@ -65,3 +65,18 @@ async fn leader_and_follower_reject_at_once_name_other_nodes_and_disconnect() {
         nodes.iter().for_each(|other| nodes[id].broker.set_cut(&other.broker, false));
     }
 }
+
+/// A client keeps a route for 30 s.
+#[scenario]
+async fn route_names_two_nodes_at_any_time_of_a_cut() {
+    let nodes = start::<3>().await;
+    create_topic(&nodes, "t", "NORMAL", &[0]);
+    let mut client = nodes[0].client("c@1").await;
+    cut_off(&nodes, 0);
+    for step in 0..20 {
+        let route = client.query_route(QueryRouteRequest { topic: resource("t"), endpoints: None }).await.unwrap();
+        let queues = route.into_inner().message_queues;
+        assert!(matches!(&queues[..], [first, second] if first.broker != second.broker), "{step}: {queues:?}");
+        sleep(Duration::from_millis(200)).await;
+    }
+}

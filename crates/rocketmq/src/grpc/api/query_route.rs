@@ -26,7 +26,7 @@ pub(crate) async fn handle(
     Ok(QueryRouteResponse { message_queues, status: None })
 }
 
-/// If one node leads all write queues, lists the first of them at a second node too. Clients refresh the route only every
+/// If one node has all write queues, lists the first of them at a second node too. Clients refresh the route only every
 /// 30 seconds and would otherwise have no node to fail over to.
 fn fallback_queue(
     server: &ServerState,
@@ -36,14 +36,18 @@ fn fallback_queue(
 ) -> Option<MessageQueue> {
     let mut written = topic.partitions.iter().filter(|partition| partition.access.rocketmq.may_write);
     let first = written.next().or(topic.partitions.first())?;
-    let leader = first.leader.filter(|leader| written.all(|one| one.leader == Some(*leader)))?;
-    let mut others = server.broker.metadata().voters_beyond_cut(first.broker_group);
-    if others.is_empty() {
-        others.extend(first.reachable_replicas());
+    let only = node_for(server, first);
+    if written.any(|partition| node_for(server, partition) != only) {
+        return None;
     }
-    let others = others.into_iter().filter(|node| *node != leader && addresses.of(*node).is_some());
-    // A message group may hash to this queue, so it avoids a node that is about to stop.
-    let other = others.min_by_key(|node| server.broker.metadata().avoids_leadership(*node))?;
+    let beyond_cut = server.broker.metadata().voters_beyond_cut(first.broker_group);
+    let others = first.replicas.iter().copied().filter(|node| *node != only && addresses.of(*node).is_some());
+    // A message group may hash to this queue, so it avoids a node that is about to stop. An unreachable node is better than
+    // none, because a cut may just have begun.
+    let other = others.min_by_key(|node| {
+        let is_unreachable = first.unreachable_replicas.contains(node);
+        (!beyond_cut.contains(node), is_unreachable, server.broker.metadata().avoids_leadership(*node))
+    })?;
     let id = i32::try_from(first.partition).unwrap_or(i32::MAX);
     Some(queue_of(server, addresses, resource, topic, id, other))
 }
@@ -55,11 +59,16 @@ fn queue(
     topic: &TopicView,
     partition: &PartitionView,
 ) -> MessageQueue {
+    let id = i32::try_from(partition.partition).unwrap_or(i32::MAX);
+    queue_of(server, addresses, resource, topic, id, node_for(server, partition))
+}
+
+/// The node to which clients send the requests of a partition.
+fn node_for(server: &ServerState, partition: &PartitionView) -> NodeId {
     let beyond_cut = server.broker.metadata().voters_beyond_cut(partition.broker_group).first().copied();
     // Without a leader any replica will do, because it waits for the next leader.
-    let leader = beyond_cut.or(partition.leader).or_else(|| partition.reachable_replicas().next());
-    let id = i32::try_from(partition.partition).unwrap_or(i32::MAX);
-    queue_of(server, addresses, resource, topic, id, leader.unwrap_or_else(|| server.broker.node_id()))
+    let node = beyond_cut.or(partition.leader).or_else(|| partition.reachable_replicas().next());
+    node.unwrap_or_else(|| server.broker.node_id())
 }
 
 /// A queue at a node.
