@@ -7,16 +7,20 @@ use duolog_broker::CallError;
 use duolog_simulator::{DiskOperation, assert_elapsed, links, scenario};
 use duolog_test_broker::DATA_GROUP;
 use duolog_types::{BrokerGroupId, NodeId};
-use kafka_protocol::ResponseError::{CoordinatorNotAvailable, NotCoordinator, NotLeaderOrFollower, RequestTimedOut};
+use kafka_protocol::ResponseError::{
+    CoordinatorNotAvailable, KafkaStorageError, NotCoordinator, NotLeaderOrFollower, RequestTimedOut,
+};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
     ApiVersionsRequest, FindCoordinatorRequest, InitProducerIdRequest, MetadataRequest, MetadataResponse,
+    OffsetFetchRequest,
 };
 use tokio::time::sleep;
 
 use crate::connections::{long_poll, produce};
 use crate::support::groups::simple_commit;
-use crate::support::names::{name, text};
+use crate::support::names::{group, name, text};
 use crate::support::transactions::{Producer, init};
 use crate::support::{Client, TestNode, TestServer, eventually, move_group, three_nodes, values};
 
@@ -232,5 +236,23 @@ async fn busy_leader_and_equally_slow_disks_move_no_leader() {
         }
         assert_eq!(nodes[1].replication().leader_of(DATA_GROUP), before);
         server.stop().await;
+    }
+}
+
+#[scenario]
+async fn offset_fetch_at_another_node_gets_a_code_that_its_consumer_retries() {
+    let nodes = three_nodes();
+    let server = TestServer::start(nodes[0].clone()).await;
+    for (software, require_stable, expected) in [
+        ("librdkafka", true, KafkaStorageError),
+        ("librdkafka", false, NotCoordinator),
+        ("apache-kafka-java", true, NotCoordinator),
+    ] {
+        let mut client = server.client().await;
+        client.call(3, ApiVersionsRequest::default().with_client_software_name(text(software))).await;
+        let request = OffsetFetchRequest::default().with_require_stable(require_stable);
+        assert_eq!(client.call(7, request.clone().with_group_id(group("g"))).await.error_code, expected.code());
+        let groups = vec![OffsetFetchRequestGroup::default().with_group_id(group("g"))];
+        assert_eq!(client.call(9, request.with_groups(groups)).await.groups[0].error_code, expected.code());
     }
 }

@@ -69,16 +69,25 @@ impl Handler for OffsetFetchRequest {
                 Ok(()) => committed(&server, context, &request.group_id, selection, require_stable).await,
                 Err(error) => failed(&server, &error, selection.unwrap_or_default()),
             };
-            return single(version, code, topics);
+            return single(version, for_client(context, require_stable, code), topics);
         }
         dedup_by_key(&mut request.groups, |group| group.group_id.clone());
         let capacity = ResponseSizeLimit::default();
-        let groups = map_in_chunks(request.groups, |group| {
+        let mut groups = map_in_chunks(request.groups, |group| {
             of_group(&server, version, context, &capacity, group, require_stable)
         })
         .await;
+        groups.iter_mut().for_each(|group| group.error_code = for_client(context, require_stable, group.error_code));
         OffsetFetchResponse::default().with_groups(groups)
     }
+}
+
+/// Replaces NOT_COORDINATOR for librdkafka's consumer, which would not start its partitions until the next rebalance (2.12, 2.16).
+/// KAFKA_STORAGE_ERROR is the only code after which it both finds the coordinator and retries. By default its consumer requires
+/// stable offsets, and its admin client, which shows the code, does not.
+fn for_client(context: &RequestContext, require_stable: bool, code: i16) -> i16 {
+    let would_stall = code == ResponseError::NotCoordinator.code() && require_stable && context.is_librdkafka();
+    if would_stall { ResponseError::KafkaStorageError.code() } else { code }
 }
 
 /// Handles one group of a batched request.
