@@ -15,7 +15,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
 use rdkafka::{ClientContext, Message};
 
-use super::{Shared, Stop, Threads, group, topics};
+use super::{Shared, Stop, Threads, topics};
 use crate::client;
 
 /// The names of the groups start with it too.
@@ -110,7 +110,10 @@ impl Client {
                 // With NoOffset, an earlier commit has left nothing to do.
                 match consumer.commit_consumer_state(CommitMode::Sync) {
                     Ok(()) | Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::NoOffset)) => Ok(true),
-                    Err(_) => self.poll(&consumer, &mut offsets).map(|()| false),
+                    Err(_) => {
+                        Self::poll(&consumer, &mut offsets);
+                        Ok(false)
+                    }
                 }
             })
         })
@@ -174,16 +177,16 @@ impl Client {
     fn receive(&self, client: DefaultClient, consumer: &BaseConsumer, offsets: &mut ReceivedOffsets) -> Result<()> {
         let targets = self.acked_offsets.each_ref().map(|offset| Some(offset.load(Ordering::Relaxed)));
         self.wait(client, || {
-            self.poll(consumer, offsets)?;
+            Self::poll(consumer, offsets);
             Ok(offsets.iter().zip(&targets).all(|(offset, target)| offset >= target))
         })
     }
 
-    fn poll(&self, consumer: &BaseConsumer, offsets: &mut ReceivedOffsets) -> Result<()> {
-        if let Some(record) = group::poll(consumer, &self.topic)? {
+    fn poll(consumer: &BaseConsumer, offsets: &mut ReceivedOffsets) {
+        // An application only logs the errors.
+        if let Some(Ok(record)) = consumer.poll(POLL) {
             offsets[record.partition() as usize] = Some(record.offset());
         }
-        Ok(())
     }
 
     /// Records one wait, which lasts until `step` returns true or the run ends.
