@@ -161,7 +161,7 @@ impl<'a> FaultContext<'a> {
         Ok(true)
     }
 
-    /// Waits until every client with default settings has been served anew, or has exceeded the checker's limit.
+    /// Waits until every client with default settings has been served again, or has exceeded the checker's limit.
     pub fn wait_until_served(&mut self) -> Result<()> {
         let begin_ms = self.shared.recorder.now_ms();
         self.wait_for_clients(|waits| {
