@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::ValueEnum;
-use comfy_table::{CellAlignment, ColumnConstraint, ContentArrangement, presets};
+use comfy_table::{CellAlignment, ColumnConstraint, ContentArrangement, Width, presets};
 use serde::Serialize;
 
 /// Formats text to standard error. Unlike `eprint!`, it does not panic if the stream is closed or full.
@@ -24,6 +24,8 @@ macro_rules! note {
 const TABLE_COLUMNS_MAX: u16 = 100;
 /// The space after each column.
 const GAP: u16 = 2;
+/// No column wraps below this width, however wide the others are.
+const WORD_COLUMNS: u16 = 12;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The output format of a command.
@@ -151,7 +153,13 @@ impl Table {
 
 impl std::fmt::Display for Table {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        writeln!(f, "{}", self.0.trim_fmt())
+        let mut table = self.0.clone();
+        for (column, width) in table.column_iter_mut().zip(self.0.column_max_content_widths()) {
+            if column.constraint().is_none() {
+                column.set_constraint(ColumnConstraint::LowerBoundary(Width::Fixed(width.min(WORD_COLUMNS) + GAP)));
+            }
+        }
+        writeln!(f, "{}", table.trim_fmt())
     }
 }
 
@@ -255,6 +263,14 @@ mod tests {
         let text = table.to_string();
         assert!(text.lines().all(|line| line.len() <= 100) && text.matches("word").count() == 50, "{text}");
         assert!(text.contains(r"a\tb  1234567"), "{text}");
+    }
+
+    #[test]
+    fn words_stay_whole_beside_a_wide_column() {
+        let mut table = Table::new(&["TOPIC", "STATE", "NOTE"]).unwrapped(0);
+        table.row(vec!["t".repeat(120), "copying".into(), "several ".repeat(5)]);
+        let text = table.to_string();
+        assert!(text.contains("copying") && text.matches("several").count() == 5, "{text}");
     }
 
     #[test]
