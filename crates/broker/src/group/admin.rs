@@ -7,7 +7,7 @@ use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, TopicPartition};
 use futures_util::future::{BoxFuture, try_join_all};
 
-use super::{Coordinator, coordinator, locate};
+use super::{Coordinator, coordinator, locate, mirror_progress};
 use crate::error::{BrokerError, ItemResult};
 use crate::group::GroupCoordinator;
 use crate::metadata::image::TopicRef;
@@ -43,12 +43,14 @@ impl GroupCoordinator {
     }
 
     /// Deletes a group without members, with its committed offsets. A share group also loses its state in the partitions.
+    /// A pop group loses it in mirrors.
     ///
     /// # Errors
     /// `GroupError::NonEmptyGroup`, `GroupIdNotFound`.
     pub fn delete_group(&self, group: GroupId) -> BoxFuture<'_, ItemResult<()>> {
         Box::pin(async move {
             let coordinator = coordinator(self, &group)?;
+            mirror_progress::delete(self, &group, &|_| true).await?;
             match coordinator.send_change(|reply_to| Event::Delete { reply_to, group }).await? {
                 ReplyBody::Delete(result) => Ok(result?),
                 other => unreachable!("expected a DeleteGroups response, found {other:?}"),
@@ -71,6 +73,7 @@ impl GroupCoordinator {
             .flatten()
             .filter_map(|at| Some((*at, catalog.by_id(at.topic)?.row.name.clone())))
             .collect();
+        mirror_progress::delete(self, &group, &|partition| named.contains_key(partition)).await?;
         let request =
             OffsetDeleteRequest { group, partitions: named.into_iter().map(|(at, name)| (name, at)).collect() };
         let results = match coordinator.send_event(|reply_to| Event::DeleteOffsets { reply_to, request }).await? {

@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::epoch_check::FindBounds;
+use super::mirror_progress::DeleteQueues;
 use super::offset_copy::{CopyOffsets, ReadGroups};
 use super::offset_truncation::FindLosses;
 use super::reset_cache::ListResets;
@@ -91,6 +92,7 @@ impl GroupCoordinator {
         calls.register::<ReadGroups>(&service);
         calls.register::<CopyOffsets>(&service);
         self.register_reset_calls();
+        leader_query::register::<DeleteQueues>(partitions);
         leader_query::register::<FindBounds>(partitions);
         leader_query::register::<FindLosses>(partitions);
         leader_query::register::<ListResets>(partitions);

@@ -14,6 +14,7 @@ mod catalog;
 mod consumer;
 pub(crate) mod driver;
 mod epoch_check;
+mod mirror_progress;
 pub(crate) mod offset_commit;
 pub(crate) mod offset_copy;
 mod offset_expiry;

@@ -38,7 +38,11 @@ pub fn has_consumer_members(tables: &dyn TableReader, id: &GroupId) -> Result<bo
     Ok(rows.len() == 2 && !is_share_group(tables, id)?)
 }
 
-pub(crate) fn is_share_group(tables: &dyn TableReader, id: &GroupId) -> Result<bool, StateError> {
+/// Whether the id is that of a share group.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn is_share_group(tables: &dyn TableReader, id: &GroupId) -> Result<bool, StateError> {
     let header = get::<ConsumerGroupHeader>(tables, TableId::ConsumerGroups, &keys::consumer_group(id))?;
     Ok(header.is_some_and(|header| header.share.is_some()))
 }

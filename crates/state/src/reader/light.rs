@@ -116,6 +116,21 @@ pub fn lite_cursor(
     Ok(get::<LiteCursorRow>(tables, TableId::Pop, &keys::lite_cursor(tp, group, name))?.map(|row| row.0))
 }
 
+/// The number of lite topics of a partition in which a group has a pop cursor.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn lite_cursor_count(tables: &dyn TableReader, tp: TopicPartition, group: &GroupId) -> Result<u64, StateError> {
+    let prefix = keys::lite_cursor(tp, group, "");
+    let end = keys::prefix_end(&prefix);
+    let mut count = 0;
+    for_each(tables, TableId::Pop, prefix, end.as_deref(), |_, _| {
+        count += 1;
+        Ok(())
+    })?;
+    Ok(count)
+}
+
 /// The offset within a lite topic of its first message at or after `parent_offset`, or else its end.
 ///
 /// # Errors

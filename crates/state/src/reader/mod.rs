@@ -28,8 +28,7 @@ pub use catalog::{
     topology, user, user_acls, users,
 };
 pub use check_back::{check_back_counts, expiring_ids, prepared_id};
-pub(crate) use consumer_groups::is_share_group;
-pub use consumer_groups::{consumer_groups, has_consumer_members};
+pub use consumer_groups::{consumer_groups, has_consumer_members, is_share_group};
 pub use deferred::{Timer, deferred, deferred_of_topic, reference_behind, references, timers, timers_from};
 pub(crate) use epochs::last_epoch;
 pub use epochs::{CurrentEpoch, EpochEnd, epoch_end_offset, epoch_of, leader_epochs};
@@ -39,7 +38,7 @@ pub use groups::{
 };
 pub use light::{
     has_light_message_queues, light_commits, light_message, light_messages, light_queue, light_queues,
-    light_queues_of_group, lite_cursor, lite_messages, lite_offset,
+    light_queues_of_group, lite_cursor, lite_cursor_count, lite_messages, lite_offset,
 };
 pub use links::{hosted_mirror, links, mirror_row, promotions};
 pub use live::{
