@@ -7,6 +7,13 @@ use crate::{EncryptedSecret, Offset, TimestampMs, TopicId};
 /// Maximum links of a cluster.
 pub const LINKS_MAX: usize = 32;
 
+/// A read-only key of DescribeConfigs for a topic: the RocketMQ broker of each partition, in JSON (ADR 0093).
+pub const LAYOUT_KEY: &str = "duolog.link.layout";
+/// A read-only key of DescribeConfigs for a topic: its list of [`PendingState`], in JSON.
+pub const PENDING_KEY: &str = "duolog.link.pending";
+/// A read-only key of DescribeConfigs for the group with the empty name: the groups that have configs, in JSON.
+pub const GROUPS_KEY: &str = "duolog.link.groups";
+
 /// A link. Its patterns are regular expressions in RE2's syntax that must match a whole name. An empty one matches no name.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Link {
@@ -82,4 +89,86 @@ pub struct Promotion {
     pub ends: Vec<Offset>,
     /// The proposer's clock.
     pub at: TimestampMs,
+}
+
+/// A kind of state that a promotion would leave at the source. It prevents a planned promotion, unless the operator abandons it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StateKind {
+    /// Delayed messages that are not due.
+    DelayedMessages,
+    /// Half messages and prepared records that have no offset yet.
+    HalfMessages,
+    /// The messages in a group's retry topic that it has not consumed.
+    Retries,
+    /// The messages in a group's dead-letter topic.
+    DeadLetters,
+    /// The offsets that a pop group has settled beyond its committed offset.
+    Acknowledgements,
+    /// The positions of groups in lite topics, and light message queues.
+    LightQueues,
+    /// The acknowledgements and delivery counts within the backlog of a share group.
+    ShareProgress,
+    /// The members of a group at the source.
+    Members,
+    /// The source's offsets of a group that has also consumed the mirrors.
+    SourceOffsets,
+    /// The brokers and queue ids by which RocketMQ clients address the partitions.
+    QueueLayout,
+}
+
+impl StateKind {
+    /// All kinds.
+    pub const ALL: [Self; 10] = [
+        Self::DelayedMessages,
+        Self::HalfMessages,
+        Self::Retries,
+        Self::DeadLetters,
+        Self::Acknowledgements,
+        Self::LightQueues,
+        Self::ShareProgress,
+        Self::Members,
+        Self::SourceOffsets,
+        Self::QueueLayout,
+    ];
+
+    /// Its name in `--abandon` and in JSON.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::DelayedMessages => "delayed-messages",
+            Self::HalfMessages => "half-messages",
+            Self::Retries => "retries",
+            Self::DeadLetters => "dead-letters",
+            Self::Acknowledgements => "acknowledgements",
+            Self::LightQueues => "light-queues",
+            Self::ShareProgress => "share-progress",
+            Self::Members => "members",
+            Self::SourceOffsets => "source-offsets",
+            Self::QueueLayout => "queue-layout",
+        }
+    }
+}
+
+/// State of a topic that no Kafka consumer can read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingState {
+    /// One of [`Self::KINDS`].
+    pub kind: StateKind,
+    /// `None` if it belongs to no consumer group, or if the reader may not describe the group.
+    pub group: Option<String>,
+    /// The number of messages, offsets or positions; at least 1. Retries and dead letters are those of all the group's topics.
+    pub count: u64,
+}
+
+impl PendingState {
+    /// The kinds that only the source can count.
+    pub const KINDS: [StateKind; 6] = [
+        StateKind::DelayedMessages,
+        StateKind::HalfMessages,
+        StateKind::Retries,
+        StateKind::DeadLetters,
+        StateKind::Acknowledgements,
+        StateKind::LightQueues,
+    ];
 }
