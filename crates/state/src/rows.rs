@@ -31,7 +31,7 @@ pub use check_back::{CheckBackCounts, ExpiringIdRow, PreparedIdRow};
 pub use compaction::{CompactionRow, Horizon, RewrittenRow};
 pub use deferred::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
 pub use light::{DeferredQueuesRow, LightCommit, LightCommitsRow, LightMessageRow, LightQueueRow, LiteCursorRow};
-pub use links::MirrorRow;
+pub use links::{MirrorRow, MirrorStop};
 pub use tiering::TieredRunRow;
 pub use transactions::{
     AbortedTransaction, LastMarker, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, Participant, Participants,

@@ -106,6 +106,10 @@ injected_bugs! {
     early_promotion,
     /// A link copies group offsets beyond the mirror's end.
     uncapped_offsets,
+    /// A link copies a commit before the mirrors have the records that were written before it.
+    early_offset_copies,
+    /// A promotion fences its topics one after another.
+    separate_fences,
     /// A rebuild does not fence the lost nodes.
     unfenced_rebuild,
     /// A broker group is rebuilt from the survivor with the oldest log.

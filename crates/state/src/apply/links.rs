@@ -9,7 +9,7 @@ use super::catalog_version::bump_version;
 use super::context::Context;
 use crate::command::{LinkCommand, Response};
 use crate::event::CatalogChange;
-use crate::rows::{CatalogTopic, MirrorRow};
+use crate::rows::{CatalogTopic, MirrorRow, MirrorStop};
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, keys, reader};
 
@@ -17,8 +17,8 @@ pub(super) fn apply(context: &mut Context<'_>, command: LinkCommand) -> Result<R
     match command {
         LinkCommand::Put(link) => put(context, *link),
         LinkCommand::Delete(name) => delete(context, &name),
-        LinkCommand::Fence(id) => advance_promotion(context, id, None),
-        LinkCommand::Promote(id, promotion) => advance_promotion(context, id, Some(promotion)),
+        LinkCommand::FenceAll(topics) => fence_all(context, topics),
+        LinkCommand::Promote(id, promotion) => promote(context, id, &promotion),
     }
 }
 
@@ -54,26 +54,46 @@ fn delete(context: &mut Context<'_>, name: &str) -> Result<Response, StateError>
     Ok(Response::TopicChanged { version: bump_version(context, CatalogChange::Access)? })
 }
 
-/// Fences a mirror, or with a promotion removes its mark.
-fn advance_promotion(
+/// Checks all topics before it changes one.
+fn fence_all(context: &mut Context<'_>, topics: Vec<(TopicId, Option<u64>)>) -> Result<Response, StateError> {
+    let mut version = 0;
+    let mut unfenced = Vec::new();
+    for (id, expected) in topics {
+        let Some(topic) = reader::topic_by_id(&context.tables, id)? else { return Ok(Response::NoSuchTopic) };
+        version = version.max(topic.version);
+        let Some(mirror) = topic.config.mirror().filter(|mirror| !mirror.is_fenced) else { continue };
+        if let Some(expected) = expected.filter(|expected| *expected != topic.version) {
+            return Ok(Response::VersionConflict { found: topic.version, expected });
+        }
+        unfenced.push((id, topic, mirror));
+    }
+    for (id, topic, mirror) in unfenced {
+        version = set_mirror(context, id, topic, Some(Mirror { is_fenced: true, ..mirror }))?;
+    }
+    Ok(Response::TopicChanged { version })
+}
+
+fn promote(context: &mut Context<'_>, id: TopicId, promotion: &Promotion) -> Result<Response, StateError> {
+    let Some(topic) = reader::topic_by_id(&context.tables, id)? else { return Ok(Response::NoSuchTopic) };
+    let Some(mirror) = topic.config.mirror() else { return Ok(Response::TopicChanged { version: topic.version }) };
+    if !mirror.is_fenced {
+        return Ok(Response::Invalid(format!("mirror topic {} is not fenced", topic.name)));
+    }
+    context.put(TableId::Catalog, keys::links::promotion(&mirror.link, &topic.name), promotion);
+    Ok(Response::TopicChanged { version: set_mirror(context, id, topic, None)? })
+}
+
+/// Returns the topic's new version.
+fn set_mirror(
     context: &mut Context<'_>,
     id: TopicId,
-    promotion: Option<Promotion>,
-) -> Result<Response, StateError> {
-    let Some(topic) = reader::topic_by_id(&context.tables, id)? else { return Ok(Response::NoSuchTopic) };
-    let mirror = match (topic.config.mirror(), promotion) {
-        (Some(mirror), None) if !mirror.is_fenced => Some(Mirror { is_fenced: true, ..mirror }),
-        (Some(mirror), Some(promotion)) if mirror.is_fenced => {
-            context.put(TableId::Catalog, keys::links::promotion(&mirror.link, &topic.name), &promotion);
-            None
-        }
-        (Some(_), Some(_)) => return Ok(Response::Invalid(format!("mirror topic {} is not fenced", topic.name))),
-        (Some(_), None) | (None, _) => return Ok(Response::TopicChanged { version: topic.version }),
-    };
+    topic: CatalogTopic,
+    mirror: Option<Mirror>,
+) -> Result<u64, StateError> {
     let version = bump_version(context, CatalogChange::Topic(id))?;
     let topic = CatalogTopic { config: topic.config.with_mirror(mirror), version, ..topic };
     context.put(TableId::Catalog, keys::catalog_topic(id), &topic);
-    Ok(Response::TopicChanged { version })
+    Ok(version)
 }
 
 /// Whether a link may create a mirror. Its proposer may have missed a pause, a deletion or a promotion.
@@ -87,6 +107,10 @@ pub(super) fn put_row(context: &mut Context<'_>, tp: TopicPartition, row: &Mirro
     let tables = &context.tables;
     if reader::hosted_mirror(tables, tp.topic)?.is_none() || reader::partition_row(tables, tp)?.is_none() {
         return Ok(Response::NoSuchTopic);
+    }
+    // A verification stops a partition while a fetch may be in flight.
+    if matches!(reader::mirror_row(tables, tp)?, Some(MirrorRow { stop: Some(MirrorStop::Diverged(_)), .. })) {
+        return Ok(Response::Unchanged);
     }
     context.put(TableId::Topics, keys::links::mirror(tp), row);
     Ok(Response::Ok)

@@ -11,8 +11,8 @@ pub enum LinkCommand {
     Put(Box<Link>),
     /// Deletes the link with this name and its promotions, unless it has a mirror.
     Delete(String),
-    /// Begins the promotion of a mirror.
-    Fence(TopicId),
+    /// Begins the promotion of all these mirrors, or of none. Each that is not fenced yet must have the version, if one is given.
+    FenceAll(Vec<(TopicId, Option<u64>)>),
     /// Makes a fenced mirror an ordinary topic.
     Promote(TopicId, Promotion),
 }

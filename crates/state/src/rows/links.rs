@@ -19,6 +19,26 @@ pub struct MirrorRow {
     pub has_caught_up: bool,
     /// When the copy began, or a later time whose records the mirror has. It advances in steps, and only in a compacted topic.
     pub complete_at: TimestampMs,
+    /// Why nothing more is copied. It is stored, because the source may later hide the cause.
+    pub stop: Option<MirrorStop>,
+}
+
+/// The stop of a mirror partition. Each text has the cause and the remedy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MirrorStop {
+    /// The mirror is no prefix of its source. Its row never changes again.
+    Diverged(String),
+    /// The source has deleted records or tombstones that were not copied. It ends when the link may skip them.
+    Overtaken(String),
+}
+
+impl MirrorStop {
+    /// The cause and the remedy.
+    #[must_use]
+    pub fn reason(&self) -> &str {
+        let (Self::Diverged(reason) | Self::Overtaken(reason)) = self;
+        reason
+    }
 }
 
 impl MirrorRow {

@@ -4,7 +4,7 @@ use duolog_record::entry::BatchMeta;
 use duolog_record::gap_batches;
 use duolog_state::Command;
 use duolog_state::command::{CatalogCommand, LinkCommand, PartitionCommand};
-use duolog_state::rows::MirrorRow;
+use duolog_state::rows::{MirrorRow, MirrorStop};
 use duolog_types::link::{Link, LinkLogin, LinkTls, Mirror, Promotion};
 use duolog_types::{
     BrokerGroupId, Durability, EncryptedSecret, FeatureLevel, LeaderEpoch, Offset, TimestampMs, TopicConfig, TopicId,
@@ -41,6 +41,7 @@ pub fn mirror(script: &mut Script) {
         skipped: 5,
         has_caught_up: true,
         complete_at: TimestampMs(6),
+        stop: Some(MirrorStop::Overtaken("gap".into())),
     };
     script.all(Command::Partitions, [upsert(1, config), PartitionCommand::PutMirrorRow { partition, row }]);
     let meta = BatchMeta {
@@ -53,8 +54,15 @@ pub fn mirror(script: &mut Script) {
     script
         .batches(|entry| gap_batches(Offset(0)..Offset(9), TimestampMs(14)).for_each(|batch| entry.push(meta, &batch)));
     let promotion = Promotion { source_id, ends: vec![Offset(9)], at: TimestampMs(15) };
-    script
-        .all(change, [LinkCommand::Fence(id), LinkCommand::Promote(id, promotion), LinkCommand::Delete("old".into())]);
+    script.all(
+        change,
+        [
+            LinkCommand::FenceAll(vec![(id, Some(0))]),
+            LinkCommand::FenceAll(vec![(id, None)]),
+            LinkCommand::Promote(id, promotion),
+            LinkCommand::Delete("old".into()),
+        ],
+    );
     script.command(Command::Partitions(upsert(2, TopicConfig::default())));
 }
 
