@@ -9,7 +9,7 @@ pub use crate::controller::configs::{ConfigChange, ConfigEdit};
 pub use crate::controller::elections::{Elected, Election};
 pub use crate::controller::partitions::NewPartitions;
 pub use crate::controller::reassignments::{MoveView, Reassigned, Reassignment};
-pub use crate::controller::topics::{CreatedTopic, NewTopic};
+pub use crate::controller::topics::{CreatedTopic, NewMirror, NewTopic};
 pub use crate::error::ItemResult;
 pub use crate::error::UserError;
 pub use crate::group::JoinError;

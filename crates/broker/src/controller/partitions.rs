@@ -12,7 +12,7 @@ use crate::clock::deadline;
 use crate::controller::batch::{self, Plan, Scope, TopicChange};
 use crate::controller::hosting::wait_hosted;
 use crate::controller::placement::{self, Voters};
-use crate::controller::spread::{Spread, former_groups};
+use crate::controller::spread::{Spread, former_groups, on_brokers};
 use crate::controller::{Controller, unexpected};
 use crate::error::{BrokerError, ItemResult};
 use crate::metadata::image::Topic;
@@ -38,15 +38,28 @@ impl Controller {
     ) -> BoxFuture<'_, Vec<ItemResult<()>>> {
         let spread = Arc::new(Spread::default());
         let topics: Vec<Growth> =
-            topics.into_iter().map(|request| Growth { request, spread: spread.clone() }).collect();
+            topics.into_iter().map(|request| Growth { request, layout: None, spread: spread.clone() }).collect();
         Box::pin(async move {
             batch::run(Scope { controller: self, deadline: deadline(timeout), validate_only }, topics).await
         })
+    }
+
+    /// As [`Self::create_partitions`], for mirrors. Each request has the [layout](crate::api::NewMirror::layout) of all partitions.
+    pub fn grow_mirrors(
+        &self,
+        topics: Vec<(NewPartitions, Option<Vec<BrokerGroupId>>)>,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Vec<ItemResult<()>>> {
+        let spread = Arc::new(Spread::default());
+        let growth = |(request, layout)| Growth { request, layout, spread: spread.clone() };
+        let scope = Scope { controller: self, deadline: deadline(timeout), validate_only: false };
+        Box::pin(batch::run(scope, topics.into_iter().map(growth).collect()))
     }
 }
 
 struct Growth {
     request: NewPartitions,
+    layout: Option<Vec<BrokerGroupId>>,
     spread: Arc<Spread>,
 }
 
@@ -58,7 +71,7 @@ impl TopicChange for Growth {
     fn plan<'a>(&'a self, scope: Scope<'a>) -> BoxFuture<'a, ItemResult<Plan<Self>>> {
         let Scope { controller, deadline, validate_only } = scope;
         Box::pin(async move {
-            let Self { request, spread } = self;
+            let Self { request, layout, spread } = self;
             let catalog = controller.metadata.catalog();
             let topic = controller.metadata.retriable_if_loading(&catalog, catalog.by_name(&request.topic))?;
             topic.check_resizable()?;
@@ -68,6 +81,9 @@ impl TopicChange for Growth {
             }
             let mut partitions = assigned(topic, request, &placement::voters(controller))?;
             if controller.serves_links { controller.check_link_access(topic) } else { topic.check_no_mirror() }?;
+            if let Some(brokers) = layout.as_ref().and_then(|layout| layout.get(partitions.len()..)) {
+                partitions.extend(on_brokers(controller, &request.topic, &partitions, brokers.to_vec())?);
+            }
             let former = former_groups(controller, &request.topic)?;
             spread.extend(&controller.metadata, &request.topic, &mut partitions, request.count as usize, &former);
             if validate_only {

@@ -37,6 +37,17 @@ pub struct NewTopic {
     pub configs: Vec<(String, Option<String>)>,
 }
 
+/// A mirror to create.
+#[derive(Debug, Clone)]
+pub struct NewMirror {
+    /// Its name, partition count and configs.
+    pub topic: NewTopic,
+    /// Its link and its source.
+    pub mirror: Mirror,
+    /// One of [`crate::MetadataCache::brokers`] for each partition; `None` for any.
+    pub layout: Option<Vec<BrokerGroupId>>,
+}
+
 /// A topic that was created (or would be, when only validated).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreatedTopic {
@@ -212,11 +223,14 @@ impl Controller {
     /// As [`Self::create_topics`], for the mirrors of a link that is not paused.
     pub fn create_mirrors(
         &self,
-        topics: Vec<(NewTopic, Mirror)>,
+        topics: Vec<NewMirror>,
         timeout: Duration,
     ) -> BoxFuture<'_, Vec<ItemResult<CreatedTopic>>> {
         let spread = Arc::new(Spread::default());
-        let creation = |(topic, mirror)| Creation { topic, hosts: Hosts::Any(spread.clone()), mirror: Some(mirror) };
+        let creation = |NewMirror { topic, mirror, layout }| {
+            let hosts = layout.map_or_else(|| Hosts::Any(spread.clone()), Hosts::Brokers);
+            Creation { topic, hosts, mirror: Some(mirror) }
+        };
         let scope = Scope { controller: self, deadline: deadline(timeout), validate_only: false };
         Box::pin(batch::run(scope, topics.into_iter().map(creation).collect()))
     }
@@ -299,6 +313,8 @@ enum Hosts {
     All,
     /// Those of one broker.
     Only(BrokerGroupId),
+    /// Those of the given broker, for each partition.
+    Brokers(Vec<BrokerGroupId>),
     /// That of each coordinator slot.
     Coordinators,
 }
@@ -326,6 +342,7 @@ impl TopicChange for Creation {
                 }
                 Hosts::All => partitions = on_all_brokers(controller, &topic.name, count)?,
                 Hosts::Only(broker) => partitions = on_brokers(controller, &topic.name, &[], vec![*broker; count])?,
+                Hosts::Brokers(brokers) => partitions = on_brokers(controller, &topic.name, &[], brokers.clone())?,
                 Hosts::Coordinators => partitions.clone_from(&catalog.coordinator_slots),
             }
             let created = CreatedTopic {

@@ -1,6 +1,6 @@
 //! The offsets that a link copies: what they replace, and what they leave alone.
 
-use duolog_broker::api::{CommittedOffset, GroupId, NewTopic, OffsetCopy};
+use duolog_broker::api::{CommittedOffset, GroupId, NewMirror, NewTopic, OffsetCopy};
 use duolog_simulator::scenario;
 use duolog_types::link::{Link, Mirror};
 use duolog_types::{Offset, TopicPartition};
@@ -17,7 +17,8 @@ fn with_mirror(is_fenced: bool) -> Node {
     node.runtime.block_on(node.broker.mirrors().put_link(link)).unwrap();
     let topic = NewTopic { name: "t".to_owned(), ..NewTopic::default() };
     let mirror = Mirror { link: "old".to_owned(), source_id: None, is_fenced };
-    let creation = node.broker.mirrors().controller().create_mirrors(vec![(topic, mirror)], TIMEOUT);
+    let creation =
+        node.broker.mirrors().controller().create_mirrors(vec![NewMirror { topic, mirror, layout: None }], TIMEOUT);
     node.runtime.block_on(creation).remove(0).unwrap();
     node
 }

@@ -1,6 +1,6 @@
 //! Mirror topics that a test fills itself, without a source. The node must lead [`DATA_GROUP`], the only data group.
 
-use duolog_broker::api::NewTopic;
+use duolog_broker::api::{NewMirror, NewTopic};
 use duolog_broker::{Broker, MirrorAppend, MirrorTerm};
 use duolog_record::RecordBatch;
 use duolog_types::TopicPartition;
@@ -20,7 +20,12 @@ pub async fn create_mirror(broker: &Broker, name: &str, configs: &[(&str, &str)]
     }
     let topic = NewTopic { partitions: Some(1), ..new_topic(name, configs) };
     let mirror = Mirror { link: LINK.to_owned(), source_id: None, is_fenced: false };
-    mirrors.controller().create_mirrors(vec![(topic, mirror)], TIMEOUT).await.remove(0).expect("the mirror is created");
+    mirrors
+        .controller()
+        .create_mirrors(vec![NewMirror { topic, mirror, layout: None }], TIMEOUT)
+        .await
+        .remove(0)
+        .expect("the mirror is created");
     TopicPartition { topic: broker.metadata().topic_head(&topic_ref(name)).expect("the topic exists").id, partition: 0 }
 }
 
