@@ -2,6 +2,7 @@
 //!
 //! The crate `link` talks to the sources.
 
+mod pending;
 mod promotion;
 mod term;
 
@@ -17,11 +18,13 @@ use duolog_types::{BrokerGroupId, FeatureLevel, TopicConfig, TopicId, TopicParti
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
+pub(crate) use self::pending::CountPending;
 pub(crate) use self::promotion::FindFencedEnds;
 pub use self::term::{MirrorAppend, MirrorPosition, MirrorTerm};
 use crate::clock::deadline;
 use crate::controller::{Controller, unexpected};
 use crate::error::{BrokerError, ItemResult};
+use crate::group::GroupCoordinator;
 use crate::partition::PartitionService;
 
 /// The timeout of a change of the catalog.
@@ -32,6 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 pub struct MirrorService {
     controller: Controller,
     partitions: PartitionService,
+    groups: GroupCoordinator,
 }
 
 /// A mirror topic in the catalog.
@@ -47,6 +51,8 @@ pub struct MirrorTopic {
     pub config: TopicConfig,
     /// Its link and its source.
     pub mirror: Mirror,
+    /// The catalog version of its last change.
+    pub version: u64,
 }
 
 impl MirrorTopic {
@@ -58,8 +64,12 @@ impl MirrorTopic {
 }
 
 impl MirrorService {
-    pub(crate) fn new(controller: &Controller, partitions: &PartitionService) -> Self {
-        Self { controller: Controller { serves_links: true, ..controller.clone() }, partitions: partitions.clone() }
+    pub(crate) fn new(controller: &Controller, partitions: &PartitionService, groups: &GroupCoordinator) -> Self {
+        Self {
+            controller: Controller { serves_links: true, ..controller.clone() },
+            partitions: partitions.clone(),
+            groups: groups.clone(),
+        }
     }
 
     /// The controller for a link. It changes the configs and partitions only of mirrors that are not fenced.
@@ -107,9 +117,31 @@ impl MirrorService {
         let topics = catalog.topics().filter_map(|topic| {
             let mirror = topic.mirror.as_ref().filter(|mirror| mirror.link == link)?.clone();
             let (id, row) = (topic.id, topic.row.clone());
-            Some(MirrorTopic { id, name: row.name, partitions: row.partitions, config: row.config, mirror })
+            Some(MirrorTopic {
+                id,
+                name: row.name,
+                partitions: row.partitions,
+                config: row.config,
+                mirror,
+                version: row.version,
+            })
         });
         topics.collect()
+    }
+
+    /// The RocketMQ broker of each partition of any topic.
+    ///
+    /// # Errors
+    /// `UnknownTopic`; `LeaderNotAvailable` while the catalog is loading.
+    pub fn layout(&self, topic: &str) -> ItemResult<Vec<BrokerGroupId>> {
+        let topic = self.controller.metadata.topic_named(topic)?;
+        Ok((0..topic.row.partitions.len() as u32).map(|partition| topic.broker_of(partition)).collect())
+    }
+
+    /// The number of replicas of each partition.
+    #[must_use]
+    pub fn replicas(&self) -> usize {
+        self.controller.replicas.topic_environment().replicas
     }
 
     /// The promotions of a link, by the name of the topic. They are at least as new as an earlier [`Self::topics`].

@@ -1,7 +1,7 @@
 //! The promotion of mirrors. Each step can be repeated, by any node.
 //!
 //! ```text
-//!  catalog:      Fence ─────────────────────────────────────────▶ Promote(ends) ──────────────▶
+//!  catalog:      FenceAll ──────────────────────────────────────▶ Promote(ends) ──────────────▶
 //!  data group:      └─▶ UpsertTopic: the sequencer ─▶ final ends ─┘    └─▶ UpsertTopic: producers are admitted
 //!                       rejects the link's batches
 //! ```
@@ -12,7 +12,7 @@ use duolog_state::command::{CatalogCommand, LinkCommand};
 use duolog_state::{Response, reader};
 use duolog_types::link::Promotion;
 use duolog_types::{BrokerGroupId, Offset, TopicId, TopicPartition};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 
 use super::{MirrorService, MirrorTerm, MirrorTopic, TIMEOUT};
@@ -26,9 +26,32 @@ use crate::partition::leader_query::{self, Leader, LeaderQuery};
 type Ends = BTreeMap<TopicPartition, Offset>;
 
 impl MirrorService {
-    /// Stops the copying of mirrors for ever, and waits until their broker groups know that. Results in order.
-    pub fn fence(&self, topics: Vec<TopicId>) -> BoxFuture<'_, Vec<ItemResult<()>>> {
-        Box::pin(self.run(topics.into_iter().map(|id| Step { id, command: Ok(LinkCommand::Fence(id)) }).collect()))
+    /// Stops the copying of all these mirrors for ever, in one entry of the catalog. Returns false, and fences none, if one is
+    /// deleted or no longer has the given [`MirrorTopic::version`].
+    ///
+    /// # Errors
+    /// `RequestTimedOut`: all of them may be fenced.
+    pub fn fence(&self, topics: Vec<(TopicId, Option<u64>)>) -> BoxFuture<'_, ItemResult<bool>> {
+        Box::pin(async move {
+            if self.injected_bugs().separate_fences() && topics.len() > 1 {
+                self.fence(topics[..1].to_vec()).await?;
+            }
+            let deadline = deadline(TIMEOUT);
+            let command = CatalogCommand::Link(LinkCommand::FenceAll(topics.clone()));
+            match self.controller.propose(command, deadline).await? {
+                Response::TopicChanged { version } => self.controller.metadata.wait_catalog(version, deadline).await?,
+                Response::VersionConflict { .. } | Response::NoSuchTopic => return Ok(false),
+                other => return Err(unexpected(&other)),
+            }
+            let catalog = self.controller.metadata.catalog();
+            let mut waits = Vec::new();
+            for topic in topics.iter().filter_map(|(id, _)| catalog.by_id(*id)) {
+                waits.push(wait_hosted(&self.controller, topic.id, topic.row.version, deadline));
+            }
+            // The next step reports a broker group that is unavailable.
+            join_all(waits).await;
+            Ok(true)
+        })
     }
 
     /// Makes the fenced mirrors of a link ordinary topics. Returns the error of each that may still reject producers, by name.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use duolog_leader::sequencer::{Item, MirrorItem};
 use duolog_record::RecordBatch;
 use duolog_state::command::{Command, PartitionCommand};
-use duolog_state::rows::MirrorRow;
+use duolog_state::rows::{MirrorRow, MirrorStop};
 use duolog_state::{StateError, reader};
 use duolog_types::{BrokerGroupId, Durability, Offset, Term, TopicPartition, limits};
 use futures_util::future::BoxFuture;
@@ -82,6 +82,37 @@ impl MirrorTerm {
     /// `NotLeader`.
     pub fn committed_end(&self, partition: TopicPartition) -> ItemResult<Option<Offset>> {
         Ok(self.term.replica.ends(partition)?.map(|(high_watermark, _)| high_watermark))
+    }
+
+    /// The log start offset of a partition.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub fn log_start(&self, partition: TopicPartition) -> ItemResult<Offset> {
+        self.term.replica.log_start(partition)
+    }
+
+    /// The stored stop of a partition.
+    ///
+    /// # Errors
+    /// The state cannot be read, or a split has moved the partition.
+    pub fn stop_of(&self, partition: TopicPartition) -> ItemResult<Option<MirrorStop>> {
+        Ok(self.term.replica.read_partition(partition, reader::mirror_row)?.and_then(|row| row.stop))
+    }
+
+    /// Stores the stops of partitions. It ignores a topic that is no mirror.
+    ///
+    /// # Errors
+    /// The term has ended, or as [`Self::stop_of`].
+    pub fn stop(&self, stops: Vec<(TopicPartition, MirrorStop)>) -> BoxFuture<'_, ItemResult<()>> {
+        Box::pin(async move {
+            let mut commands = Vec::new();
+            for (partition, stop) in stops {
+                let row = self.term.replica.read_partition(partition, reader::mirror_row)?.unwrap_or_default();
+                commands.push(PartitionCommand::PutMirrorRow { partition, row: MirrorRow { stop: Some(stop), ..row } });
+            }
+            self.propose(commands).await
+        })
     }
 
     /// Waits until no earlier append is in flight, and reads the positions, in order. A partition that is not hosted yet has none.

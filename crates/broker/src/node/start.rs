@@ -24,7 +24,7 @@ use crate::metadata::authorizer::Authorizer;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::route_refresh::GetRouteAges;
 use crate::metadata::{liveness, loader};
-use crate::mirror::{FindFencedEnds, MirrorService};
+use crate::mirror::{CountPending, FindFencedEnds, MirrorService};
 use crate::node::admin::split::automatic;
 use crate::node::admin::split::measure::MeasurePartitions;
 use crate::node::replicas::{OpenReplica, prepare};
@@ -165,7 +165,7 @@ impl Broker {
             local: Arc::default(),
         };
         let services = Services {
-            mirrors: MirrorService::new(&controller, &partitions),
+            mirrors: MirrorService::new(&controller, &partitions, &groups),
             authorizer: Authorizer { settings: settings.clone(), metadata: metadata.clone() },
             settings,
             resources,
@@ -223,6 +223,7 @@ impl Broker {
         calls.register::<AppendBatch>(&partitions);
         calls.register::<FindBoundary>(&partitions);
         calls.register::<SendCopy>(&partitions);
+        leader_query::register::<CountPending>(&partitions);
         leader_query::register::<FindFencedEnds>(&partitions);
         leader_query::register::<MeasurePartitions>(&partitions);
         leader_query::register::<FindStarts>(&partitions);

@@ -14,6 +14,7 @@ use duolog_broker::api::{Acks, GroupId, ItemResult, ProducePartition};
 use duolog_record::{BatchBuilder, Compression, RecordHeader};
 use duolog_scheduler::Work;
 use duolog_simulator::scenario;
+use duolog_types::link::{PendingState, StateKind};
 use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 use futures_util::FutureExt;
 
@@ -305,4 +306,27 @@ fn lite_topic_keeps_its_offsets_and_its_order_across_a_split() {
     acknowledge(&node, &first[1..]);
     let next = node.receive_with(|request| request.wait_max = TIMEOUT).unwrap();
     assert_eq!((values(&next), next[0].lite_offset), (vec!["a2"], Some(Offset(2))));
+}
+
+#[scenario]
+fn lite_cursors_and_light_message_queues_are_pending_state_for_a_link() {
+    let assert_pending = |node: &Node, group: Option<&str>| {
+        let pending = node.runtime.block_on(node.broker.mirrors().pending(["t".to_owned()].into())).unwrap();
+        assert_eq!(
+            pending["t"],
+            [PendingState { kind: StateKind::LightQueues, group: group.map(str::to_owned), count: 2 }]
+        );
+    };
+    let node = start(&[]);
+    produce(&node, &["a0", "b0", "x0"]);
+    sync(&node, "c", ADD, &["a", "b"]).unwrap();
+    acknowledge(&node, &receive(&node, "c"));
+    assert_pending(&node, Some("g"));
+    drop(node);
+
+    let node = Node::with_topic(&[]);
+    let batch = batch(LIGHT_QUEUES_HEADER, [("a", "%LMQ%a,%LMQ%b")]);
+    let message = SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::Now, has_light_queues: true };
+    node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
+    assert_pending(&node, None);
 }
