@@ -1,11 +1,12 @@
-//! ListGroups and OffsetFetch: the groups of one coordinator, and their offsets.
+//! ListGroups, OffsetFetch and DescribeShareGroupOffsets: the groups of one coordinator, and their offsets.
 
 use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
-use kafka_protocol::messages::{GroupId, ListGroupsRequest, OffsetFetchRequest};
+use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest, GroupId, ListGroupsRequest, OffsetFetchRequest};
 
 use crate::{Api, Client, ClientError, api, check, text};
 
@@ -13,6 +14,7 @@ const LIST_GROUPS: Api = api("ListGroups", 0, 5);
 /// Several groups in one request (KIP-709).
 const FETCH_MANY: Api = api("OffsetFetch", 8, 8);
 const FETCH_ONE: Api = api("OffsetFetch", 5, 7);
+const SHARE_OFFSETS: Api = api("DescribeShareGroupOffsets", 0, 0);
 
 /// A group of any type.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,6 +101,28 @@ impl Client {
             results.push(offsets_of!(response));
         }
         Ok(results)
+    }
+
+    /// All start offsets of a share group that a node coordinates. They have no metadata.
+    pub async fn share_offsets_at(&self, node: i32, group: &str) -> Result<Vec<GroupOffset>, ClientError> {
+        let all =
+            DescribeShareGroupOffsetsRequestGroup::default().with_group_id(GroupId(text(group))).with_topics(None);
+        let request = |_version| DescribeShareGroupOffsetsRequest::default().with_groups(vec![all]);
+        let group = self.call_node(node, SHARE_OFFSETS, self.attempt(), request).await?.groups.pop();
+        let group =
+            group.ok_or_else(|| ClientError::rejected(SHARE_OFFSETS.name, ResponseError::NotCoordinator, None))?;
+        check(|| SHARE_OFFSETS.name.to_owned(), group.error_code, group.error_message.as_ref())?;
+        let mut offsets = Vec::new();
+        for topic in &group.topics {
+            offsets.extend(topic.partitions.iter().map(|partition| GroupOffset {
+                topic: topic.topic_name.to_string(),
+                partition: partition.partition_index,
+                offset: partition.start_offset,
+                metadata: String::new(),
+                error: ResponseError::try_from_code(partition.error_code),
+            }));
+        }
+        Ok(offsets)
     }
 }
 

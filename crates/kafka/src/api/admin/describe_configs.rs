@@ -10,6 +10,7 @@ use kafka_protocol::messages::describe_configs_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::configs::config_action;
+use super::link_keys::LinkKeys;
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
@@ -78,18 +79,23 @@ impl Handler for DescribeConfigsRequest {
         };
         dedup_by_key(&mut request.resources, |resource| (resource.resource_type, resource.resource_name.clone()));
         let capacity = ResponseSizeLimit::default();
+        let link_keys = LinkKeys::read(&server, context, &request.resources).await;
         let results = request.resources.into_iter().map(|resource| {
             let response = DescribeConfigsResult::default()
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name.clone());
-            let action = config_action(AclOperation::DescribeConfigs, resource.resource_type, &resource.resource_name);
-            let described = match capacity.rejection(&server) {
-                None => match server.authorize(context, action) {
-                    Ok(()) => describe(&server, options, &resource),
-                    Err(error) => Err(server.failure(&error)),
-                },
-                Some(rejection) => Err(rejection),
+            let describe_all = || -> Described {
+                if let Some(listing) = link_keys.group_listing(&resource) {
+                    return Ok(vec![listing]);
+                }
+                let action =
+                    config_action(AclOperation::DescribeConfigs, resource.resource_type, &resource.resource_name);
+                server.authorize(context, action).map_err(|error| server.failure(&error))?;
+                let mut configs = describe(&server, options, &resource)?;
+                configs.extend(link_keys.of(&resource).map_err(|error| server.failure(&error))?);
+                Ok(configs)
             };
+            let described = capacity.rejection(&server).map_or_else(describe_all, Err);
             let response = match described {
                 Ok(configs) => response.with_configs(configs).with_error_message(None),
                 Err(Failure { code, message }) => response.with_error_code(code).with_error_message(message),

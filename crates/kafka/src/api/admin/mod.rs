@@ -17,6 +17,7 @@ mod describe_quorum;
 mod describe_topic_partitions;
 mod elect_leaders;
 mod incremental_alter_configs;
+mod link_keys;
 mod list_config_resources;
 mod list_partition_reassignments;
 mod mutations;
