@@ -730,6 +730,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologLinkLagging", job="duolog", link="old", topic="t"}', value: 1 }
 
+  - name: DuologLinkLagUnknown
+    interval: 1m
+    input_series:
+      - { series: 'duolog_link_unknown_lag_partitions{job="duolog", instance="a", link="old", topic="t"}', values: 0x9 1x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 24m
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{alertname="DuologLinkLagUnknown", job="duolog", link="old", topic="t"}', value: 1 }
+
   - name: DuologLinkFailing
     interval: 1m
     input_series:

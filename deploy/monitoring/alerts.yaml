@@ -445,6 +445,14 @@ groups:
           summary: "Link {{ $labels.link }} has not caught up with topic {{ $labels.topic }} for {{ $value | humanizeDuration }}."
           runbook_url: docs/operations/runbook.md#when-a-link-lags-or-stops
 
+      - alert: DuologLinkLagUnknown
+        expr: sum by (job, namespace, link, topic) (duolog_link_unknown_lag_partitions) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Link {{ $labels.link }} has not caught up with topic {{ $labels.topic }} for an unknown time."
+          runbook_url: docs/operations/runbook.md#when-a-link-lags-or-stops
+
       - alert: DuologLinkFailing
         expr: sum by (job, namespace, link) (duolog_link_failing_partitions) > 0
         for: 5m

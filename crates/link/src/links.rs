@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_broker::{Broker, BrokerError, CallOptions, CallService, MirrorTerm};
+use duolog_broker::{Broker, BrokerError, CallOptions, CallService, MirrorTerm, MirrorTopic};
 use duolog_net::Network;
 use duolog_scheduler::RateLimiter;
 use duolog_types::BrokerGroupId;
@@ -45,6 +45,11 @@ impl Links {
         let unknown =
             || LinkError::NotFound(format!("link {name:?} does not exist: `duolog link list` shows all links"));
         self.broker.mirrors().link(name).ok_or_else(unknown)
+    }
+
+    /// The mirrors of a link that are not fenced, by name.
+    pub(crate) fn copied_topics(&self, link: &str) -> Vec<MirrorTopic> {
+        self.broker.mirrors().topics(link).into_iter().filter(|topic| !topic.mirror.is_fenced).collect()
     }
 
     /// Waits until this node's catalog has every acknowledged change.

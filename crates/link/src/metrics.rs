@@ -16,15 +16,19 @@ use crate::progress::total;
 
 const LAG_OFFSETS: &str = "duolog_link_lag_offsets";
 const LAG_SECONDS: &str = "duolog_link_lag_seconds";
+const UNKNOWN_LAG: &str = "duolog_link_unknown_lag_partitions";
+const COMMIT_AGE: &str = "duolog_link_commit_age_seconds";
 const STOPPED: &str = "duolog_link_stopped_partitions";
 const FAILING: &str = "duolog_link_failing_partitions";
 const SKIPPED: &str = "duolog_link_skipped_offsets";
 const LATE: &str = "duolog_link_late_offsets";
 const PROBLEMS: &str = "duolog_link_problems";
 const PAUSED: &str = "duolog_link_paused";
-const GAUGES: [(&str, &str); 8] = [
-    (LAG_OFFSETS, "Offsets of the source that are not copied yet, as of the last contact."),
+const GAUGES: [(&str, &str); 10] = [
+    (LAG_OFFSETS, "Offsets of the source that are not copied yet."),
     (LAG_SECONDS, "Age of the newest state of the source that the mirror is known to have."),
+    (UNKNOWN_LAG, "Mirror partitions that have not caught up under their current leader."),
+    (COMMIT_AGE, "Age of the source's commits that all copied groups have."),
     (STOPPED, "Mirror partitions that the source no longer continues."),
     (FAILING, "Mirror partitions whose last attempt failed."),
     (SKIPPED, "Offsets that the source deleted before they were copied."),
@@ -86,6 +90,9 @@ impl LinkCollector {
         if let Some(report) = &*self.0.local(link).report.lock() {
             add(PAUSED, None, i64::from(is_paused));
             add(PROBLEMS, None, report.problems.len() as i64);
+            if let Some(at) = report.commits_at {
+                add(COMMIT_AGE, None, at.elapsed().as_secs().cast_signed());
+            }
             report.late_offsets.iter().for_each(|(topic, offsets)| add(LATE, Some(topic), total(offsets)));
         }
         let mut led = BTreeMap::<TopicId, Vec<MirrorPartitionStatus>>::new();
@@ -95,9 +102,14 @@ impl LinkCollector {
         for topic in mirrors.topics(link) {
             let (Some(partitions), topic) = (led.get(&topic.id), Some(&topic.name)) else { continue };
             let count = |state| partitions.iter().filter(|status| status.state == state).count() as i64;
-            let lag_ms = partitions.iter().filter_map(|status| status.lag_ms).max().unwrap_or(0);
-            add(LAG_OFFSETS, topic, partitions.iter().filter_map(|status| status.lag).fold(0, i64::saturating_add));
-            add(LAG_SECONDS, topic, (lag_ms / 1_000).cast_signed());
+            let is_copying = !is_paused && count(MirrorState::Copying) == partitions.len() as i64;
+            if let Some(lag) = status::total_lag(partitions).filter(|_| is_copying) {
+                add(LAG_OFFSETS, topic, lag);
+            }
+            if let Some(lag_ms) = partitions.iter().try_fold(0, |max, status| Some(status.lag_ms?.max(max))) {
+                add(LAG_SECONDS, topic, (lag_ms / 1_000).cast_signed());
+            }
+            add(UNKNOWN_LAG, topic, partitions.iter().filter(|status| status.lag_ms.is_none()).count() as i64);
             add(STOPPED, topic, count(MirrorState::Stopped));
             add(FAILING, topic, if is_paused { 0 } else { count(MirrorState::Failing) });
             add(SKIPPED, topic, partitions.iter().map(|status| status.skipped).sum());

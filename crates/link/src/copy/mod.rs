@@ -21,11 +21,12 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, sleep};
 
+pub(crate) use self::partition::with_remedies;
 use self::partition::{Partition, RETRY_INTERVAL};
 use self::round::Round;
 use crate::error::LinkError;
 use crate::links::{Links, Local};
-use crate::progress::{Problem, Progress};
+use crate::progress::Problem;
 use crate::source::Source;
 
 /// The source's metadata is read this often, and after each error.
@@ -99,7 +100,7 @@ impl Copier<'_> {
         let mut known = std::mem::take(progress);
         for topic in self.links.broker.mirrors().topics(&self.link.name).into_iter().map(Arc::new) {
             for id in topic.partitions_in(group) {
-                let own = progress.entry(id).or_insert(known.remove(&id).unwrap_or_else(Progress::new));
+                let own = progress.entry(id).or_insert(known.remove(&id).unwrap_or_default());
                 if !topic.mirror.is_fenced {
                     self.assigned.insert(id, topic.clone());
                     self.idle
@@ -113,8 +114,7 @@ impl Copier<'_> {
         let (now, source) = (Instant::now(), self.source);
         let is_due = self.metadata.as_ref().is_none_or(|&(_, read_at)| {
             // A stop may last for weeks, so it causes no request of its own.
-            let mut retried =
-                self.idle.iter().filter(|partition| !matches!(partition.progress.problem, Some(Problem::Stopped(_))));
+            let mut retried = self.idle.iter().filter(|partition| !partition.progress.is_stopped());
             let is_awaited = retried.any(|partition| read_at < partition.retry_at && partition.retry_at <= now);
             now >= read_at + if is_awaited { RETRY_INTERVAL } else { METADATA_INTERVAL }
         });
@@ -180,7 +180,8 @@ impl Copier<'_> {
             let Some(published) = all.get_mut(&self.term.group()).and_then(|group| group.get_mut(id)) else { continue };
             let (link, topic, partition) = (&self.link.name, &topic.name, id.partition);
             match (&progress.problem, &published.problem) {
-                (Some(Problem::Stopped(reason)), None | Some(Problem::Failing(_))) => {
+                (Some(problem), _) if problem.is_stop() && !published.is_stopped() => {
+                    let reason = problem.reason();
                     tracing::warn!(%link, %topic, partition, %reason, "a mirror partition has stopped");
                 }
                 // A leader change fails one attempt.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use duolog_broker::{MirrorPosition, MirrorTopic};
 use duolog_kafka_client::{ClientError, ClusterInfo, EpochEnd, Position};
-use duolog_state::rows::MirrorRow;
+use duolog_state::rows::{MirrorRow, MirrorStop};
 use duolog_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition, millis};
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
@@ -20,10 +20,10 @@ use crate::progress::{Problem, Progress};
 /// The pause after a first failure. It doubles up to the maximum.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(2);
-/// A shorter `delete.retention.ms` counts as this one. Otherwise no first copy of such a topic would end.
-const TOMBSTONE_MS_MIN: i64 = 5 * 60_000;
 /// How often [`MirrorRow::complete_at`] is stored in the lifetime of a tombstone.
 const STEPS_PER_TOMBSTONE: i64 = 8;
+/// The shortest such step, which limits the writes of an idle partition.
+const STEP_MS_MIN: i64 = 30_000;
 
 /// What a partition needs next. A round takes it through the steps in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,8 +58,8 @@ pub(super) struct Partition {
     pub(super) served_at: Instant,
     /// A high watermark of the source that it has not reached yet, and when that was requested.
     goal: Option<(i64, Instant)>,
-    /// When the last goal that it has reached was requested.
-    complete_at: Option<Instant>,
+    /// A stop that it has found, until its row has one.
+    pub(super) unstored_stop: Option<MirrorStop>,
     pub(super) progress: Progress,
 }
 
@@ -80,7 +80,7 @@ impl Partition {
             has_failed: false,
             served_at: now,
             goal: None,
-            complete_at: None,
+            unstored_stop: None,
             progress,
         }
     }
@@ -111,11 +111,13 @@ impl Partition {
                 epochs: Vec::new(),
                 skipped: row.skipped + (start.0 - self.needed().0),
                 complete_at: now,
+                stop: None,
                 ..*row
             },
             Some(row) => MirrorRow {
                 epochs: Vec::from_iter(row.last_epoch(self.stored.end)),
                 complete_at: self.next_complete_at(now).unwrap_or(row.complete_at),
+                stop: None,
                 ..*row
             },
         }
@@ -123,26 +125,33 @@ impl Partition {
 
     /// How long the source keeps a tombstone; `None` if the topic is not compacted.
     fn tombstone_ms(&self) -> Option<i64> {
-        Some(self.topic.config.compaction()?.delete_retention_ms.max(TOMBSTONE_MS_MIN))
+        Some(self.topic.config.compaction()?.delete_retention_ms)
+    }
+
+    /// [`Progress::caught_up_at`] in the cluster's time.
+    fn caught_up_at(&self, now: TimestampMs) -> Option<TimestampMs> {
+        Some(TimestampMs(now.0 - millis(self.progress.caught_up_at?.elapsed())))
     }
 
     /// The next step of [`MirrorRow::complete_at`], if one is due.
     pub(super) fn next_complete_at(&self, now: TimestampMs) -> Option<TimestampMs> {
-        let step_ms = self.tombstone_ms()? / STEPS_PER_TOMBSTONE;
-        let complete_at = TimestampMs(now.0 - millis(self.complete_at?.elapsed()));
+        let step_ms = STEP_MS_MIN.max(self.tombstone_ms()? / STEPS_PER_TOMBSTONE);
+        let complete_at = self.caught_up_at(now)?;
         (complete_at.0 - self.stored.row.as_ref()?.complete_at.0 > step_ms).then_some(complete_at)
     }
 
     /// Checks that records which the source has compacted away cannot include the tombstone of a copied key.
     pub(super) fn check_tombstones(&self, row: &MirrorRow, now: TimestampMs) -> Result<(), Problem> {
-        if self.tombstone_ms().is_none_or(|ms| now.0 - row.complete_at.0 <= ms) {
+        let complete_at = self.caught_up_at(now).map_or(row.complete_at, |at| at.max(row.complete_at));
+        if self.tombstone_ms().is_none_or(|ms| now.0 - complete_at.0 <= ms) {
             return Ok(());
         }
-        Err(Problem::Stopped(format!(
-            "the link was overtaken: it is further behind than delete.retention.ms, so the source's compaction may have removed \
-             tombstones, and the mirror would keep their keys. To copy again, run `duolog topic delete {}`. To continue, add the \
-             topic to `duolog link alter {} --skip-deleted`, and check it with `duolog link verify`",
-            self.name, self.topic.mirror.link
+        Err(overtaken(format!(
+            "it was further behind than delete.retention.ms, so the source's compaction may have removed tombstones, and the \
+             mirror would keep their keys. To copy again, raise that config above the time of a copy, and {}. To continue, add \
+             the topic to `duolog link alter {} --skip-deleted`, and check it with `duolog link verify`",
+            deletion(&self.topic),
+            self.topic.mirror.link
         )))
     }
 
@@ -155,10 +164,10 @@ impl Partition {
     pub(super) fn locate(&mut self, cluster: &Result<ClusterInfo, LinkError>) -> Result<i32, Problem> {
         // Without ids, a later topic of this name would pass for the same one.
         if self.is_missing && self.topic.mirror.source_id.is_none() {
-            return Err(self.diverged("the topic was deleted at the source"));
+            return Err(Problem::Blocked(with_remedies(&self.topic, "the topic was deleted at the source")));
         }
         let topic = match cluster.as_ref().map(|cluster| cluster.topics.get(&self.topic.name)) {
-            Err(LinkError::Conflict(reason)) => return Err(Problem::Stopped(reason.clone())),
+            Err(LinkError::Conflict(reason)) => return Err(Problem::Blocked(reason.clone())),
             Err(error) => return Err(Problem::Failing(error.to_string())),
             Ok(None) => return Err(Problem::Failing("the source has not described the topic".to_owned())),
             Ok(Some(Err(error))) if error.code() == Some(ResponseError::UnknownTopicOrPartition) => {
@@ -210,8 +219,8 @@ impl Partition {
     /// which begins with the records that expire next.
     pub(super) fn check_start(&mut self, start: Offset, skips_deleted: bool) -> Result<(), Problem> {
         if start > self.needed() && self.stored.row.as_ref().is_some_and(|row| row.has_caught_up) && !skips_deleted {
-            return Err(Problem::Stopped(format!(
-                "the link was overtaken: the source deleted offsets {} to {} before they were copied. To continue without them, \
+            return Err(overtaken(format!(
+                "the source deleted offsets {} to {} before they were copied. To continue without them, \
                  add the topic to `duolog link alter {} --skip-deleted`",
                 self.needed(),
                 start.0 - 1,
@@ -227,17 +236,13 @@ impl Partition {
         self.is_missing = self.backoff == RETRY_INTERVAL_MAX;
         match self.is_missing {
             false => Problem::Failing("a node of the source does not have the topic".to_owned()),
-            true => self.diverged(cause),
+            true => Problem::Blocked(with_remedies(&self.topic, cause)),
         }
     }
 
     /// The stop of a mirror that is no prefix of its source.
     pub(super) fn diverged(&self, cause: impl Display) -> Problem {
-        let (link, topic) = (&self.topic.mirror.link, &self.name);
-        Problem::Stopped(format!(
-            "{cause}. To follow the source, delete the mirror with `duolog topic delete {topic}`. To keep the mirror, run \
-             `duolog link promote {link} {topic} --accept-loss`"
-        ))
+        Problem::Stopped(MirrorStop::Diverged(with_remedies(&self.topic, cause)))
     }
 
     /// Ends its part in a round. The next one repeats the checks.
@@ -246,9 +251,27 @@ impl Partition {
         self.has_failed = true;
         self.retry_at = Instant::now() + self.backoff;
         self.backoff = RETRY_INTERVAL_MAX.min(2 * self.backoff);
+        if let Problem::Stopped(stop) = &problem {
+            self.unstored_stop = Some(stop.clone());
+        }
         // An outage does not end a stop.
-        if !matches!((&self.progress.problem, &problem), (Some(Problem::Stopped(_)), Problem::Failing(_))) {
+        if problem.is_stop() || !self.progress.is_stopped() {
             self.progress.problem = Some(problem);
+        }
+    }
+
+    /// Fails it if it has a stop. `stored` is that of its row.
+    pub(super) fn check_stop(&mut self, stored: Option<MirrorStop>, skips_deleted: bool) {
+        match stored.filter(|stop| !skips_deleted || matches!(stop, MirrorStop::Diverged(_))) {
+            Some(stop) => {
+                self.fail(Problem::Stopped(stop));
+                self.unstored_stop = None;
+            }
+            None => {
+                if let Some(stop) = self.unstored_stop.take() {
+                    self.fail(Problem::Stopped(stop));
+                }
+            }
         }
     }
 
@@ -257,13 +280,38 @@ impl Partition {
         let position = self.position().offset;
         for (offset, at) in self.goal.take().into_iter().chain([(high_watermark, sent_at)]) {
             match offset <= position {
-                true => (self.complete_at, self.progress.caught_up_at) = (Some(at), at),
+                true => self.progress.caught_up_at = Some(at),
                 false => _ = self.goal.get_or_insert((offset, at)),
             }
         }
         self.backoff = RETRY_INTERVAL;
+        self.progress.fetched_at = Some(sent_at);
         self.progress.problem = None;
     }
+}
+
+/// The reason for the stop of a mirror that its source does not continue.
+pub(crate) fn with_remedies(topic: &MirrorTopic, cause: impl Display) -> String {
+    format!(
+        "{cause}. To keep the mirror, run `duolog link promote {} {} --accept-loss`. To follow the source, save the records that \
+         only the mirror has, and {}",
+        topic.mirror.link,
+        topic.name,
+        deletion(topic)
+    )
+}
+
+/// How an operator deletes a mirror. A running link would restore its protection.
+fn deletion(topic: &MirrorTopic) -> String {
+    let delete = format!("run `duolog topic delete {}`", topic.name);
+    match topic.config.is_protected() {
+        true => format!("pause the link, set duolog.deletion.protection=false here, {delete} and resume the link"),
+        false => delete,
+    }
+}
+
+fn overtaken(cause: String) -> Problem {
+    Problem::Stopped(MirrorStop::Overtaken(format!("the link was overtaken: {cause}")))
 }
 
 pub(super) fn failing(error: &ClientError) -> Problem {

@@ -38,14 +38,38 @@ impl Round<'_> {
     pub(super) async fn run(self, mut partitions: Vec<Partition>) -> Vec<Partition> {
         let started_at = Instant::now();
         partitions.sort_by_key(|partition| partition.served_at);
+        self.check_stops(&mut partitions);
         self.load(due(&mut partitions, Step::Load)).await;
         self.check_epochs(due(&mut partitions, Step::CheckEpoch)).await;
         self.check_starts(due(&mut partitions, Step::CheckStart)).await;
         let scale = partitions.len().div_ceil(SMALL_PARTITIONS);
-        if self.copy(due(&mut partitions, Step::Fetch)).await < scale * SMALL_BYTES {
+        let size_bytes = self.copy(due(&mut partitions, Step::Fetch)).await;
+        self.store_stops(&partitions).await;
+        if size_bytes < scale * SMALL_BYTES {
             sleep_until(started_at + FETCH_WAIT.min(scale as u32 * SMALL_ROUND)).await;
         }
         partitions
+    }
+
+    /// Each round reads the rows, because a verification also stores stops.
+    fn check_stops(&self, partitions: &mut [Partition]) {
+        for partition in partitions {
+            match self.term.stop_of(partition.id) {
+                Ok(stored) => {
+                    let skips_deleted = stored.is_some() && self.source.skips_deleted(&partition.topic.name);
+                    partition.check_stop(stored, skips_deleted);
+                }
+                Err(error) => partition.fail(Problem::Failing(format!("the mirror cannot be read: {error}"))),
+            }
+        }
+    }
+
+    async fn store_stops(&self, partitions: &[Partition]) {
+        let stops: Vec<_> = partitions.iter().filter_map(|of| Some((of.id, of.unstored_stop.clone()?))).collect();
+        if !stops.is_empty() {
+            // After a failure, the next round tries again.
+            drop(self.term.stop(stops).await);
+        }
     }
 
     async fn load(&self, partitions: Vec<&mut Partition>) {
@@ -143,7 +167,7 @@ impl Round<'_> {
                     all.push((partition, fetched));
                 }
                 Err((Some(ResponseError::OffsetOutOfRange), _)) => out_of_range.push(partition),
-                Err((Some(ResponseError::InvalidRecord), error)) => partition.fail(Problem::Stopped(format!(
+                Err((Some(ResponseError::InvalidRecord), error)) => partition.fail(Problem::Blocked(format!(
                     "the source's offset {} is unreadable: {error}. If the topic has records in the formats before Kafka 0.11, \
                      exclude it and copy it with MirrorMaker. Otherwise repair the source",
                     partition.position().offset
@@ -189,7 +213,11 @@ impl Round<'_> {
         let (position, stored) = (Offset(partition.position().offset), &partition.stored);
         // The first batch may begin below the log start. So only an empty source shows where the gap before it ends.
         let is_at_end = fetched.high_watermark == position.0;
-        let has_news = || stored.end < position || stored.row.is_none() || partition.next_complete_at(now).is_some();
+        let has_news = || {
+            stored.end < position
+                || stored.row.as_ref().is_none_or(|row| row.stop.is_some())
+                || partition.next_complete_at(now).is_some()
+        };
         if fetched.batches.is_empty() && !(is_at_end && has_news()) {
             return Ok(None);
         }

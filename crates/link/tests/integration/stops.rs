@@ -6,7 +6,7 @@ use duolog_admin_api::{AlterLink, MirrorState};
 use duolog_simulator::{pass, scenario};
 use duolog_test_broker::{TIMEOUT, topic_ref, until};
 
-use crate::fixture::{Pair, assert_contains, settle};
+use crate::fixture::{Cluster, Pair, assert_contains, settle};
 
 fn assert_stopped(pair: &Pair, cause: &str) {
     assert_contains(&pair.until_state("t", MirrorState::Stopped).problem.unwrap(), cause);
@@ -69,6 +69,40 @@ fn a_truncation_that_only_the_epochs_show_stops_each_leader() {
     assert_stopped(&pair, "truncated");
 }
 
+/// Mirrors "a b", and restores the source to before "b". It then has the leader epoch of "b" again.
+fn restore_with_the_same_epoch(prepare: impl FnOnce(&Cluster)) -> Pair {
+    let mut pair = Pair::of_sizes::<1, 3>().mirroring("a");
+    let disk = pair.source.copy_disk();
+    pair.replace_source(&disk, |source| assert_eq!(source.write("t", 0, "b"), 1));
+    pair.catch_up("t", 0);
+    pair.replace_source(&disk, prepare);
+    pair
+}
+
+#[scenario]
+fn a_stop_outlasts_its_evidence_and_its_leader() {
+    let mut pair = restore_with_the_same_epoch(|_| {});
+    assert_stopped(&pair, "truncated");
+    pair.source.write("t", 0, "x");
+    pair.source.write("t", 0, "y");
+    pair.alter(AlterLink { skip_deleted: Some("t".to_owned()), ..AlterLink::default() });
+    assert_stopped(&pair, "truncated");
+    pair.kill_first_target_node();
+    assert_stopped(&pair, "truncated");
+    assert_eq!(copy_again(&pair), "0:a 1:x 2:y");
+}
+
+#[scenario]
+fn a_failed_verification_stops_the_mirror() {
+    let pair = restore_with_the_same_epoch(|source| assert_eq!(source.write("t", 0, "x"), 1));
+    settle();
+    pair.until_state("t", MirrorState::Copying);
+    assert_eq!(pair.verify("t").1.len(), 1);
+    settle();
+    pair.source.write("t", 0, "y");
+    assert_stopped(&pair, "verification");
+}
+
 #[scenario]
 fn an_overtaken_mirror_continues_only_if_it_may_skip() {
     let pair = Pair::start().mirroring("a b");
@@ -105,7 +139,7 @@ fn another_cluster_at_the_address_is_not_read() {
     assert_eq!(pair.target.read("t", 0), "0:a 1:b 2:c");
 }
 
-const TOMBSTONE_TIME: Duration = Duration::from_secs(300);
+const TOMBSTONE_TIME: Duration = Duration::from_secs(20);
 
 /// The mirror is idle, and then paused while its source compacts new records.
 fn compact_during_pause(idle: Duration, pause: Duration) -> Pair {
@@ -115,7 +149,7 @@ fn compact_during_pause(idle: Duration, pause: Duration) -> Pair {
         ("cleanup.policy", "compact"),
         ("min.cleanable.dirty.ratio", "0"),
         ("segment.ms", "1"),
-        ("delete.retention.ms", "300000"),
+        ("delete.retention.ms", "20000"),
     ];
     pair.source.create_topic("t", 1, &configs);
     let pair = pair.mirroring("a");

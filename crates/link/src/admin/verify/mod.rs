@@ -10,15 +10,18 @@ mod scan;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_admin_api::{Verified, VerifyPartition};
+use duolog_admin_api::{DifferenceKind, Verified, VerifyPartition};
 use duolog_broker::api::TopicRef;
 use duolog_broker::{Call, CallOptions, CallResult, CallService};
+use duolog_state::rows::MirrorStop;
+use duolog_types::TopicPartition;
 use futures_util::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
+use crate::copy::with_remedies;
 use crate::{LinkError, Links};
 use scan::Scan;
 
@@ -88,6 +91,21 @@ struct Step {
     request: VerifyPartition,
 }
 
+impl Step {
+    /// Stops the mirror, so that its status and a planned promotion know of the difference.
+    async fn stop_if_different(&self, links: &Links, verified: &Verified) -> Result<(), LinkError> {
+        // The stable end of a source may go back after an election. The copying finds a real truncation.
+        let difference = verified.differences.iter().find(|found| found.kind != DifferenceKind::SourceEnd);
+        let Some(difference) = difference else { return Ok(()) };
+        let topic = links.copied_topics(&self.link).into_iter().find(|topic| topic.name == self.request.topic);
+        let Some(topic) = topic else { return Ok(()) };
+        let partition = TopicPartition { topic: topic.id, partition: self.request.partition };
+        let cause = format!("a verification has failed at offset {}: {}", difference.offset, difference.kind);
+        let term = links.term(links.broker.metadata().host_of(partition)?)?;
+        Ok(term.stop(vec![(partition, MirrorStop::Diverged(with_remedies(&topic, cause)))]).await?)
+    }
+}
+
 impl Call for Step {
     const NAME: &'static str = "link.verify";
     type Service = Verifier;
@@ -110,6 +128,7 @@ impl Call for Step {
             return Err(error);
         }
         let verified = job.take_report();
+        self.stop_if_different(&verifier.links, &verified).await?;
         if is_running && verified.cursor.is_some() {
             self.request.cursor = verified.cursor;
             verifier.keep(self, job);
