@@ -12,6 +12,7 @@ mod copy;
 mod error;
 mod links;
 mod metrics;
+mod problems;
 mod progress;
 mod source;
 mod supervisor;

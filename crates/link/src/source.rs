@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_kafka_client::{Address, Client, ClusterInfo, IsolationLevel, Login, Security, TopicInfo};
+use duolog_kafka_client::{Address, Client, ClusterInfo, DescribedConfigs, IsolationLevel, Login, Security, TopicInfo};
 use duolog_leader::pattern::Pattern;
 use duolog_net::Network;
 use duolog_security::secrets::SecretsKey;
 use duolog_security::tls::Connector;
 use duolog_types::link::Link;
 use duolog_types::{EncryptedSecret, limits};
+use serde::de::DeserializeOwned;
 
 use crate::error::LinkError;
 
@@ -88,8 +89,12 @@ impl Source {
     }
 
     pub(crate) fn selects_topic(&self, topic: &TopicInfo) -> bool {
-        let is_internal = topic.is_internal || limits::RESERVED_TOPIC_NAMES.contains(&topic.name.as_str());
-        !is_internal && self.topics.contains(&topic.name)
+        !topic.is_internal && self.selects_name(&topic.name)
+    }
+
+    /// As [`Self::selects_topic`], without the topic's metadata.
+    pub(crate) fn selects_name(&self, topic: &str) -> bool {
+        !limits::RESERVED_TOPIC_NAMES.contains(&topic) && self.topics.contains(topic)
     }
 
     pub(crate) fn selects_group(&self, group: &str) -> bool {
@@ -100,6 +105,11 @@ impl Source {
     pub(crate) fn skips_deleted(&self, topic: &str) -> bool {
         self.skip_deleted.contains(topic)
     }
+}
+
+/// The value of a key that only Duolog describes; `None` if the source lacks the key, or has another format.
+pub(crate) fn duolog_value<T: DeserializeOwned>(configs: &DescribedConfigs, key: &str) -> Option<T> {
+    serde_json::from_str(&configs.get(key)?.value).ok()
 }
 
 /// The owner for which a link's credentials are encrypted.

@@ -12,9 +12,10 @@ use kafka_protocol::ResponseError;
 
 use crate::LinkError;
 use crate::source::Source;
-use crate::sync::acls::unreadable_acls;
-use crate::sync::configs::{Translation, difference};
-use crate::sync::offsets::{GROUPS_PER_BATCH, selected_groups, unreadable_offsets};
+use crate::sync::acls::{is_copied, unreadable_acls, unsupported_acl};
+use crate::sync::commits::{GROUPS_PER_BATCH, selected_groups, unreadable_offsets};
+use crate::sync::configs::{self, Target, Translation};
+use crate::sync::group_configs::{self, unreadable_group_configs};
 use crate::sync::topics::{NAME_CONFLICT, TIMEOUT, TOPICS_PER_BATCH, is_broker_owned, unreadable_configs};
 
 const FINDINGS_MAX: usize = 200;
@@ -26,11 +27,11 @@ const NO_DESCRIBE: &str =
 const NO_TOPIC_IDS: &str =
     "the source reports no topic ids, so the link may not notice a recreated topic: recreate none while it runs";
 const BROKER_OWNED: &str = "dead-letter, retry and trace topics are not copied, because this cluster writes its own: drain them before the promotion";
-const DUOLOG_STATE: &str =
-    "pending delayed and half messages, single acknowledgements and the progress in lite topics are not copied";
+const DUOLOG_STATE: &str = "pending delayed and half messages, single acknowledgements and the progress in lite topics are not copied: a fail-over loses them, and a planned promotion refuses while there are any";
+const LAYOUT: &str = "this cluster lacks some of the topic's broker groups, so RocketMQ's queue selectors would choose other partitions: deploy it with the source's number of broker groups, or promote with --abandon queue-layout";
 const GROUP_CONFIGS: &str = "the configs of groups are not copied: set them in this cluster";
 const SHARE_GROUPS: &str =
-    "the progress of share groups is not copied: reset their offsets here before their consumers move";
+    "the progress of share groups is copied only by a planned promotion: let them finish their backlog before it";
 const STREAMS_GROUPS: &str =
     "Duolog lacks the streams rebalance protocol: the offsets are copied, but set group.protocol=classic";
 const TRANSACTIONS: &str =
@@ -56,11 +57,11 @@ pub(crate) async fn assess(broker: &Broker, source: &Source) -> Result<Assessmen
         topics.extend(assessor.topics(batch).await?);
     }
     assessor.check_space(&topics).await;
-    assessor.access().await;
+    assessor.access(&topics).await;
     if cluster.is_duolog {
         assessor.report(Warning, DUOLOG_STATE, None);
-    }
-    if !groups.is_empty() {
+        assessor.check_group_configs().await?;
+    } else if !groups.is_empty() {
         assessor.report(Note, GROUP_CONFIGS, None);
     }
     let findings = assessor.into_findings();
@@ -135,6 +136,17 @@ impl Assessor<'_> {
             all.extend(names);
         }
         Ok(Vec::from_iter(all))
+    }
+
+    async fn check_group_configs(&mut self) -> Result<(), LinkError> {
+        for batch in Vec::from_iter(group_configs::configured(self.source).await?).chunks(GROUPS_PER_BATCH) {
+            for (name, configs) in batch.iter().zip(self.source.client.group_configs(batch, None).await?) {
+                if let Err(error) = configs {
+                    self.report(Error, unreadable_group_configs(&error), Some(name));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Reads the sizes and the transactional ids.
@@ -216,19 +228,23 @@ impl Assessor<'_> {
         let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
         let described = self.source.client.topic_configs(&names, None).await?;
         let offsets = self.count_offsets(topics).await?;
-        let defaults = self.broker.metadata().topic_defaults();
+        let followed = self.source.client.topic_configs(&names, Some(&configs::keys())).await?;
+        let target = Target::of(self.broker)?;
         let (mut assessed, mut mirrors) = (Vec::new(), Vec::new());
-        for (topic, configs) in topics.iter().zip(described) {
+        for ((topic, configs), followed) in topics.iter().zip(described).zip(followed) {
             let name = &topic.name;
             if let Some(message) = configs.as_ref().err().and_then(unreadable_configs) {
                 self.report(Error, message, Some(name));
             }
             let configs = configs.unwrap_or_default();
-            for (severity, message) in configs.iter().filter_map(|(key, config)| difference(key, config)) {
+            let translation = Translation::new(&followed.unwrap_or_default(), &target, &[]);
+            for (severity, message) in configs.iter().filter_map(|(key, config)| translation.difference(key, config)) {
                 self.report(severity, message, Some(name));
             }
-            let translation = Translation::new(&configs, &defaults);
-            mirrors.push(translation.new_topic(topic));
+            if translation.loses_layout {
+                self.report(Warning, LAYOUT, Some(name));
+            }
+            mirrors.push(translation.new_topic(name, topic.partitions.len()));
             for message in translation.rejected {
                 self.report(Warning, message, Some(name));
             }
@@ -304,7 +320,7 @@ impl Assessor<'_> {
     }
 
     /// Users, quotas and ACLs.
-    async fn access(&mut self) {
+    async fn access(&mut self, topics: &[AssessedTopic]) {
         let users = self.source.client.scram_users().await;
         self.report_each("users are not copied: create them with `duolog user create`", users);
         let quotas = self.source.client.quota_entities().await;
@@ -319,8 +335,12 @@ impl Assessor<'_> {
                         None,
                     );
                 }
-                for error in acls.iter().filter_map(|acl| acl.check().err()) {
-                    self.report(Warning, format!("an ACL is not copied: {error}"), None);
+                let mirrors = topics.iter().map(|topic| topic.name.clone()).collect();
+                for acl in acls.iter().filter(|acl| is_copied(acl, &mirrors, |group| self.source.selects_group(group)))
+                {
+                    if let Err(error) = acl.check() {
+                        self.report(Error, unsupported_acl(&error), Some(&acl.to_string()));
+                    }
                 }
             }
             (Err(error), true) => self.report(Error, unreadable_acls(&error), None),

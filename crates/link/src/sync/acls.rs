@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 
 use duolog_broker::Broker;
 use duolog_kafka_client::ClientError;
-use duolog_types::{Acl, AclFilter, AclOperation, AclPermission, AclResourceType, PatternType};
+use duolog_types::{AccessError, Acl, AclFilter, AclOperation, AclPermission, AclResourceType, PatternType};
 use kafka_protocol::ResponseError;
 
-use super::problems::Problems;
 use crate::LinkError;
+use crate::problems::Problems;
 use crate::source::Source;
 
 /// Makes one pass, and returns what it could not do.
@@ -33,7 +33,7 @@ pub(crate) async fn sync(broker: &Broker, source: &Source) -> Result<Vec<String>
     let lacks_denial = acls.iter().any(|acl| acl.permission == AclPermission::Deny && acl.check().is_err());
     for acl in acls {
         match (acl.check(), acl.permission) {
-            (Err(error), _) => problems.add(&acl.to_string(), format!("not copied: {error}")),
+            (Err(error), _) => problems.add(&acl.to_string(), unsupported_acl(&error)),
             (Ok(()), AclPermission::Deny) => denials.push(acl),
             (Ok(()), AclPermission::Allow) if lacks_denial => {
                 problems
@@ -53,6 +53,13 @@ pub(crate) async fn sync(broker: &Broker, source: &Source) -> Result<Vec<String>
     Ok(problems.lines("ACL"))
 }
 
+pub(crate) fn unsupported_acl(error: &AccessError) -> String {
+    format!(
+        "the ACL cannot be copied, which prevents a planned promotion: {error}. Replace it at the source, or set --acls=false \
+         and create the ACLs here"
+    )
+}
+
 pub(crate) fn unreadable_acls(error: &ClientError) -> String {
     match error.code() {
         Some(ResponseError::SecurityDisabled) => {
@@ -67,7 +74,7 @@ pub(crate) fn unreadable_acls(error: &ClientError) -> String {
 
 /// The source's administrators get no rights over this cluster. Every denial is copied, because a grant with a prefix or
 /// a wildcard also covers resources that the link does not select.
-fn is_copied(acl: &Acl, mirrors: &BTreeSet<String>, selects_group: impl Fn(&str) -> bool) -> bool {
+pub(crate) fn is_copied(acl: &Acl, mirrors: &BTreeSet<String>, selects_group: impl Fn(&str) -> bool) -> bool {
     let is_wildcard = acl.pattern == PatternType::Literal && acl.name == Acl::WILDCARD;
     match acl.resource_type {
         _ if mirrors.is_empty() => false,

@@ -1,17 +1,24 @@
 //! The translation of a source topic's configs.
 //!
-//! A mirror follows the configs that decide what a topic accepts and keeps. Durability, tiering and queues belong to this
-//! cluster: Kafka's defaults for `min.insync.replicas` and `flush.messages` would select the asynchronous modes here.
+//! A mirror follows the configs that decide what a topic accepts and keeps. It follows the durability only of a Duolog source:
+//! Kafka's defaults for `min.insync.replicas` and `flush.messages` would select the asynchronous modes here.
+//!
+//! Tiering belongs to this cluster. So does `duolog.permission`, with which an operator may stop the source's producers.
 
 use std::collections::BTreeMap;
 
 use duolog_admin_api::AssessmentSeverity::{self, Note, Warning};
+use duolog_broker::Broker;
 use duolog_broker::api::{ConfigChange, NewTopic};
-use duolog_kafka_client::{DescribedConfig, DescribedConfigs, TopicInfo};
-use duolog_types::{ConfigValue, TOPIC_CONFIG_KEYS, TopicConfig};
+use duolog_kafka_client::{DescribedConfig, DescribedConfigs};
+use duolog_types::link::LAYOUT_KEY;
+use duolog_types::{BrokerGroupId, ConfigSource, ConfigValue, TOPIC_CONFIG_KEYS, TopicConfig};
+
+use crate::error::LinkError;
+use crate::source::duolog_value;
 
 /// The configs that a mirror follows.
-pub(super) const COPIED: &[&str] = &[
+const COPIED: &[&str] = &[
     "cleanup.policy",
     "compression.gzip.level",
     "compression.lz4.level",
@@ -21,7 +28,9 @@ pub(super) const COPIED: &[&str] = &[
     "duolog.check.interval.ms",
     "duolog.check.park.ms",
     "duolog.check.topic",
+    "duolog.deletion.protection",
     "duolog.message.group.hash",
+    "duolog.trace",
     "errors.deadletterqueue.group.enable",
     "lite.topic.expiration",
     "max.compaction.lag.ms",
@@ -38,51 +47,117 @@ pub(super) const COPIED: &[&str] = &[
     "segment.bytes",
     "segment.ms",
 ];
+/// The configs that it follows if the source is Duolog.
+const DURABILITY: &[&str] = &["duolog.flush", REPLICATION, "flush.messages", "flush.ms", IN_SYNC];
+/// The configs that it follows if it has the source's layout, because they count queues per broker.
+const QUEUES: &[&str] = &["duolog.deleted.broker.groups", "duolog.read.queues", "duolog.write.queues"];
+const REPLICATION: &str = "duolog.replication";
+const IN_SYNC: &str = "min.insync.replicas";
 /// Older versions of Kafka accept less.
 const SEGMENT_BYTES_MIN: i64 = 1 << 20;
+
+/// The keys that a [`Translation`] needs.
+pub(crate) fn keys() -> Vec<&'static str> {
+    [COPIED, DURABILITY, QUEUES, &[LAYOUT_KEY]].concat()
+}
+
+/// What a translation needs to know of this cluster.
+pub(crate) struct Target {
+    defaults: Vec<ConfigValue>,
+    brokers: Vec<BrokerGroupId>,
+    replicas: usize,
+}
+
+impl Target {
+    pub(crate) fn of(broker: &Broker) -> Result<Self, LinkError> {
+        let metadata = broker.metadata();
+        Ok(Self {
+            defaults: metadata.topic_defaults(),
+            brokers: metadata.brokers()?,
+            replicas: broker.mirrors().replicas(),
+        })
+    }
+
+    fn default_of(&self, key: &str) -> Option<&ConfigValue> {
+        self.defaults.iter().find(|default| default.key.name == key)
+    }
+}
 
 /// The configs that a mirror should have.
 #[derive(Default)]
 pub(crate) struct Translation {
-    /// `None` if this cluster's default has the source's value.
+    /// `None` if this cluster's default has the source's meaning.
     values: BTreeMap<&'static str, Option<String>>,
     /// A message for each value that this cluster does not accept.
     pub(crate) rejected: Vec<String>,
+    /// The source's broker of each partition, if the mirror can have the same.
+    pub(super) layout: Option<Vec<BrokerGroupId>>,
+    /// Whether a RocketMQ client would choose other partitions here.
+    pub(crate) loses_layout: bool,
 }
 
 impl Translation {
-    /// `defaults` are this cluster's.
-    pub(crate) fn new(source: &DescribedConfigs, defaults: &[ConfigValue]) -> Self {
+    /// `placed` has the broker of each partition that the mirror has already.
+    pub(crate) fn new(source: &DescribedConfigs, target: &Target, placed: &[BrokerGroupId]) -> Self {
         let mut translation = Self::default();
-        for key in TOPIC_CONFIG_KEYS.iter().filter(|key| COPIED.contains(&key.name)) {
-            let Some(DescribedConfig { value, is_explicit }) = source.get(key.name) else { continue };
-            let default = defaults.iter().find(|default| default.key.name == key.name);
-            if !is_explicit && value == default.map_or(key.default, |default| default.value.as_str()) {
-                translation.values.insert(key.name, None);
-                continue;
-            }
-            let value = match (key.name, value.parse::<i64>()) {
-                ("segment.bytes", Ok(bytes)) => bytes.max(SEGMENT_BYTES_MIN).to_string(),
-                _ => value.clone(),
-            };
-            match TopicConfig::new([(key.name, value)]) {
-                Ok(config) => {
-                    let normalized = config.explicit().next().map(|(_, value)| value.to_owned());
-                    translation.values.insert(key.name, normalized);
-                }
-                Err(error) => {
-                    translation.rejected.push(format!("a config is not copied: {error}; change it at the source"))
-                }
-            }
+        translation.follow(COPIED, source, target);
+        let Some(layout) = duolog_value::<Vec<BrokerGroupId>>(source, LAYOUT_KEY) else { return translation };
+        translation.follow_durability(source, target);
+        let is_prefix = layout.iter().zip(placed).all(|(there, here)| there == here);
+        if is_prefix && layout.iter().all(|broker| target.brokers.contains(broker)) {
+            translation.follow(QUEUES, source, target);
+            translation.layout = Some(layout);
+        } else {
+            translation.loses_layout = layout.len() > 1;
         }
         translation
     }
 
-    pub(crate) fn new_topic(&self, topic: &TopicInfo) -> NewTopic {
+    fn follow(&mut self, names: &[&str], source: &DescribedConfigs, target: &Target) {
+        for key in TOPIC_CONFIG_KEYS.iter().filter(|key| names.contains(&key.name)) {
+            let Some(DescribedConfig { value, is_explicit, .. }) = source.get(key.name) else { continue };
+            let default = target.default_of(key.name).map_or(key.default, |default| default.value.as_str());
+            self.set(key.name, (*is_explicit || value != default).then_some(value), target);
+        }
+    }
+
+    /// These configs have an effect by being set, whatever their value. So the mirror sets those that the source sets, and those
+    /// that must override a default of this cluster.
+    fn follow_durability(&mut self, source: &DescribedConfigs, target: &Target) {
+        let is_set = |key: &str| source.get(key).is_some_and(|config| !config.is_built_in);
+        let has_default = |key| target.default_of(key).is_some_and(|of| of.source == ConfigSource::ClusterDefault);
+        // A single node reports min.insync.replicas=1. As an override, that would let the acks select the replication.
+        let pins_replication = has_default(IN_SYNC) && !is_set(IN_SYNC);
+        for &key in DURABILITY {
+            let Some(config) = source.get(key) else { continue };
+            let is_needed = is_set(key) || has_default(key) || (key == REPLICATION && pins_replication);
+            self.set(key, is_needed.then_some(&config.value), target);
+        }
+    }
+
+    fn set(&mut self, key: &'static str, value: Option<&String>, target: &Target) {
+        let accepted = |value: &String| match (key, value.parse::<i64>()) {
+            ("segment.bytes", Ok(bytes)) => bytes.max(SEGMENT_BYTES_MIN).to_string(),
+            // More would reject every producer after a fail-over.
+            (IN_SYNC, Ok(count)) => count.min(target.replicas as i64).to_string(),
+            _ => value.clone(),
+        };
+        match TopicConfig::new(value.map(|value| (key, accepted(value)))) {
+            Ok(config) => _ = self.values.insert(key, config.explicit().next().map(|(_, value)| value.to_owned())),
+            Err(error) => self.rejected.push(format!("a config is not copied: {error}; change it at the source")),
+        }
+    }
+
+    /// What an operator should know about a config of the source.
+    pub(crate) fn difference(&self, key: &str, config: &DescribedConfig) -> Option<(AssessmentSeverity, String)> {
+        difference(key, config).filter(|_| COPIED.contains(&key) || !self.values.contains_key(key))
+    }
+
+    pub(crate) fn new_topic(&self, name: &str, partitions: usize) -> NewTopic {
         let explicit = self.values.iter().filter(|(_, value)| value.is_some());
         NewTopic {
-            name: topic.name.clone(),
-            partitions: Some(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)),
+            name: name.to_owned(),
+            partitions: Some(i32::try_from(partitions).unwrap_or(i32::MAX)),
             configs: explicit.map(|(key, value)| ((*key).to_owned(), value.clone())).collect(),
             ..NewTopic::default()
         }
@@ -104,8 +179,8 @@ impl Translation {
     }
 }
 
-/// What an operator should know about a config of the source.
-pub(crate) fn difference(key: &str, config: &DescribedConfig) -> Option<(AssessmentSeverity, String)> {
+/// As [`Translation::difference`], if only [`COPIED`] is followed.
+fn difference(key: &str, config: &DescribedConfig) -> Option<(AssessmentSeverity, String)> {
     let value = config.value.as_str();
     let (severity, text) = match key {
         "remote.storage.enable" if value == "true" => (
@@ -122,7 +197,7 @@ pub(crate) fn difference(key: &str, config: &DescribedConfig) -> Option<(Assessm
         _ if !config.is_explicit => return None,
         "segment.bytes" | "segment.ms" => (Note, "only delays compaction here, because topics share their segments"),
         _ if COPIED.contains(&key) => return None,
-        "min.insync.replicas" | "flush.messages" | "flush.ms" | "duolog.flush" | "duolog.replication" => {
+        "min.insync.replicas" | "flush.messages" | "flush.ms" => {
             (Note, "is not copied: the mirror has this cluster's default durability until you set another")
         }
         _ if key.starts_with("duolog.") => (Warning, "is not copied: set it on the mirror if you need it"),
@@ -144,18 +219,53 @@ mod tests {
     use super::*;
 
     fn described(value: &str, is_explicit: bool) -> DescribedConfig {
-        DescribedConfig { value: value.to_owned(), is_explicit }
+        DescribedConfig { value: value.to_owned(), is_explicit, is_built_in: !is_explicit }
+    }
+
+    fn target(defaults: &TopicConfig) -> Target {
+        let defaults = defaults.describe_as_defaults(TopicEnvironment { replicas: 3, flush_ms_max: 100 });
+        Target { defaults, brokers: Vec::new(), replicas: 3 }
     }
 
     /// This cluster's default retention is 1000 ms.
     fn translate(key: &str, value: &str, is_explicit: bool) -> Translation {
-        let defaults = TopicConfig::new([("retention.ms", "1000")]).unwrap();
-        let defaults = defaults.describe_as_defaults(TopicEnvironment { replicas: 3, flush_ms_max: 100 });
-        Translation::new(&[(key.to_owned(), described(value, is_explicit))].into(), &defaults)
+        let target = target(&TopicConfig::new([("retention.ms", "1000")]).unwrap());
+        Translation::new(&[(key.to_owned(), described(value, is_explicit))].into(), &target, &[])
+    }
+
+    /// The source is one node, and has the setting as its cluster default.
+    #[test]
+    fn the_durability_of_duolog_survives_any_default_of_this_cluster() {
+        let settings = [
+            None,
+            Some((IN_SYNC, "1")),
+            Some((IN_SYNC, "2")),
+            Some((REPLICATION, "async")),
+            Some(("duolog.flush", "async")),
+            Some(("flush.messages", "1")),
+            Some(("flush.messages", "9")),
+        ]
+        .map(|setting| TopicConfig::new(setting).unwrap());
+        for (there, here) in settings.iter().flat_map(|there| settings.iter().map(move |here| (there, here))) {
+            let original = TopicConfig::default().inheriting(there).unwrap();
+            let mut source = DescribedConfigs::from([(LAYOUT_KEY.to_owned(), described("[]", false))]);
+            for config in original.describe(TopicEnvironment { replicas: 1, flush_ms_max: 100 }) {
+                let is_built_in = config.source == ConfigSource::Default;
+                source.insert(
+                    config.key.name.to_owned(),
+                    DescribedConfig { value: config.value, is_explicit: false, is_built_in },
+                );
+            }
+            let values = Translation::new(&source, &target(here), &[]).values;
+            let mirror = TopicConfig::new(values.into_iter().filter_map(|(key, value)| Some((key, value?))));
+            let mirror = mirror.unwrap().inheriting(here).unwrap();
+            assert_eq!(mirror.durability(), original.durability(), "{there:?} into {here:?}");
+            assert!(original.acks_select_replication() || !mirror.acks_select_replication(), "{there:?} into {here:?}");
+        }
     }
 
     #[test]
-    fn effective_values_are_copied_once_and_durability_never() {
+    fn effective_values_are_copied_once_and_the_durability_of_kafka_never() {
         for (key, value, is_explicit, expected) in [
             ("retention.ms", "604800000", false, Some("604800000")),
             ("retention.ms", "1000", false, None),

@@ -1,12 +1,15 @@
 //! What a link copies besides records, and its assessment of a source.
 
 use duolog_admin_api::{AlterLink, Assessment, AssessmentSeverity, CreateLink};
-use duolog_broker::api::{ConfigChange, ConfigEdit, GroupId, NewPartitions, OffsetCommits, PartitionOffset};
+use duolog_broker::api::{ConfigChange, ConfigEdit, GroupId, NewPartitions};
 use duolog_simulator::{pass, scenario};
 use duolog_test_broker::{TIMEOUT, topic_ref, until};
-use duolog_types::{Acl, AclFilter, AclOperation, AclResourceType, Offset};
+use duolog_types::link::{GROUPS_KEY, PENDING_KEY, StateKind};
+use duolog_types::{Acl, AclFilter, AclOperation, AclResourceType, GroupConfig};
 
-use crate::fixture::{Cluster, Pair, SOURCE_PORT, SYNC_INTERVAL, TARGET_PORT, assert_contains, settle};
+use crate::fixture::{
+    Cluster, Pair, SOURCE_PORT, SYNC_INTERVAL, TARGET_PORT, assert_contains, commit, committed, run, settle,
+};
 
 /// The link's user at a source without logins.
 const USER: &str = "ANONYMOUS";
@@ -21,26 +24,6 @@ fn configs(cluster: &Cluster) -> String {
     config.explicit().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
 }
 
-fn commit(cluster: &Cluster, group: &str, offset: i64) {
-    let (topic, offset, metadata) = (topic_ref("t"), Offset(offset), "m".to_owned());
-    let request = OffsetCommits {
-        group: GroupId(group.to_owned()),
-        member_id: None,
-        instance_id: None,
-        generation: -1,
-        supports_member_epochs: false,
-        retention_ms: None,
-        partitions: vec![PartitionOffset { topic, partition: 0, offset, leader_epoch: None, metadata }],
-    };
-    cluster.run(cluster.groups().commit_offsets(request)).remove(0).unwrap();
-}
-
-/// The offset followed by its metadata; empty if there is none.
-fn committed(cluster: &Cluster, group: &str) -> String {
-    let mut offsets = cluster.run(cluster.groups().fetch_offsets(GroupId(group.to_owned()), None)).unwrap();
-    offsets.pop().and_then(|of| of.committed).map(|of| format!("{}{}", of.offset.0, of.metadata)).unwrap_or_default()
-}
-
 fn assess(pair: &Pair, settings: AlterLink) -> Assessment {
     pair.target.run(pair.links[0].create(CreateLink { dry_run: true, ..Pair::request(settings) })).unwrap()
 }
@@ -52,17 +35,21 @@ fn assert_finding(assessment: &Assessment, severity: AssessmentSeverity, part: &
 }
 
 #[scenario]
-fn configs_and_partitions_follow_but_durability_does_not() {
+fn configs_and_partitions_follow_but_the_permission_does_not() {
     let pair = Pair::start();
     set_config(&pair.source, "min.insync.replicas", "1");
     set_config(&pair.source, "retention.ms", "-1");
     let pair = pair.mirroring("a");
-    assert_eq!(configs(&pair.target), "retention.ms=-1");
+    assert_eq!(configs(&pair.target), "min.insync.replicas=1 retention.ms=-1");
+    set_config(&pair.source, "duolog.permission", "read-only");
+    set_config(&pair.source, "duolog.deletion.protection", "true");
     set_config(&pair.target, "duolog.flush", "async");
     set_config(&pair.source, "retention.ms", "7200000");
     let growth = NewPartitions { topic: "t".to_owned(), count: 2, assignments: Vec::new() };
     pair.source.run(pair.source.controller().create_partitions(vec![growth], TIMEOUT, false)).remove(0).unwrap();
-    until("the config is copied", || configs(&pair.target) == "duolog.flush=async retention.ms=7200000");
+    until("the config is copied", || {
+        configs(&pair.target) == "duolog.deletion.protection=true min.insync.replicas=1 retention.ms=7200000"
+    });
     until("the partition is added", || pair.target.bounds("t", 1).is_some());
 }
 
@@ -100,7 +87,7 @@ fn offsets_follow_until_the_group_commits_here() {
     }
     commit(&pair.target, "g", 3);
     settle();
-    assert_contains(&pair.promote("t").notes.join("\n"), "committed in this cluster");
+    pair.abandon(StateKind::SourceOffsets, r#"1 of group "g""#);
     assert_eq!(committed(&pair.target, "g"), "3m");
     assert_eq!(committed(&pair.target, "other"), "");
 }
@@ -129,7 +116,7 @@ fn the_assessment_counts_and_names_conflicts_and_differences() {
     let pair = Pair::start();
     pair.source.write("t", 0, "a b");
     commit(&pair.source, "g", 1);
-    pair.source.create_topic("u", 2, &[("cleanup.policy", "compact"), ("flush.ms", "5")]);
+    pair.source.create_topic("u", 2, &[("cleanup.policy", "compact"), ("duolog.permission", "read-only")]);
     pair.source.create_topic("%DLQ%g", 1, &[]);
     pair.target.create_topic("u", 1, &[]);
     let assessment = assess(&pair, AlterLink::default());
@@ -139,7 +126,7 @@ fn the_assessment_counts_and_names_conflicts_and_differences() {
     assert_eq!(assessment.groups, ["g"]);
     assert_finding(&assessment, AssessmentSeverity::Error, "already exists", "u");
     assert_finding(&assessment, AssessmentSeverity::Warning, "dead-letter", "%DLQ%g");
-    assert_finding(&assessment, AssessmentSeverity::Note, "flush.ms", "u");
+    assert_finding(&assessment, AssessmentSeverity::Warning, "duolog.permission", "u");
     assert!(!pair.target.has_topic("t"));
 }
 
@@ -164,4 +151,44 @@ fn acls_are_copied_on_request_once_the_named_permissions_are_granted() {
     pair.alter(with_acls);
     until("the ACLs are copied", || !copied().is_empty());
     assert_eq!(Vec::from_iter(copied().into_iter().map(|acl| acl.name)), ["t"; 3]);
+}
+
+#[scenario]
+fn group_configs_follow_until_the_group_commits_here() {
+    let pair = Pair::start().mirroring("a");
+    let group = GroupId("g".to_owned());
+    let configure = |configs: &[(&str, &str)]| {
+        let edit =
+            ConfigEdit::Replacement(configs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect());
+        pair.source.run(pair.source.controller().alter_group_config(group.clone(), edit, false)).unwrap();
+        settle();
+        pair.target.metadata().group_config(&group)
+    };
+    let ordered = ("consumption.order", "fifo");
+    assert_eq!(configure(&[ordered, ("consumption.paused", "true")]), GroupConfig::new([ordered]).unwrap());
+    commit(&pair.source, "g", 1);
+    assert!(configure(&[]).is_empty());
+    commit(&pair.target, "g", 1);
+    assert!(configure(&[ordered]).is_empty());
+}
+
+#[scenario]
+fn the_keys_for_links_need_permissions_and_hide_groups() {
+    let source = Cluster::start::<1>(SOURCE_PORT, &|settings, _| settings.authorization_enabled = true);
+    source.create_topic("t", 1, &[]);
+    source.create_topic("%DLQ%g", 1, &[]);
+    source.produce("%DLQ%g", 0, duolog_test_broker::batch("a"));
+    let edit = ConfigEdit::Replacement(vec![("consumption.order".to_owned(), "fifo".to_owned())]);
+    source.run(source.controller().alter_group_config(GroupId("g".to_owned()), edit, false)).unwrap();
+    let pending = || run(source.client.topic_configs(&["t".to_owned()], Some(&[PENDING_KEY]))).unwrap().remove(0);
+    let groups = || run(source.client.group_configs(&[String::new()], Some(&[GROUPS_KEY]))).unwrap().remove(0).unwrap();
+    assert!(pending().is_err());
+    source.grant(USER, AclResourceType::Topic, "t", AclOperation::DescribeConfigs);
+    assert_contains(&pending().unwrap()[PENDING_KEY].value, r#""group":null"#);
+    assert_eq!(groups()[GROUPS_KEY].value, "[]");
+    source.grant(USER, AclResourceType::Group, "g", AclOperation::Describe);
+    assert_eq!(groups()[GROUPS_KEY].value, r#"["g"]"#);
+
+    let pair = Pair::new(source, Cluster::start::<1>(TARGET_PORT, &|_, _| {}));
+    assert_finding(&assess(&pair, AlterLink::default()), AssessmentSeverity::Error, "DESCRIBE_CONFIGS", "g");
 }

@@ -6,16 +6,21 @@ const LINES_MAX: usize = 20;
 const NAMES_PER_LINE_MAX: usize = 5;
 
 /// The names of resources, by message.
-#[derive(Default)]
-pub(super) struct Problems(BTreeMap<String, BTreeSet<String>>);
+#[derive(Debug, Default)]
+pub(crate) struct Problems(BTreeMap<String, BTreeSet<String>>);
 
 impl Problems {
-    pub(super) fn add(&mut self, name: &str, message: impl Into<String>) {
+    pub(crate) fn add(&mut self, name: &str, message: impl Into<String>) {
         self.0.entry(message.into()).or_default().insert(name.to_owned());
     }
 
+    /// One message for each resource.
+    pub(crate) fn by_name(&self) -> BTreeMap<String, String> {
+        self.0.iter().flat_map(|(message, names)| names.iter().map(|name| (name.clone(), message.clone()))).collect()
+    }
+
     /// `kind` names the resources in the singular.
-    pub(super) fn lines(&self, kind: &str) -> Vec<String> {
+    pub(crate) fn lines(&self, kind: &str) -> Vec<String> {
         let mut lines = Vec::new();
         for (message, names) in self.0.iter().take(LINES_MAX) {
             let shown: Vec<_> = names.iter().take(NAMES_PER_LINE_MAX).map(|name| format!("{name:?}")).collect();
