@@ -1,22 +1,22 @@
 //! The task of a link on the leader of the system group. Each pass copies everything but the records.
 
 pub(crate) mod acls;
+pub(crate) mod candidate;
+pub(crate) mod commits;
 pub(crate) mod configs;
+pub(crate) mod group_configs;
 mod late_writes;
 pub(crate) mod offsets;
-mod problems;
 pub(crate) mod topics;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_admin_api::{MirrorPartitionStatus, MirrorState};
-use duolog_broker::Backoff;
-use duolog_types::Offset;
 use duolog_types::link::Link;
 use tokio::time::{Instant, sleep};
 
-use crate::copy::status;
+use self::commits::Commits;
+use self::offsets::OffsetCopier;
 use crate::error::LinkError;
 use crate::links::Links;
 use crate::progress::SyncReport;
@@ -24,10 +24,6 @@ use crate::source::Source;
 
 /// The interval of the check for interrupted promotions.
 const PROMOTION_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a pass waits for the first fetch of new mirrors, whose offsets it could not copy before.
-const START_WAIT: Duration = Duration::from_secs(3);
-/// An unchanged offset is stored this often per retention period, so that it does not expire.
-const REFRESHES_PER_RETENTION: u32 = 8;
 
 /// Runs until it is cancelled.
 pub(crate) async fn run(links: Links, link: Arc<Link>) {
@@ -52,10 +48,11 @@ async fn run_passes(links: &Links, link: &Arc<Link>) {
     if link.is_paused {
         return;
     }
+    let mut copier = OffsetCopier::default();
     loop {
         let known = std::mem::take(&mut report.problems);
         let result = match &source {
-            Ok(source) => pass(links, source, &mut report).await,
+            Ok(source) => pass(links, source, &mut copier, &mut report).await,
             Err(error) => Err(error.clone()),
         };
         report.is_failing = result.is_err();
@@ -69,16 +66,28 @@ async fn run_passes(links: &Links, link: &Arc<Link>) {
 }
 
 /// Fails if the source's topics cannot be listed. The later steps do not depend on each other.
-async fn pass(links: &Links, source: &Source, report: &mut SyncReport) -> Result<(), LinkError> {
-    report.problems = topics::sync(&links.broker, source, None).await?;
-    let mut results = vec![copy_offsets(links, source).await.map(|copied| {
-        report.groups = copied.groups;
-        copied.failures
-    })];
-    if source.link.copies_acls {
-        results.push(acls::sync(&links.broker, source).await);
+async fn pass(
+    links: &Links,
+    source: &Source,
+    copier: &mut OffsetCopier,
+    report: &mut SyncReport,
+) -> Result<(), LinkError> {
+    let broker = &links.broker;
+    let topics = topics::sync(broker, source, None).await?;
+    report.problems = topics.problems.lines("topic");
+    report.topic_problems = topics.problems.by_name();
+    let mut results = vec![acls::sync(broker, source).await];
+    let mirrors = links.copied_topics(&source.link.name);
+    match Commits::read(broker, source, &mirrors).await {
+        Ok(commits) => {
+            if topics.is_duolog && !mirrors.is_empty() {
+                results.push(group_configs::sync(broker, source, &commits).await);
+            }
+            results.push(copier.sync(links, source, &commits, report).await.map(|()| Vec::new()));
+        }
+        Err(error) => results.push(Err(error)),
     }
-    results.push(late_writes::count(&links.broker, source, &mut report.late_offsets).await.map(|()| Vec::new()));
+    results.push(late_writes::count(broker, source, &mut report.late_offsets).await.map(|()| Vec::new()));
     if results.iter().all(Result::is_ok) {
         report.synced_at = Some(Instant::now());
     }
@@ -86,26 +95,4 @@ async fn pass(links: &Links, source: &Source, report: &mut SyncReport) -> Result
         .problems
         .extend(results.into_iter().flat_map(|result| result.unwrap_or_else(|error| vec![error.to_string()])));
     Ok(())
-}
-
-async fn copy_offsets(links: &Links, source: &Source) -> Result<offsets::OffsetSync, LinkError> {
-    let mut topics = links.broker.mirrors().topics(&source.link.name);
-    topics.retain(|topic| !topic.mirror.is_fenced);
-    let mut backoff = Backoff::until(Instant::now() + START_WAIT);
-    let statuses = loop {
-        let statuses = status::collect(links, &source.link.name, &topics).await;
-        let has_begun = statuses.iter().flatten().all(|status| status.state != MirrorState::Starting);
-        if has_begun || !backoff.wait().await {
-            break statuses;
-        }
-    };
-    let ends: Vec<_> =
-        topics.into_iter().zip(statuses).map(|(topic, partitions)| (topic, copied_ends(&partitions))).collect();
-    offsets::sync(&links.broker, source, &ends, links.broker.settings().offsets_retention / REFRESHES_PER_RETENTION)
-        .await
-}
-
-/// The ends of the partitions that were last found to be a prefix of the source. In any other, an offset may mean another record.
-pub(crate) fn copied_ends(partitions: &[MirrorPartitionStatus]) -> Vec<Option<Offset>> {
-    partitions.iter().map(|status| status.end.filter(|_| status.state == MirrorState::Copying).map(Offset)).collect()
 }

@@ -1,302 +1,227 @@
 //! The copying of committed offsets.
 //!
-//! Invariant: a copy is beyond neither the source's offset nor the mirror's end, so no group skips a record.
+//! Invariant: a copy is beyond neither the source's offset nor the mirror's end. It passes a retained record only as a
+//! [`Released`] commit. So no group skips a record, or an input whose output is missing.
 //!
 //! Deletions are not copied, because a lost permission looks the same. Such a copy is no longer refreshed, and expires.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
-use duolog_broker::api::{CommittedOffset, GroupId, OffsetCopy, StoredGroup};
-use duolog_broker::{Broker, MirrorTopic};
-use duolog_kafka_client::{ClientError, ClusterInfo, GroupOffset, ListedGroup};
-use duolog_types::limits::OFFSETS_TOPIC;
-use duolog_types::{Offset, TimestampMs, TopicId, TopicPartition};
-use futures_util::future::join_all;
-use kafka_protocol::ResponseError;
+use duolog_admin_api::MirrorState;
+use duolog_broker::Broker;
+use duolog_broker::api::{GroupId, OffsetCopy};
+use duolog_types::{Offset, TopicPartition};
+use tokio::time::{Instant, sleep};
 
-use super::problems::Problems;
-use super::topics::has_topic;
-use crate::LinkError;
+use super::candidate::{Awaited, Candidate, Released};
+use super::commits::{Commit, Commits, GROUPS_PER_BATCH};
+use crate::copy::status::Mirrors;
+use crate::problems::Problems;
+use crate::progress::SyncReport;
 use crate::source::Source;
+use crate::{LinkError, Links};
 
-pub(crate) const GROUPS_PER_BATCH: usize = 200;
-/// How often a group is read while an open transaction or a concurrent pass changes its offsets.
-const ATTEMPTS: usize = 5;
-const BACKOFF: Duration = Duration::from_millis(70);
+/// How long a pass waits for the mirrors to release its own commits. Later passes check again.
+const RELEASE_WAIT: Duration = Duration::from_secs(3);
+const RELEASE_INTERVAL: Duration = Duration::from_millis(300);
+/// An unchanged offset is stored this often per retention period, so that it does not expire.
+const REFRESHES_PER_RETENTION: u32 = 8;
 
-const ACTIVE_HERE: &str = "has members in this cluster, so the source's offsets are not copied";
-const ACTIVE_AT_SOURCE: &str =
-    "still has members at the source; what they consume after the promotion is delivered again here";
-const COMMITTED_HERE: &str = "keeps the offsets that were committed in this cluster; to follow the source again, delete the group here before the promotion";
 const IN_BOTH: &str = "runs at the source, and has also consumed here, so it would skip or repeat records after a promotion: give trial consumers another group id, and delete the group here";
-const UNSTABLE: &str = "an open transaction at the source is committing offsets; wait until it ends";
-const CONTENDED: &str = "the offsets in this cluster changed while they were copied; try again";
 
-/// The outcome of a pass.
-#[derive(Debug, Default)]
-pub(crate) struct OffsetSync {
-    /// The groups that follow the source in at least one partition.
-    pub(crate) groups: usize,
-    /// Why offsets may be missing or out of date.
-    pub(crate) failures: Vec<String>,
-    /// The groups that are left alone, or still run at the source.
-    pub(crate) notes: Vec<String>,
-}
-
-/// Makes one pass. `ends` has the committed end of each partition, or `None` to leave it out. An unchanged copy is stored
-/// again at the age `refresh`.
-pub(crate) async fn sync(
-    broker: &Broker,
-    source: &Source,
-    ends: &[(MirrorTopic, Vec<Option<Offset>>)],
-    refresh: Duration,
-) -> Result<OffsetSync, LinkError> {
-    let mut topics = BTreeMap::new();
-    for (topic, ends) in ends.iter().filter(|(topic, _)| !topic.mirror.is_fenced) {
-        topics
-            .insert(topic.name.clone(), Target { id: topic.id, source_id: topic.mirror.source_id, ends: ends.clone() });
-    }
-    if topics.is_empty() || source.link.groups.is_empty() {
-        return Ok(OffsetSync::default());
-    }
-    let cluster = source.cluster(Some(&[OFFSETS_TOPIC.to_owned()])).await?;
-    let mut failures = Vec::new();
-    if let Some(Ok(topic)) = cluster.topics.get(OFFSETS_TOPIC)
-        && topic.partitions.iter().any(|partition| partition.leader.is_none())
-    {
-        failures.push(format!(
-            "some groups are not listed, because a partition of the source's {OFFSETS_TOPIC} has no leader"
-        ));
-    }
-    let mut pass = Pass {
-        broker,
-        source,
-        topics,
-        refresh,
-        followed: BTreeSet::new(),
-        failures: Problems::default(),
-        notes: Problems::default(),
-    };
-    for (node, groups) in selected_groups(source, &cluster).await {
-        if let Err(error) = pass.copy_node(node, groups).await {
-            failures.push(format!("cannot copy the offsets of the groups on the source's node {node}: {error}"));
-        }
-    }
-    failures.extend(pass.failures.lines("group"));
-    Ok(OffsetSync { groups: pass.followed.len(), failures, notes: pass.notes.lines("group") })
-}
-
-/// The groups of one node of the source.
-type Listing = Result<Vec<ListedGroup>, ClientError>;
-
-/// The groups that match the link's patterns, by the node that coordinates them.
-pub(crate) async fn selected_groups(source: &Source, cluster: &ClusterInfo) -> Vec<(i32, Listing)> {
-    let requests: Vec<_> = cluster.nodes.keys().map(|node| source.client.groups_at(*node)).collect();
-    let mut listings = join_all(requests).await;
-    for groups in listings.iter_mut().flatten() {
-        groups.retain(|group| source.selects_group(&group.name));
-    }
-    cluster.nodes.keys().copied().zip(listings).collect()
-}
-
-/// A mirror that gets offsets.
-struct Target {
-    id: TopicId,
-    source_id: Option<TopicId>,
-    ends: Vec<Option<Offset>>,
-}
-
-struct Pass<'a> {
-    broker: &'a Broker,
-    source: &'a Source,
-    topics: BTreeMap<String, Target>,
-    refresh: Duration,
-    followed: BTreeSet<String>,
-    failures: Problems,
-    notes: Problems,
-}
-
-/// One attempt at a batch of groups.
+/// The state that the passes of a link share.
 #[derive(Default)]
-struct Attempt {
-    copies: BTreeMap<GroupId, Vec<OffsetCopy>>,
-    /// The names of the topics of `copies`.
-    topics: BTreeSet<String>,
-    /// The groups to read again, with the reason.
-    unsettled: BTreeMap<String, &'static str>,
+pub(super) struct OffsetCopier {
+    /// A newer candidate does not replace it, because a link that always lags would then release none.
+    waiting: Option<Candidate>,
 }
 
-impl Pass<'_> {
-    async fn copy_node(&mut self, node: i32, groups: Listing) -> Result<(), LinkError> {
-        let mut groups = groups?;
-        groups.retain(|group| group.protocol_type != "share");
-        let mut unsettled = BTreeMap::new();
-        for number in 0..ATTEMPTS {
-            if number > 0 {
-                tokio::time::sleep(BACKOFF).await;
+/// What the candidates of one pass have yielded.
+struct Release {
+    mirrors: Mirrors,
+    released: Released,
+    awaited: Awaited,
+}
+
+impl OffsetCopier {
+    /// Makes one pass, and adds its outcome to the report.
+    pub(super) async fn sync(
+        &mut self,
+        links: &Links,
+        source: &Source,
+        commits: &Commits,
+        report: &mut SyncReport,
+    ) -> Result<(), LinkError> {
+        let mirrors = Mirrors::read(links, &source.link.name).await;
+        let mut release = Release { mirrors, released: Released::default(), awaited: Awaited::default() };
+        // Rewinds and refreshes are stored even if this fails.
+        let result = self.release(links, source, commits, &mut release).await;
+        let Release { mirrors, released, awaited } = release;
+        let refresh = links.broker.settings().offsets_retention / REFRESHES_PER_RETENTION;
+        let mut stored = store(&links.broker, commits, &released, &mirrors, refresh).await;
+        if stored.is_complete {
+            report.commits_at = report.commits_at.max(released.complete_at);
+        }
+        let mut followed = BTreeSet::new();
+        for ((group, _), entry) in &commits.entries {
+            if !entry.has_moved {
+                followed.insert(group);
+            } else if commits.has_members(group) {
+                stored.problems.add(group, IN_BOTH);
             }
-            unsettled.clear();
-            for batch in groups.chunks(GROUPS_PER_BATCH) {
-                let mut attempt = self.read(node, batch).await?;
-                self.write(&mut attempt).await?;
-                unsettled.append(&mut attempt.unsettled);
+        }
+        report.groups = followed.len();
+        report.problems.extend([commits.failures.clone(), stored.problems.lines("group"), awaited.problems()].concat());
+        report.awaited_topics = [awaited.blocked, awaited.lagging].concat();
+        report.awaited_topics.sort();
+        result
+    }
+
+    async fn release(
+        &mut self,
+        links: &Links,
+        source: &Source,
+        commits: &Commits,
+        release: &mut Release,
+    ) -> Result<(), LinkError> {
+        if let Some(waiting) = &mut self.waiting {
+            let promotions = links.broker.mirrors().promotions(&source.link.name)?;
+            waiting.update(commits, |topic| promotions.contains_key(topic));
+            if !release.check(waiting) && release.awaited.is_reachable() {
+                return Ok(());
             }
-            groups.retain(|group| unsettled.contains_key(&group.name));
-            if groups.is_empty() {
+            self.waiting = None;
+        }
+        let mut candidate = Candidate::read(&links.broker, source, commits).await?;
+        let deadline = Instant::now() + RELEASE_WAIT;
+        while !release.check(&mut candidate) {
+            if !release.awaited.is_reachable() || Instant::now() >= deadline {
+                self.waiting = Some(candidate);
                 break;
             }
-        }
-        for (group, reason) in unsettled {
-            self.failures.add(&group, reason);
-        }
-        Ok(())
-    }
-
-    async fn read(&mut self, node: i32, groups: &[ListedGroup]) -> Result<Attempt, LinkError> {
-        let names: Vec<String> = groups.iter().map(|group| group.name.clone()).collect();
-        let ids: Vec<GroupId> = names.iter().cloned().map(GroupId).collect();
-        // This cluster is read first, so that the compare-and-set fails if a later pass overtakes this one.
-        let stored = self.broker.groups().stored_groups(ids).await;
-        let fetched = self.source.client.group_offsets_at(node, &names).await?;
-        let mut attempt = Attempt::default();
-        for (group, offsets) in groups.iter().zip(fetched) {
-            let name = &group.name;
-            match (offsets, &stored[&GroupId(name.clone())]) {
-                (Ok(offsets), Ok(stored)) => self.plan(group, offsets, stored, &mut attempt),
-                (Ok(_), Err(error)) => {
-                    self.failures.add(name, format!("cannot read the offsets in this cluster: {error}"))
-                }
-                (Err(error), _) => {
-                    if let Some(message) = unreadable_offsets(&error) {
-                        self.failures.add(name, message);
-                    }
-                }
-            }
-        }
-        Ok(attempt)
-    }
-
-    fn plan(&mut self, group: &ListedGroup, offsets: Vec<GroupOffset>, stored: &StoredGroup, attempt: &mut Attempt) {
-        let (name, now) = (&group.name, self.broker.clock().now());
-        for offset in offsets {
-            let Some((partition, end)) = self.locate(&offset) else { continue };
-            let end = if self.broker.mirrors().injected_bugs().uncapped_offsets() { Offset(i64::MAX) } else { end };
-            let seen = stored.offsets.get(&partition);
-            if group.has_members {
-                self.notes.add(name, ACTIVE_AT_SOURCE);
-            }
-            let has_moved = stored.is_active || seen.is_some_and(|seen| !seen.is_copied());
-            match offset.error {
-                _ if has_moved && group.has_members => self.failures.add(name, IN_BOTH),
-                _ if stored.is_active => self.notes.add(name, ACTIVE_HERE),
-                _ if seen.is_some_and(|seen| !seen.is_copied()) => self.notes.add(name, COMMITTED_HERE),
-                Some(ResponseError::UnstableOffsetCommit) => _ = attempt.unsettled.insert(name.clone(), UNSTABLE),
-                Some(code) => self.failures.add(name, format!("cannot read an offset at the source: {code}")),
-                None if offset.offset < 0 => {}
-                None => {
-                    self.followed.insert(name.clone());
-                    if let Some((to, metadata)) = next_copy(&offset, end, seen, now, self.refresh) {
-                        let copy = OffsetCopy { partition, seen: seen.cloned(), offset: to, metadata };
-                        attempt.copies.entry(GroupId(name.clone())).or_default().push(copy);
-                        attempt.topics.insert(offset.topic);
-                    }
-                }
-            }
-        }
-    }
-
-    /// The mirror's partition and its end.
-    fn locate(&self, offset: &GroupOffset) -> Option<(TopicPartition, Offset)> {
-        let (target, partition) = (self.topics.get(&offset.topic)?, u32::try_from(offset.partition).ok()?);
-        Some((TopicPartition { topic: target.id, partition }, (*target.ends.get(partition as usize)?)?))
-    }
-
-    async fn write(&mut self, attempt: &mut Attempt) -> Result<(), LinkError> {
-        if attempt.copies.is_empty() {
-            return Ok(());
-        }
-        // Offsets are read by name, so they may be those of a recreated topic.
-        let names = Vec::from_iter(std::mem::take(&mut attempt.topics));
-        let cluster = self.source.cluster(Some(&names)).await?;
-        let mut copies = Vec::from_iter(std::mem::take(&mut attempt.copies));
-        for name in names.iter().filter(|name| !has_topic(&cluster, name, self.topics[*name].source_id)) {
-            for (group, offsets) in &mut copies {
-                let count = offsets.len();
-                offsets.retain(|copy| copy.partition.topic != self.topics[name].id);
-                if offsets.len() < count {
-                    let message = format!(
-                        "the offsets in {name:?} are not copied, because the source no longer lists the mirrored topic"
-                    );
-                    self.failures.add(&group.0, message);
-                }
-            }
-        }
-        for (GroupId(group), result) in self.broker.groups().copy_offsets(copies).await {
-            match result {
-                Ok(true) => {}
-                Ok(false) => _ = attempt.unsettled.insert(group, CONTENDED),
-                Err(error) => self.failures.add(&group, format!("cannot store the offsets: {error}")),
-            }
+            sleep(RELEASE_INTERVAL).await;
+            release.mirrors = Mirrors::read(links, &source.link.name).await;
         }
         Ok(())
     }
 }
 
-/// The message for a group whose offsets cannot be read; `None` if it was just deleted.
-pub(crate) fn unreadable_offsets(error: &ClientError) -> Option<String> {
-    match error.code() {
-        Some(ResponseError::GroupIdNotFound) => None,
-        Some(ResponseError::GroupAuthorizationFailed) => Some(
-            "the link's user may not read the offsets: grant it DESCRIBE on the group at the source, or use --exclude-groups".to_owned(),
-        ),
-        _ => Some(format!("cannot read the offsets at the source: {error}")),
+impl Release {
+    /// Returns whether the candidate is released.
+    fn check(&mut self, candidate: &mut Candidate) -> bool {
+        let awaited = candidate.release(&self.mirrors).map(|released| self.released = released).err();
+        let is_released = awaited.is_none();
+        self.awaited = awaited.unwrap_or_default();
+        is_released
     }
 }
 
-/// The offset and the metadata to store; `None` if the copy `seen` stays.
-fn next_copy(
-    source: &GroupOffset,
-    end: Offset,
-    seen: Option<&CommittedOffset>,
-    now: TimestampMs,
+/// The outcome of [`store`].
+pub(crate) struct Stored {
+    /// Whether every copy was stored. A concurrent pass or a consumer may prevent that.
+    pub(crate) is_complete: bool,
+    /// Whether each copy is the source's commit, or else the mirror's end.
+    pub(crate) is_equal: bool,
+    /// By group.
+    pub(crate) problems: Problems,
+}
+
+/// Stores the copies that change. An unchanged one is stored again at the age `refresh`.
+pub(crate) async fn store(
+    broker: &Broker,
+    commits: &Commits,
+    released: &Released,
+    mirrors: &Mirrors,
     refresh: Duration,
-) -> Option<(Offset, String)> {
-    let offset = Offset(source.offset).min(end);
-    // Metadata describes its own offset. At an earlier one, it could make a consumer drop records.
-    let metadata = if offset.0 == source.offset { source.metadata.as_str() } else { "" };
-    let stays = seen.is_some_and(|seen| {
-        let is_current = seen.offset == offset && seen.metadata == metadata && now < seen.commit_timestamp + refresh;
-        let knew_later_end = end < seen.offset && seen.offset.0 <= source.offset;
-        is_current || knew_later_end
-    });
-    (!stays).then(|| (offset, metadata.to_owned()))
+) -> Stored {
+    let now = broker.clock().now();
+    let ranges = copied_ranges(mirrors, broker.mirrors().injected_bugs().uncapped_offsets());
+    let mut outcome = Stored { is_complete: true, is_equal: true, problems: Problems::default() };
+    let mut copies = BTreeMap::<GroupId, Vec<OffsetCopy>>::new();
+    for (key @ (group, partition), entry) in commits.entries.iter().filter(|(_, entry)| !entry.has_moved) {
+        let stored = entry.stored();
+        let range = ranges.get(partition);
+        let next =
+            range.map(|range| next_copy(stored.as_ref(), entry.source.as_ref(), released.advances().get(key), range));
+        let expected = entry.source.as_ref().zip(range).map(|(source, range)| capped(source, range.end));
+        outcome.is_equal &= next.is_some() && next == expected;
+        let is_fresh =
+            entry.seen.as_ref().is_some_and(|seen| !refresh.is_zero() && now < seen.commit_timestamp + refresh);
+        let due = next.or(stored.clone()).filter(|next| !is_fresh || stored.as_ref() != Some(next));
+        if let Some(Commit { offset, metadata }) = due {
+            let copy = OffsetCopy { partition: *partition, seen: entry.seen.clone(), offset, metadata };
+            copies.entry(GroupId(group.clone())).or_default().push(copy);
+        }
+    }
+    for batch in Vec::from_iter(copies).chunks(GROUPS_PER_BATCH) {
+        for (GroupId(group), result) in broker.groups().copy_offsets(batch.to_vec()).await {
+            outcome.is_complete &= result == Ok(true);
+            if let Err(error) = result {
+                outcome.problems.add(&group, format!("cannot store the offsets: {error}"));
+            }
+        }
+    }
+    outcome
+}
+
+/// The offsets of the partitions that have not stopped. In a stopped one, an offset may mean another record.
+fn copied_ranges(mirrors: &Mirrors, is_uncapped: bool) -> BTreeMap<TopicPartition, Range<Offset>> {
+    let mut ranges = BTreeMap::new();
+    for (topic, partitions) in mirrors.by_name.values() {
+        for status in partitions.iter().filter(|status| status.state != MirrorState::Stopped) {
+            let Some((start, end)) = status.start.zip(status.end) else { continue };
+            let range = Offset(start)..Offset(if is_uncapped { i64::MAX } else { end });
+            ranges.insert(TopicPartition { topic: topic.id, partition: status.partition }, range);
+        }
+    }
+    ranges
+}
+
+/// What a group should have in a mirror with these offsets. `source` is newer than `released`.
+fn next_copy(
+    stored: Option<&Commit>,
+    source: Option<&Commit>,
+    released: Option<&Commit>,
+    offsets: &Range<Offset>,
+) -> Commit {
+    // Without a valid offset, a consumer would start at the end.
+    let start = Commit { offset: offsets.start, metadata: String::new() };
+    let safe = stored.cloned().into_iter().chain(released.map(|released| capped(released, offsets.end)));
+    let next = safe.fold(start, |next, commit| if commit.offset >= next.offset { commit } else { next });
+    source.filter(|source| source.offset < next.offset || Some(*source) == stored).cloned().unwrap_or(next)
+}
+
+/// Metadata describes its own offset. At an earlier one, it could make a consumer drop records.
+fn capped(commit: &Commit, end: Offset) -> Commit {
+    if commit.offset <= end { commit.clone() } else { Commit { offset: end, metadata: String::new() } }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The mirror ends at 10. A copy is refreshed after 100 ms.
+    /// The mirror has the offsets 2 to 9.
     #[test]
-    fn a_copy_is_capped_and_written_only_when_needed() {
-        for (case, offset, seen, age_ms, expected) in [
-            ("first", 7, None, 0, Some((7, "m"))),
-            ("at the end", 10, Some((10, "")), 0, Some((10, "m"))),
-            ("beyond the end", 15, None, 0, Some((10, ""))),
-            ("still beyond the end", 16, Some((10, "")), 0, None),
-            ("unchanged", 7, Some((7, "m")), 99, None),
-            ("refreshed", 7, Some((7, "m")), 100, Some((7, "m"))),
-            ("reset", 2, Some((7, "m")), 0, Some((2, "m"))),
-            ("stale end", 15, Some((15, "m")), 0, None),
-            ("reset with a stale end", 12, Some((15, "m")), 0, Some((10, ""))),
+    fn a_copy_advances_only_when_it_is_released() {
+        for (case, commits, expected) in [
+            ("new group", [None, Some(7), None], "2"),
+            ("released", [None, Some(9), Some(7)], "7m"),
+            ("waiting", [Some(4), Some(9), None], "4m"),
+            ("in a transaction", [Some(4), None, Some(7)], "7m"),
+            ("at the end", [Some(4), Some(10), Some(10)], "10m"),
+            ("beyond the end", [None, Some(15), Some(15)], "10"),
+            ("rewind", [Some(7), Some(3), None], "3m"),
+            ("rewind after the release", [Some(4), Some(5), Some(9)], "5m"),
+            ("overtaken release", [Some(8), Some(9), Some(5)], "8m"),
+            ("deleted records", [Some(1), Some(9), None], "2"),
+            ("also deleted for the source's group", [None, Some(1), None], "1m"),
         ] {
-            let source =
-                GroupOffset { topic: "t".to_owned(), partition: 0, offset, metadata: "m".to_owned(), error: None };
-            let seen =
-                seen.map(|(at, metadata)| CommittedOffset::copied(Offset(at), metadata.to_owned(), TimestampMs(0)));
-            let copy = next_copy(&source, Offset(10), seen.as_ref(), TimestampMs(age_ms), Duration::from_millis(100));
-            assert_eq!(copy.as_ref().map(|(at, metadata)| (at.0, metadata.as_str())), expected, "{case}");
+            let [stored, source, released] =
+                commits.map(|offset| Some(Commit { offset: Offset(offset?), metadata: "m".to_owned() }));
+            let next = next_copy(stored.as_ref(), source.as_ref(), released.as_ref(), &(Offset(2)..Offset(10)));
+            assert_eq!(format!("{}{}", next.offset, next.metadata), expected, "{case}");
         }
     }
 }
