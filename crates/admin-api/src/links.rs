@@ -1,6 +1,7 @@
 //! Cluster links. No response contains a password or a private key.
 
 use duolog_types::Password;
+use duolog_types::link::StateKind;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -180,6 +181,10 @@ pub struct LinkStatus {
     pub lag: Option<i64>,
     /// The consumer groups whose offsets the last pass copied.
     pub groups: usize,
+    /// The age of the source's commits that all these groups have here; null if unknown.
+    pub commit_age_ms: Option<u64>,
+    /// The topics whose mirrors must catch up before newer commits are copied, by name.
+    pub awaited_topics: Vec<String>,
     /// The age of the last complete pass over topics, configs and offsets; null if the catalog's leader has made none.
     pub sync_age_ms: Option<u64>,
     /// What that pass could not do, with the remedies.
@@ -204,6 +209,8 @@ pub enum MirrorState {
     Failing,
     /// The source no longer continues the mirror. An operator must decide.
     Stopped,
+    /// The link selects the topic, but cannot create its mirror.
+    Missing,
 }
 
 /// The progress of a topic.
@@ -216,7 +223,9 @@ pub struct MirrorTopicStatus {
     pub lag: Option<i64>,
     /// For a promoted topic, the offsets that only the source has. Otherwise 0.
     pub late_offsets: i64,
-    /// By number.
+    /// Why it has no mirror, or why its configs or its partition count differ from the source's, with the remedy.
+    pub problem: Option<String>,
+    /// By number. A missing topic has none.
     pub partitions: Vec<MirrorPartitionStatus>,
 }
 
@@ -225,14 +234,18 @@ pub struct MirrorTopicStatus {
 pub struct MirrorPartitionStatus {
     pub partition: u32,
     pub state: MirrorState,
+    /// The mirror's log start offset.
+    pub start: Option<i64>,
     /// The first offset that is not copied.
     pub end: Option<i64>,
     /// The source's high watermark at the last contact.
     pub source_end: Option<i64>,
-    /// The offsets that are not copied yet, with those from the source's first open transaction on.
+    /// The offsets that are not copied yet, with those from the source's first open transaction on. Unknown while nothing is copied.
     pub lag: Option<i64>,
-    /// The age of the newest state of the source that it is known to have. It restarts with a new leader.
+    /// The age of the newest state of the source that it is known to have. Unknown until its current leader has caught up once.
     pub lag_ms: Option<u64>,
+    /// The age of the last fetch that showed the mirror to be a prefix of the source.
+    pub contact_age_ms: Option<u64>,
     /// The offsets that the source deleted before they were copied.
     pub skipped: i64,
     /// Why it fails or has stopped, with the remedy.
@@ -243,29 +256,40 @@ pub struct MirrorPartitionStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PromoteTopics {
-    /// At least one.
+    /// At least one, or none with `all`.
+    #[serde(default)]
     pub topics: Vec<String>,
+    /// Whether to promote all mirrors. In a planned promotion, every selected topic of the source must have one.
+    #[serde(default)]
+    pub all: bool,
     /// Whether to fail over at once, without contact to the source.
     #[serde(default)]
     pub accept_loss: bool,
+    /// The kinds of state that a planned promotion may leave at the source, such as `dead-letters`. Each obstacle names its kind.
+    #[serde(default)]
+    #[schema(value_type = Vec<String>)]
+    pub abandon: Vec<StateKind>,
 }
 
-/// The outcomes of [`PromoteTopics`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+/// The outcome of [`PromoteTopics`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Promotions {
+    /// Why no topic was promoted, with the remedies.
+    pub obstacles: Vec<String>,
+    /// Whether the only obstacles are that the link has not caught up yet. Repeat the same request then.
+    pub catching_up: bool,
+    /// By name. Empty if there is an obstacle.
     pub topics: Vec<PromotionResult>,
+    /// What the promotion has left at the source.
+    pub notes: Vec<String>,
 }
 
 /// The outcome of one topic's promotion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PromotionResult {
     pub topic: String,
-    /// Why it is not promoted, with the remedy; null if it is.
+    /// Why it does not admit producers yet, or in a fail-over that it has no mirror; null if it is promoted.
     pub error: Option<String>,
-    /// Whether the error is only that the link has not reached the source's end yet. Repeat the request then.
-    pub catching_up: bool,
     /// The offsets that are not copied, as of the last contact; null if unknown.
     pub lag: Option<i64>,
-    /// What the operator should know, such as groups that still have members at the source.
-    pub notes: Vec<String>,
 }

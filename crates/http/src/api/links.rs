@@ -89,7 +89,7 @@ async fn delete(
     Ok(NoContent)
 }
 
-/// Compares a part of a partition with the source, record by record.
+/// Compares a part of a partition with the source, record by record. A difference stops the partition's mirror.
 #[utoipa::path(post, path = "/links/{name}/verify", request_body = VerifyPartition, responses((status = 200, body = Verified)))]
 async fn verify(
     node: NodeHandles,
@@ -97,12 +97,13 @@ async fn verify(
     Path(Name(name)): Path<Name>,
     Json(body): Json<VerifyPartition>,
 ) -> ApiResult<Json<Verified>> {
-    caller.set_preview(true);
     let _open = caller.keep_open();
-    Ok(Json(node.links.verify(name, body).await?))
+    let result = node.links.verify(name, body).await;
+    caller.set_preview(!result.as_ref().is_ok_and(|verified| verified.difference_count > 0));
+    Ok(Json(result?))
 }
 
-/// Turns mirrors into ordinary topics. Each topic has its own outcome. It may take a minute.
+/// Turns mirrors into ordinary topics. A planned promotion takes all of them or none. It may take a minute.
 #[utoipa::path(post, path = "/links/{name}/promote", request_body = PromoteTopics, responses((status = 200, body = Promotions)))]
 async fn promote(
     node: NodeHandles,
@@ -111,13 +112,14 @@ async fn promote(
     Json(body): Json<PromoteTopics>,
 ) -> ApiResult<Json<Promotions>> {
     let _open = caller.keep_open();
-    let topics = node.links.promote(name.clone(), body).await?;
+    let outcome = node.links.promote(name.clone(), body).await?;
     let promoted: Vec<&str> =
-        topics.iter().filter(|result| result.error.is_none()).map(|result| result.topic.as_str()).collect();
+        outcome.topics.iter().filter(|result| result.error.is_none()).map(|result| result.topic.as_str()).collect();
     if !promoted.is_empty() {
-        caller.changed(format!("promoted topics of link {name}: {}", promoted.join(", ")));
+        let notes: String = outcome.notes.iter().flat_map(|note| ["; ", note]).collect();
+        caller.changed(format!("promoted topics of link {name}: {}{notes}", promoted.join(", ")));
     }
-    Ok(Json(Promotions { topics }))
+    Ok(Json(outcome))
 }
 
 /// The links' part of the cluster's health. These are warnings, because a link must not block a rolling restart. They name no
@@ -132,6 +134,7 @@ pub(super) async fn warnings(node: &NodeHandles) -> Vec<Problem> {
     };
     let check = |status: LinkStatus| {
         let fact = match status.state {
+            MirrorState::Missing => "lacks the mirrors of selected topics",
             MirrorState::Stopped => "has stopped partitions",
             MirrorState::Failing => "is failing",
             _ if !status.problems.is_empty() => "has problems",

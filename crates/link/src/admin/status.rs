@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use duolog_admin_api::{LinkStatus, LinkView, MirrorPartitionStatus, MirrorState, MirrorTopicStatus};
 use duolog_broker::{Call, CallResult, MirrorTopic};
+use duolog_types::BrokerGroupId;
 use duolog_types::link::{Link, Promotion};
-use duolog_types::{BrokerGroupId, millis};
 use futures_util::future::{BoxFuture, try_join_all};
 use serde::{Deserialize, Serialize};
 
 use crate::copy::status::{collect, total_lag, without_progress};
 use crate::error::LinkError;
 use crate::links::Links;
-use crate::progress::total;
+use crate::progress::{age_ms, total};
 
 impl Links {
     /// The status of all links, by name and without their topics.
@@ -52,8 +52,9 @@ impl Links {
         let (mirror_topics, promoted_topics) = (mirrors.len(), promotions.len());
         let statuses = collect(self, &link.name, &mirrors).await;
         let mut topics: Vec<_> =
-            mirrors.into_iter().zip(statuses).map(|(topic, all)| of_mirror(&link, topic, all)).collect();
+            mirrors.into_iter().zip(statuses).map(|(topic, all)| of_mirror(&link, topic, all, &report)).collect();
         topics.extend(promotions.into_iter().map(|(name, promotion)| of_promoted(name, &promotion, &report)));
+        topics.extend(self.missing_topics(&link, &report.topic_problems)?.into_iter().map(of_missing));
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         let own_state = match report {
             _ if link.is_paused => MirrorState::Paused,
@@ -79,22 +80,57 @@ impl Links {
             lag: topics.iter().try_fold(0_i64, |total, topic| Some(total.saturating_add(topic.lag?))),
             groups: report.groups,
             sync_age_ms: report.age_ms,
+            commit_age_ms: report.commit_age_ms,
+            awaited_topics: report.awaited_topics,
             problems: report.problems,
             topics,
         })
     }
+
+    /// Those problems of the last pass whose topics are still selected, and still have no mirror.
+    pub(super) fn missing_topics(
+        &self,
+        link: &Arc<Link>,
+        problems: &BTreeMap<String, String>,
+    ) -> Result<BTreeMap<String, String>, LinkError> {
+        let mut missing = problems.clone();
+        if missing.is_empty() {
+            return Ok(missing);
+        }
+        let mirrors = self.broker.mirrors().topics(&link.name).into_iter().map(|topic| topic.name);
+        for name in mirrors.chain(self.broker.mirrors().promotions(&link.name)?.into_keys()) {
+            missing.remove(&name);
+        }
+        if let Ok(source) = self.connect(link.clone()) {
+            missing.retain(|name, _| source.selects_name(name));
+        }
+        Ok(missing)
+    }
 }
 
-fn of_mirror(link: &Link, topic: MirrorTopic, mut partitions: Vec<MirrorPartitionStatus>) -> MirrorTopicStatus {
+fn of_missing((name, problem): (String, String)) -> MirrorTopicStatus {
+    let state = MirrorState::Missing;
+    MirrorTopicStatus { name, state, lag: None, late_offsets: 0, problem: Some(problem), partitions: Vec::new() }
+}
+
+fn of_mirror(
+    link: &Link,
+    topic: MirrorTopic,
+    mut partitions: Vec<MirrorPartitionStatus>,
+    report: &Report,
+) -> MirrorTopicStatus {
     for partition in &mut partitions {
         if topic.mirror.is_fenced {
             (partition.state, partition.problem) = (MirrorState::Promoting, None);
         } else if link.is_paused && partition.state != MirrorState::Stopped {
             (partition.state, partition.problem) = (MirrorState::Paused, None);
         }
+        // The source may have grown since the last contact.
+        partition.lag = partition.lag.filter(|_| partition.state == MirrorState::Copying);
     }
     let state = partitions.iter().map(|partition| partition.state).max().expect("a topic has a partition");
-    MirrorTopicStatus { name: topic.name, state, lag: total_lag(&partitions), late_offsets: 0, partitions }
+    let problem = report.topic_problems.get(&topic.name).cloned();
+    MirrorTopicStatus { name: topic.name, state, lag: total_lag(&partitions), late_offsets: 0, problem, partitions }
 }
 
 fn of_promoted(name: String, promotion: &Promotion, report: &Report) -> MirrorTopicStatus {
@@ -106,7 +142,7 @@ fn of_promoted(name: String, promotion: &Promotion, report: &Report) -> MirrorTo
         MirrorPartitionStatus { end: Some(end.0), source_end, lag, ..without_progress(number, state) }
     });
     let late_offsets = total(late);
-    MirrorTopicStatus { name, state, lag, late_offsets, partitions: partitions.collect() }
+    MirrorTopicStatus { name, state, lag, late_offsets, problem: None, partitions: partitions.collect() }
 }
 
 pub(super) fn view(link: &Link) -> LinkView {
@@ -139,6 +175,9 @@ pub(super) struct Report {
     age_ms: Option<u64>,
     is_failing: bool,
     groups: usize,
+    commit_age_ms: Option<u64>,
+    awaited_topics: Vec<String>,
+    topic_problems: BTreeMap<String, String>,
     problems: Vec<String>,
     late_offsets: BTreeMap<String, Vec<i64>>,
 }
@@ -152,7 +191,10 @@ impl Call for GetReport {
         links.term(BrokerGroupId::SYSTEM)?;
         let report = links.local(&self.0).report.lock().clone().unwrap_or_default();
         Ok(Report {
-            age_ms: report.synced_at.map(|at| millis(at.elapsed()).unsigned_abs()),
+            age_ms: report.synced_at.map(age_ms),
+            commit_age_ms: report.commits_at.map(age_ms),
+            awaited_topics: report.awaited_topics,
+            topic_problems: report.topic_problems,
             is_failing: report.is_failing,
             groups: report.groups,
             problems: report.problems,

@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use duolog_admin_api::{
     AlterLink, CreateLink, LinkSource, LinkStatus, MirrorPartitionStatus, MirrorState, PromoteTopics, PromotionResult,
-    RecordDifference, VerifyPartition,
+    Promotions, RecordDifference, VerifyPartition,
 };
 use duolog_broker::Settings;
-use duolog_broker::api::{Acks, ProducePartition, TransactionPhase, TransactionalProducer};
+use duolog_broker::api::{
+    Acks, GroupId, OffsetCommits, PartitionOffset, ProducePartition, TransactionPhase, TransactionalProducer,
+};
 use duolog_cluster::ClusterOptions;
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::listener::Port;
@@ -21,6 +23,7 @@ use duolog_link::Links;
 use duolog_record::{BatchBuilder, RecordBatch};
 use duolog_simulator::{Executor, links, network, pass};
 use duolog_test_broker::{TIMEOUT, TestNode, topic_ref, until};
+use duolog_types::link::StateKind;
 use duolog_types::{Endpoint, Offset, Protocol, TimestampMs, TransactionOutcome, TransactionVersion, TransactionalId};
 use tempfile::TempDir;
 
@@ -29,6 +32,15 @@ pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// The Kafka ports of node 0.
 pub const SOURCE_PORT: u16 = 19_092;
 pub const TARGET_PORT: u16 = 29_092;
+
+/// The request for a planned promotion. Without names, it is that of all topics.
+pub fn planned(topics: &[&str]) -> PromoteTopics {
+    PromoteTopics {
+        topics: topics.iter().map(ToString::to_string).collect(),
+        all: topics.is_empty(),
+        ..PromoteTopics::default()
+    }
+}
 
 /// Runs a future as a client.
 pub fn run<T>(future: impl Future<Output = T>) -> T {
@@ -51,6 +63,27 @@ pub fn batch(mut builder: BatchBuilder, values: &str) -> RecordBatch {
 #[track_caller]
 pub fn assert_contains(text: &str, part: &str) {
     assert!(text.contains(part), "{text:?} lacks {part:?}");
+}
+
+/// Commits an offset in partition 0 of topic "t", with the metadata "m".
+pub fn commit(cluster: &Cluster, group: &str, offset: i64) {
+    let (topic, offset, metadata) = (topic_ref("t"), Offset(offset), "m".to_owned());
+    let request = OffsetCommits {
+        group: GroupId(group.to_owned()),
+        member_id: None,
+        instance_id: None,
+        generation: -1,
+        supports_member_epochs: false,
+        retention_ms: None,
+        partitions: vec![PartitionOffset { topic, partition: 0, offset, leader_epoch: None, metadata }],
+    };
+    cluster.run(cluster.groups().commit_offsets(request)).remove(0).unwrap();
+}
+
+/// The offset followed by its metadata; empty if there is none.
+pub fn committed(cluster: &Cluster, group: &str) -> String {
+    let mut offsets = cluster.run(cluster.groups().fetch_offsets(GroupId(group.to_owned()), None)).unwrap();
+    offsets.pop().and_then(|of| of.committed).map(|of| format!("{}{}", of.offset.0, of.metadata)).unwrap_or_default()
 }
 
 /// Nodes with Kafka front ends. It dereferences to its first node, which leads everything at the start.
@@ -259,29 +292,45 @@ impl Pair {
         });
     }
 
-    /// One attempt of a planned promotion.
+    /// A planned promotion that meets no obstacle.
+    #[track_caller]
     pub fn promote(&self, topic: &str) -> PromotionResult {
-        self.send_promotion(PromoteTopics { topics: vec![topic.to_owned()], accept_loss: false })
+        let mut outcome = self.send_promotion(planned(&[topic]));
+        assert!(outcome.obstacles.is_empty(), "{outcome:?}");
+        outcome.topics.remove(0)
     }
 
-    /// Asserts that a planned promotion of topic "t" fails, and does not fence it.
+    /// Asserts that a planned promotion of topic "t" is refused.
     #[track_caller]
     pub fn assert_not_promotable(&self, cause: &str) {
-        let request = PromoteTopics { topics: vec!["t".to_owned()], accept_loss: false };
-        let error = match self.target.run(self.links[0].promote(LINK.to_owned(), request)) {
-            Ok(mut results) => results.remove(0).error.expect("the promotion fails"),
-            Err(error) => error.to_string(),
-        };
-        assert_contains(&error, cause);
-        assert!(self.target.mirrors().topics(LINK).iter().any(|topic| topic.name == "t" && !topic.mirror.is_fenced));
+        self.assert_refused(planned(&["t"]), cause);
+    }
+
+    /// Asserts that a promotion needs an operator, and changes no mirror.
+    #[track_caller]
+    pub fn assert_refused(&self, request: PromoteTopics, cause: &str) {
+        let mirrors = self.target.mirrors().topics(LINK);
+        let outcome = self.target.run(self.links[0].promote(LINK.to_owned(), request));
+        assert!(!outcome.as_ref().is_ok_and(|outcome| outcome.catching_up), "{outcome:?}");
+        assert_contains(&outcome.map_or_else(|error| error.to_string(), |outcome| outcome.obstacles.join("\n")), cause);
+        assert_eq!(self.target.mirrors().topics(LINK), mirrors);
+    }
+
+    /// Asserts that topic "t" is promoted only if this kind is abandoned, and that both attempts name the amount.
+    #[track_caller]
+    pub fn abandon(&self, kind: StateKind, amount: &str) {
+        let others = StateKind::ALL.into_iter().filter(|other| *other != kind).collect();
+        self.assert_refused(PromoteTopics { abandon: others, ..planned(&["t"]) }, amount);
+        let outcome = self.send_promotion(PromoteTopics { abandon: vec![kind], ..planned(&["t"]) });
+        assert!(outcome.topics.len() == 1 && outcome.notes.join("\n").contains(amount), "{outcome:?}");
     }
 
     pub fn fail_over(&self, topic: &str) -> PromotionResult {
-        self.send_promotion(PromoteTopics { topics: vec![topic.to_owned()], accept_loss: true })
+        self.send_promotion(PromoteTopics { accept_loss: true, ..planned(&[topic]) }).topics.remove(0)
     }
 
-    fn send_promotion(&self, request: PromoteTopics) -> PromotionResult {
-        self.target.run(self.links[0].promote(LINK.to_owned(), request)).unwrap().remove(0)
+    pub fn send_promotion(&self, request: PromoteTopics) -> Promotions {
+        self.target.run(self.links[0].promote(LINK.to_owned(), request)).unwrap()
     }
 
     /// The number of equal records in partition 0, and the differences.

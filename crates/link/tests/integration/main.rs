@@ -1,8 +1,10 @@
 //! Links between two Duolog clusters, in virtual time.
 
 mod admin;
+mod commits;
 mod copy;
 mod fixture;
 mod promotion;
+mod queues;
 mod stops;
 mod sync;

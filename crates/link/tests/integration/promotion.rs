@@ -10,7 +10,7 @@ use duolog_simulator::{TICK, pass, scenario};
 use duolog_test_broker::{DATA_GROUP, TIMEOUT, topic_ref, until};
 use duolog_types::{Offset, TimestampMs, TopicPartition, TransactionOutcome, TransactionVersion, TransactionalId};
 
-use crate::fixture::{Cluster, LINK, Pair, assert_contains, batch, run, settle};
+use crate::fixture::{Cluster, LINK, Pair, assert_contains, batch, commit, planned, run, settle};
 
 /// Writes to topic "t" through Kafka, through the admin API, and as RocketMQ's plain and half messages. Returns the errors.
 fn write_in_every_way(target: &Cluster) -> Vec<Option<String>> {
@@ -50,7 +50,7 @@ fn producers_are_admitted_only_after_the_promotion() {
 fn a_planned_promotion_is_rejected_while_it_could_lose_records() {
     let mut pair = Pair::start().mirroring("a");
     pair.target.create_topic("local", 1, &[]);
-    assert_contains(&pair.promote("local").error.unwrap(), "mirror");
+    pair.assert_refused(planned(&["t", "local"]), "no mirror");
     pair.while_paused(|| pair.assert_not_promotable("paused"));
 
     let open = pair.source.begin("t", "b");
@@ -63,16 +63,73 @@ fn a_planned_promotion_is_rejected_while_it_could_lose_records() {
 }
 
 #[scenario]
-fn a_planned_promotion_is_rejected_while_producers_write_to_the_source() {
+fn no_topic_is_promoted_while_a_client_works_at_the_source() {
     let pair = Pair::start().mirroring("a");
-    let (links, request) = (pair.links[0].clone(), PromoteTopics { topics: vec!["t".to_owned()], accept_loss: false });
-    let promotion = pair.target.runtime().spawn(async move { links.promote(LINK.to_owned(), request).await });
-    while !promotion.is_finished() {
-        pass(100 * TICK);
-        pair.source.write("t", 0, "b");
+    pair.source.create_topic("u", 1, &[]);
+    let produce = |_| _ = pair.source.write("u", 0, "b");
+    let consume = |offset| commit(&pair.source, "g", offset);
+    for (work, cause) in [(&produce as &dyn Fn(i64), "producers"), (&consume, "consumers")] {
+        let links = pair.links[0].clone();
+        let promotion = pair.target.runtime().spawn(async move { links.promote(LINK.to_owned(), planned(&[])).await });
+        for step in (0..).take_while(|_| !promotion.is_finished()) {
+            pass(100 * TICK);
+            work(step);
+        }
+        assert_contains(&run(promotion).unwrap().unwrap().obstacles[0], cause);
+        assert_eq!(pair.status().mirror_topics, 2);
     }
-    assert_contains(&run(promotion).unwrap().unwrap().remove(0).error.unwrap(), "producers");
-    pair.catch_up("t", 0);
+    assert_eq!(pair.send_promotion(planned(&[])).topics.len(), 2);
+}
+
+#[scenario]
+fn one_changed_mirror_prevents_the_fence_of_all() {
+    let pair = Pair::start().mirroring("a");
+    pair.source.create_topic("u", 1, &[]);
+    pair.catch_up("u", 0);
+    let mirrors = pair.target.mirrors();
+    let before = mirrors.topics(LINK);
+    let versions = vec![(before[0].id, Some(before[0].version)), (before[1].id, Some(before[1].version - 1))];
+    assert_eq!(pair.target.run(mirrors.fence(versions)), Ok(false));
+    settle();
+    assert_eq!(mirrors.topics(LINK), before);
+}
+
+#[scenario]
+fn all_includes_a_topic_that_no_pass_has_seen() {
+    let pair = Pair::start().mirroring("a");
+    pair.alter(AlterLink { sync_interval_ms: Some(3_600_000), ..AlterLink::default() });
+    settle();
+    pair.source.create_topic("u", 1, &[]);
+    pair.source.write("u", 0, "b");
+    assert_eq!(pair.send_promotion(planned(&[])).topics.len(), 2);
+    assert_eq!(pair.target.read("u", 0), "0:b");
+}
+
+#[scenario]
+fn a_topic_without_a_mirror_prevents_a_planned_promotion_and_a_fail_over_names_it() {
+    let mut pair = Pair::start().mirroring("a");
+    pair.target.create_topic("u", 1, &[]);
+    pair.source.create_topic("u", 1, &[]);
+    until("it is missing", || pair.status().state == MirrorState::Missing);
+    assert_eq!(pair.status().lag, None);
+    pair.assert_refused(planned(&[]), "already exists");
+    pair.source.nodes.clear();
+    let outcome = pair.send_promotion(PromoteTopics { accept_loss: true, ..planned(&[]) });
+    assert_contains(&outcome.notes.join("\n"), r#"topic "u": no mirror"#);
+    assert_eq!(pair.target.write("t", 0, "b"), 1);
+}
+
+#[scenario]
+fn a_lag_is_unknown_without_the_source() {
+    let mut pair = Pair::of_sizes::<1, 3>().mirroring("a");
+    settle();
+    pair.source.nodes.clear();
+    settle();
+    let status = pair.until_state("t", MirrorState::Failing);
+    assert!(status.lag.is_none() && status.lag_ms >= Some(3_000), "{status:?}");
+    pair.kill_first_target_node();
+    until("another node leads", || pair.status().topics[0].partitions[0].end.is_some());
+    assert_eq!(pair.status().topics[0].partitions[0].lag_ms, None);
 }
 
 #[scenario]
@@ -84,10 +141,10 @@ fn a_planned_promotion_waits_for_the_backlog() {
             pair.source.write("t", 0, &"x".repeat(64 << 10));
         }
     });
-    let early = pair.promote("t");
-    assert!(early.catching_up && early.error.is_some() && early.lag > Some(0), "{early:?}");
+    let early = pair.send_promotion(planned(&["t"]));
+    assert!(early.catching_up && early.topics.is_empty() && !early.obstacles[0].ends_with("lag 0"), "{early:?}");
     pair.alter(AlterLink { throttle_bytes_per_second: Some(0), ..AlterLink::default() });
-    until("it is promoted", || pair.promote("t").error.is_none());
+    until("it is promoted", || pair.send_promotion(planned(&["t"])).obstacles.is_empty());
     assert_eq!(pair.target.write("t", 0, "b"), 17);
 }
 
@@ -109,7 +166,7 @@ fn another_node_completes_an_interrupted_promotion_without_the_source() {
     let mut pair = Pair::of_sizes::<1, 3>().mirroring("a");
     settle();
     pair.source.nodes.clear();
-    pair.target.run(pair.target.mirrors().fence(vec![pair.target.topic_id("t")])).remove(0).unwrap();
+    pair.target.run(pair.target.mirrors().fence(vec![(pair.target.topic_id("t"), None)])).unwrap();
     pair.kill_first_target_node();
     assert_eq!(pair.target.mirrors().topics(LINK).len(), 1, "the promotion is incomplete");
     until("it is promoted", || pair.target.nodes.iter().all(|node| node.mirrors().topics(LINK).is_empty()));
@@ -143,7 +200,7 @@ fn no_copy_is_appended_after_the_fence() {
         target.run(term.append(vec![MirrorAppend { partition, row: None, batches }])).remove(0)
     };
     append(1).unwrap();
-    target.run(target.mirrors().fence(vec![partition.topic])).remove(0).unwrap();
+    target.run(target.mirrors().fence(vec![(partition.topic, None)])).unwrap();
     assert_contains(&append(2).unwrap_err().to_string(), "accepts no batches");
     assert_eq!(pair.fail_over("t").error, None);
     assert_contains(&append(2).unwrap_err().to_string(), "accepts no batches");
