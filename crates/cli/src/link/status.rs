@@ -20,7 +20,8 @@ use crate::terminal::time::{format_duration, format_elapsed};
 
 LAG counts the offsets that are not copied yet. BEHIND is the time since the link was last caught up.
 SKIPPED counts the offsets that the source deleted before they were copied. LATE counts those that only the source has after a promotion.
-The exit code is 1 if the link is failing, a partition has stopped, or a topic has late offsets. With --wait, it is also 1 for a paused link.")]
+The exit code is 1 if the link is failing, or if a topic is missing, has stopped, differs or has late offsets.
+With --wait, it is also 1 for a paused link.")]
 pub struct StatusCommand {
     #[command(flatten)]
     link: LinkArgs,
@@ -40,8 +41,8 @@ pub(super) async fn run(StatusCommand { link, topic, wait }: StatusCommand) -> a
     };
     link.output.print(&status, report(&status, topic.is_some()).trim_end())?;
     let state = state_of(&status, selected);
-    let has_late_offsets = status.topics.iter().any(|topic| topic.late_offsets > 0);
-    let needs_attention = state >= MirrorState::Failing || has_late_offsets || (wait && status.link.paused);
+    let differs = status.topics.iter().any(|topic| topic.late_offsets > 0 || topic.problem.is_some());
+    let needs_attention = state >= MirrorState::Failing || differs || (wait && status.link.paused);
     Ok(if needs_attention { Exit::Degraded } else { Exit::Success })
 }
 
@@ -72,7 +73,8 @@ async fn catch_up(api: &Api, link: &LinkArgs, selected: &[String]) -> anyhow::Re
             total += topic.partitions.len();
         }
         let has_caught_up = done == total && state != MirrorState::Failing;
-        if status.link.paused || (has_synced && (has_caught_up || state == MirrorState::Stopped)) {
+        let needs_operator = state >= MirrorState::Stopped && (has_synced || selected.is_empty());
+        if status.link.paused || needs_operator || (has_synced && has_caught_up) {
             return Ok(status);
         }
         let lag = or_unknown(status.topics.iter().map(|topic| topic.lag).sum::<Option<i64>>());
@@ -120,12 +122,7 @@ fn report(status: &LinkStatus, shows_partitions: bool) -> String {
         or_unknown(status.lag)
     )];
     lines.extend(settings(&status.link).iter().map(|line| printable(line)));
-    lines.push(match status.sync_age_ms {
-        Some(age) => {
-            format!("last sync {} ago, with the offsets of {}\n", elapsed(age), count(status.groups as u64, "group"))
-        }
-        None => "no sync has completed yet\n".to_owned(),
-    });
+    lines.push(format!("{}\n", last_sync(status)));
     if let Some(first) = status.topics.first() {
         lines.push(topic_table(&status.topics).to_string());
         if shows_partitions {
@@ -134,6 +131,27 @@ fn report(status: &LinkStatus, shows_partitions: bool) -> String {
     }
     lines.extend(problems(status).iter().map(|problem| format!("problem: {}", printable(problem))));
     lines.join("\n")
+}
+
+fn last_sync(status: &LinkStatus) -> String {
+    let Some(age) = status.sync_age_ms else { return "no sync has completed yet".to_owned() };
+    let groups = count(status.groups as u64, "group");
+    let commit_age = or_unknown(status.commit_age_ms.map(elapsed));
+    let line = format!("last sync {} ago, with the offsets of {groups}, age {commit_age}", elapsed(age));
+    match &status.awaited_topics[..] {
+        [] => line,
+        [only] => format!("{line}\nnewer offsets wait for topic {}", printable(only)),
+        [first, more @ ..] => {
+            format!("{line}\nnewer offsets wait for topic {} and {} more", printable(first), more.len())
+        }
+    }
+}
+
+/// The time since all these topics were caught up.
+pub(super) fn behind(topics: &[MirrorTopicStatus]) -> String {
+    let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let ms = partitions.try_fold(0, |max, partition| Some(partition.lag_ms?.max(max)));
+    or_unknown(ms.filter(|_| topics.iter().all(|topic| topic.state != MirrorState::Missing)).map(elapsed))
 }
 
 fn settings(link: &LinkView) -> [String; 3] {
@@ -165,7 +183,7 @@ fn topic_table(topics: &[MirrorTopicStatus]) -> Table {
             word(topic.state),
             topic.partitions.len().to_string(),
             or_unknown(topic.lag),
-            or_dash(topic.partitions.iter().filter_map(|partition| partition.lag_ms).max().map(elapsed)),
+            or_dash((topic.state != MirrorState::Promoted).then(|| behind(std::slice::from_ref(topic)))),
             topic.partitions.iter().map(|partition| partition.skipped).sum::<i64>().to_string(),
             topic.late_offsets.to_string(),
         ]);
@@ -182,7 +200,7 @@ fn partition_table(partitions: &[MirrorPartitionStatus]) -> Table {
             or_unknown(row.end),
             or_unknown(row.source_end),
             or_unknown(row.lag),
-            or_dash(row.lag_ms.map(elapsed)),
+            or_dash((row.state != MirrorState::Promoted).then(|| or_unknown(row.lag_ms.map(elapsed)))),
             row.skipped.to_string(),
         ]);
     }
@@ -221,10 +239,12 @@ mod tests {
             let partition = MirrorPartitionStatus {
                 partition: 0,
                 state: MirrorState::Copying,
+                start: None,
                 end: Some(end),
                 source_end: Some(source_end),
                 lag: None,
                 lag_ms: Some(lag_ms),
+                contact_age_ms: None,
                 skipped: 0,
                 problem: None,
             };

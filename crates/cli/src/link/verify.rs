@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use anyhow::ensure;
 use clap::Args;
-use duolog_admin_api::{RecordDifference, Verified, VerifyPartition};
+use duolog_admin_api::{MirrorState, MirrorTopicStatus, RecordDifference, Verified, VerifyPartition};
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 
@@ -23,7 +23,8 @@ const DIFFERENCES_MAX: usize = 20;
   duolog link verify old orders payments
 
 The command reads all copied records from the source again. DELETED counts the offsets that one side no longer retains.
-The exit code is 1 if a record differs, if a partition could not be compared completely, or if the link has seen late writes.")]
+A partition in which a record differs stops. The exit code is then 1. It is also 1 if a partition could not be compared completely,
+or if a topic is missing, has stopped, differs in its configs or has late writes.")]
 pub struct VerifyCommand {
     #[command(flatten)]
     link: LinkArgs,
@@ -55,7 +56,8 @@ struct Progress {
 pub(super) async fn run(VerifyCommand { link, topics }: VerifyCommand) -> anyhow::Result<()> {
     let api = link.connection.api().await?;
     let (mut comparisons, mut late) = (Vec::new(), Vec::new());
-    for topic in link.status(&api, &topics).await?.topics {
+    let topics = link.status(&api, &topics).await?.topics;
+    for topic in &topics {
         late.extend((topic.late_offsets > 0).then(|| topic.name.clone()));
         for row in &topic.partitions {
             comparisons.push(Comparison {
@@ -65,15 +67,18 @@ pub(super) async fn run(VerifyCommand { link, topics }: VerifyCommand) -> anyhow
             });
         }
     }
-    ensure!(!comparisons.is_empty(), "link {0} has no topics yet; see `duolog link status {0}`", link.name);
+    ensure!(!topics.is_empty(), "link {0} has no topics yet; see `duolog link status {0}`", link.name);
     let (api, path) = (with_source_limit(&api, Retry::Unavailable), format!("{}/verify", link.path()));
     let progress = RefCell::new(Progress { partitions_left: comparisons.len() as u64, ..Progress::default() });
     stream::iter(&mut comparisons).for_each_concurrent(REQUESTS_MAX, |sum| compare(&api, &path, sum, &progress)).await;
     link.output.print(&comparisons, &report(&comparisons))?;
     ensure!(
         comparisons.iter().all(|sum| sum.difference_count == 0),
-        "the records differ from the source's; the link copies a mirror again after `duolog topic delete`"
+        "the records differ from the source's; `duolog link status {}` names the remedies",
+        link.name
     );
+    let problems: Vec<String> = topics.iter().filter_map(problem).collect();
+    ensure!(problems.is_empty(), "{}", problems.join("\n"));
     ensure!(comparisons.iter().all(|sum| sum.incomplete.is_empty()), "the comparison is incomplete");
     ensure!(
         late.is_empty(),
@@ -82,6 +87,13 @@ pub(super) async fn run(VerifyCommand { link, topics }: VerifyCommand) -> anyhow
         link.name
     );
     Ok(())
+}
+
+/// Why a topic is no copy of the source, even if its records are equal.
+fn problem(topic: &MirrorTopicStatus) -> Option<String> {
+    let stopped = topic.partitions.iter().find(|partition| partition.state == MirrorState::Stopped);
+    let problem = stopped.map_or(&topic.problem, |partition| &partition.problem).as_ref()?;
+    Some(printable(&format!("topic {} does not follow the source: {problem}", topic.name)))
 }
 
 async fn compare(api: &Api, path: &str, sum: &mut Comparison, progress: &RefCell<Progress>) {

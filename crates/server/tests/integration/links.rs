@@ -135,7 +135,7 @@ fn link_is_managed_from_assessment_to_deletion_and_leaks_no_secret() {
     let (log, data) = (sites.target.node(0).output(), sites.target.node(0).data());
     sites.assert_no_secret(&log);
     sites.assert_no_secret(&sites.source.node(0).output());
-    for argument in ["copier", "paused", "accept_loss", "delete_topics"] {
+    for argument in ["copier", "paused", "accept_loss", "dead-letters", "delete_topics"] {
         assert!(
             log.lines().any(|line| line.contains("/api/v1/links") && line.contains(argument)),
             "{argument} is not audited"
@@ -184,8 +184,14 @@ fn copy(sites: &Sites, create: &str) {
 
 fn promote(sites: &Sites) {
     sites.check("link promote old orders", 1, "nothing was changed");
-    sites.check("link promote old missing --yes", 1, "has no topic");
-    sites.check("link promote old orders --yes", 0, "promoted topic orders");
+    sites.check("topic create taken -p 1", 0, "");
+    sites.at_source("topic create taken -p 1");
+    wait_for("the topic is missing", || sites.json("link list")[0]["state"] == "missing");
+    for line in ["link status old --wait", "link verify old", "link promote old --all --yes"] {
+        sites.check(line, 1, "already exists");
+    }
+    sites.check("link alter old --exclude-topics taken", 0, "altered");
+    sites.check("link promote old orders --abandon dead-letters --yes", 0, "promoted topic orders");
     sites.check("produce orders", 0, "");
     assert_eq!(sites.check("consume orders --from-beginning --until-end", 0, ""), "a\nb\nc\n".repeat(3));
 
