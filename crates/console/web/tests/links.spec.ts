@@ -26,10 +26,23 @@ test("a mirror is paused and promoted, and a late write shows", async ({ page, c
     }
 
     await button(page, "Promote").click();
-    await submit(page, "Promote topic");
+    await page.getByLabel("Together with").fill("unknown");
+    await button(page, "Promote topics").click();
+    await expect(page.getByText("No topic was promoted.")).toBeVisible();
+    await page.getByLabel("Together with").fill("");
+    await submit(page, "Promote topics");
     await expect(partitions).toContainText("Promoted");
     await produce("late");
     await expect(page.getByText("1 offset only at the source")).toBeVisible();
+
+    await source.api("POST", "/topics", { name: "parcels", partitions: 1 });
+    await expect(row(page, "parcels")).toContainText("Copying");
+    await button(page, "Promote all").click();
+    await page.getByLabel("Accept loss").check();
+    await button(page, "Promote topics").click();
+    await expect(page.getByRole("dialog")).toContainText("keep its disks");
+    await page.keyboard.press("Escape");
+    await cluster.api("DELETE", "/topics/parcels");
 
     await button(page, "Delete").click();
     await submit(page, "Delete link");

@@ -8,7 +8,7 @@ import { Card, Figures, Page, Properties } from "../ui/layout";
 import { href } from "../ui/route";
 import { Badge, Empty, known, Loaded, NONE, Warnings } from "../ui/status";
 import { type Column, Filter, numberColumn, Table } from "../ui/Table";
-import { DeleteLink, PauseLink, PromoteTopic } from "./dialogs";
+import { DeleteLink, PauseLink, PromoteTopics } from "./dialogs";
 import { StateBadge } from "./LinksPage";
 
 /** A link, with the partitions of `topic` if one is selected. */
@@ -30,6 +30,9 @@ export function LinkPage({ name, topic }: { name: string; topic?: string }) {
             <DialogButton class="danger" dialog={<DeleteLink status={live.data} />}>
               Delete
             </DialogButton>
+            {live.data.mirror_topics > 0 && (
+              <DialogButton dialog={<PromoteTopics link={name} />}>Promote all</DialogButton>
+            )}
             <DialogButton dialog={<PauseLink link={live.data.link} />}>
               {live.data.link.paused ? "Resume" : "Pause"}
             </DialogButton>
@@ -45,7 +48,7 @@ export function LinkPage({ name, topic }: { name: string; topic?: string }) {
             <Card title="Topics" tools={<Filter label="Filter topics" value={query} onChange={setQuery} />}>
               <Table
                 label="Topics"
-                columns={topicColumns(name)}
+                columns={topicColumns(name, status.awaited_topics)}
                 rows={status.topics}
                 rowKey={(row) => row.name}
                 filter={{ query, text: (row) => `${row.name} ${row.state}` }}
@@ -90,6 +93,7 @@ function LinkFigures({ status }: { status: LinkStatus }) {
         ["Mirror topics", count(status.mirror_topics)],
         ["Promoted topics", count(status.promoted_topics)],
         ["Consumer groups", count(status.groups)],
+        ["Age of group offsets", known(status.commit_age_ms, duration)],
         ["Last sync", known(status.sync_age_ms, (age) => `${duration(age)} ago`)],
       ]}
     />
@@ -151,10 +155,10 @@ function lagColumn<T extends { state: string }>(
 
 function behindMs({ partitions }: MirrorTopicStatus): Maybe<number> {
   const times = partitions.flatMap((row) => row.lag_ms ?? []);
-  return times.length < partitions.length ? null : Math.max(0, ...times);
+  return times.length === 0 || times.length < partitions.length ? null : Math.max(0, ...times);
 }
 
-const topicColumns = (link: string): Column<MirrorTopicStatus>[] => [
+const topicColumns = (link: string, awaited: string[]): Column<MirrorTopicStatus>[] => [
   {
     title: "Topic",
     kind: "fill",
@@ -164,9 +168,10 @@ const topicColumns = (link: string): Column<MirrorTopicStatus>[] => [
   {
     title: "State",
     sort: (row) => row.state,
-    cell: ({ state, late_offsets: late }) => (
+    cell: ({ name, state, late_offsets: late }) => (
       <>
         <StateBadge state={state} /> {late > 0 && <Badge tone="bad">{plural(late, "offset")} only at the source</Badge>}
+        {awaited.includes(name) && <Badge tone="warn">Group offsets wait for it</Badge>}
       </>
     ),
   },
@@ -178,8 +183,9 @@ const topicColumns = (link: string): Column<MirrorTopicStatus>[] => [
     title: "Actions",
     kind: "actions",
     cell: (row) =>
-      row.state !== "promoted" && (
-        <DialogButton class="small" dialog={<PromoteTopic link={link} topic={row.name} />}>
+      row.state !== "promoted" &&
+      row.state !== "missing" && (
+        <DialogButton class="small" dialog={<PromoteTopics link={link} topic={row.name} />}>
           Promote
         </DialogButton>
       ),

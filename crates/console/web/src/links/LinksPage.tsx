@@ -15,6 +15,7 @@ const TONES: Record<MirrorState, Tone> = {
   paused: "warn",
   failing: "bad",
   stopped: "bad",
+  missing: "bad",
 };
 
 export const StateBadge = ({ state }: { state: MirrorState }) => <Badge tone={TONES[state]}>{capitalize(state)}</Badge>;

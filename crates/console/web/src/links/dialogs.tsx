@@ -1,9 +1,12 @@
+import { useState } from "preact/hooks";
 import { api, call, linkPath } from "../api/client";
+import { reloadAll } from "../api/live";
 import type { LinkStatus, LinkView } from "../api/schema";
-import { type Fields, FormDialog } from "../ui/dialog";
-import { Checkbox } from "../ui/fields";
+import { Dialog, type Fields, FormDialog } from "../ui/dialog";
+import { Checkbox, Input } from "../ui/fields";
 import { plural, sentence } from "../ui/format";
 import { href, navigate } from "../ui/route";
+import { Notice } from "../ui/status";
 
 export function PauseLink({ link: { name, paused } }: { link: LinkView }) {
   const action = paused ? "Resume" : "Pause";
@@ -22,20 +25,47 @@ export function PauseLink({ link: { name, paused } }: { link: LinkView }) {
   );
 }
 
-export function PromoteTopic({ link, topic }: { link: string; topic: string }) {
+const words = (text: string) => text.split(/[\s,]+/).filter((word) => word !== "");
+
+/** Promotes `topic` and the topics that the user adds, or else all. */
+export function PromoteTopics({ link, topic }: { link: string; topic?: string }) {
+  const [notes, setNotes] = useState<string[]>([]);
   async function promote(fields: Fields) {
-    const body = { topics: [topic], accept_loss: fields("accept_loss") !== "" };
-    const { topics } = await call(api.POST("/api/v1/links/{name}/promote", { params: linkPath(link), body }));
-    const { error, notes } = topics[0]!;
-    if (error) throw new Error(error);
-    return [`Promoted ${topic}.`, ...notes.map(sentence)].join(" ");
+    const body = {
+      topics: topic ? [topic, ...words(fields("others"))] : [],
+      all: !topic,
+      accept_loss: fields("accept_loss") !== "",
+      abandon: words(fields("abandon")),
+    };
+    const outcome = await call(api.POST("/api/v1/links/{name}/promote", { params: linkPath(link), body }));
+    if (outcome.obstacles.length > 0) {
+      throw new Error(["No topic was promoted.", ...outcome.obstacles.map(sentence)].join(" "));
+    }
+    const errors = outcome.topics.flatMap(({ topic, error }) => (error ? `topic ${topic}: ${error}` : []));
+    if (errors.length + outcome.notes.length === 0) return `Promoted ${plural(outcome.topics.length, "topic")}.`;
+    setNotes([...errors, ...outcome.notes]);
+    reloadAll();
+    return null;
+  }
+  if (notes.length > 0) {
+    return (
+      <Dialog title="Left at the source">
+        <div class="dialog-body">
+          {notes.map((note) => (
+            <Notice tone="warn">{sentence(note)}</Notice>
+          ))}
+        </div>
+      </Dialog>
+    );
   }
   return (
-    <FormDialog title={`Promote ${topic}`} action="Promote topic" isDestructive onSubmit={promote}>
+    <FormDialog title={`Promote ${topic ?? "all topics"}`} action="Promote topics" isDestructive onSubmit={promote}>
       <p>
-        Stop the topic's producers and consumers at the source first. The link copies the last records and group
-        offsets. The topic then accepts producers, and is no longer copied. This cannot be undone.
+        Stop the producers and consumers at the source first. The link copies the last records and group offsets, and
+        promotes all these topics or none. They then accept producers, and are no longer copied. This cannot be undone.
       </p>
+      {topic && <Input label="Together with" name="others" hint="The other topics of its applications, with commas." />}
+      <Input label="Abandon" name="abandon" hint="The kinds of state to leave at the source. A refusal names them." />
       <Checkbox label="Accept loss: fail over at once, and lose what is not copied yet" name="accept_loss" />
     </FormDialog>
   );
