@@ -138,6 +138,10 @@ pub enum InjectedBug {
     EarlyPromotion,
     /// A link copies group offsets beyond the mirror's end.
     UncappedOffsets,
+    /// A link copies a commit before the mirrors have the records that were written before it.
+    EarlyOffsetCopies,
+    /// A promotion fences its topics one after another.
+    SeparateFences,
     /// The parent of a split keeps the child's partitions.
     KeptPartitions,
     /// The child of a split lacks the parent's log files.
@@ -203,7 +207,13 @@ impl InjectedBug {
     pub fn needs_link(self) -> bool {
         matches!(
             self,
-            Self::LostCopies | Self::CopiedAborts | Self::EarlyFenceEnds | Self::EarlyPromotion | Self::UncappedOffsets
+            Self::LostCopies
+                | Self::CopiedAborts
+                | Self::EarlyFenceEnds
+                | Self::EarlyPromotion
+                | Self::UncappedOffsets
+                | Self::EarlyOffsetCopies
+                | Self::SeparateFences
         )
     }
 
@@ -269,6 +279,8 @@ impl InjectedBug {
             early_fence_ends: bug == Some(Self::EarlyFenceEnds),
             early_promotion: bug == Some(Self::EarlyPromotion),
             uncapped_offsets: bug == Some(Self::UncappedOffsets),
+            early_offset_copies: bug == Some(Self::EarlyOffsetCopies),
+            separate_fences: bug == Some(Self::SeparateFences),
             bucket_turns: false,
         }
     }

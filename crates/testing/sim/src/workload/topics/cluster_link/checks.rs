@@ -51,6 +51,18 @@ pub fn group_offset(offset: Option<i64>, end: i64, written: &Written) -> Result<
     Ok(())
 }
 
+/// Every input below the group's offset has its output, so the source may be lost at this moment.
+pub fn outputs(offset: Option<i64>, output: &Log, written: &Written) -> Result<(), String> {
+    let offset = offset.unwrap_or(0);
+    match written.outputs.range(..offset).find(|(_, at)| !output.records.contains_key(at)) {
+        Some((input, at)) => Err(format!(
+            "the group is at offset {offset}, but the output of offset {input} is missing: it has offset {at}, and its mirror ends at {}",
+            output.end
+        )),
+        None => Ok(()),
+    }
+}
+
 /// A planned promotion at `end` keeps every acknowledged record.
 pub fn no_loss(end: i64, written: &Written) -> Result<(), String> {
     if end < written.end {

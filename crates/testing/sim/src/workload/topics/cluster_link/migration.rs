@@ -1,13 +1,16 @@
-//! One topic, from its creation at the source until it has local records at the target.
+//! An input topic and its output topic, from their creation at the source until they are promoted. The input then gets
+//! local records.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
+use std::time::Duration;
 
 use duolog_admin_api::PromoteTopics;
 use duolog_link::Links;
 use duolog_record::BatchBuilder;
 use duolog_simulator::Random;
 use duolog_types::Offset;
+use duolog_types::link::StateKind;
 use tokio::time::{Instant, sleep};
 
 use super::checks::{self, LOCAL, Log};
@@ -16,6 +19,9 @@ use super::{LINK, Operator, PARTITIONS, RETRY_INTERVAL};
 use crate::cluster::kafka::Failure;
 use crate::cluster::{SimCluster, new_topic};
 use crate::workload::wall_now;
+
+/// How often the catalogs are inspected during a promotion.
+const FENCE_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Cutover {
@@ -29,6 +35,7 @@ pub(super) struct Migration<'a> {
     operator: &'a Operator,
     target: &'a SimCluster,
     name: &'a str,
+    output: String,
     cutover: Cutover,
     written: [RefCell<Written>; PARTITIONS.len()],
     /// The end of each partition at the last read of the mirror.
@@ -41,6 +48,7 @@ impl<'a> Migration<'a> {
             operator,
             target: &operator.clients.cluster,
             name,
+            output: format!("{name}-output"),
             cutover,
             written: Default::default(),
             seen_ends: Default::default(),
@@ -49,11 +57,19 @@ impl<'a> Migration<'a> {
 
     pub async fn run(&self, mut random: Random) -> Result<(), String> {
         let Self { operator, name, .. } = *self;
-        let topic = new_topic(name, PARTITIONS.len() as i32, "sync/sync".to_owned(), None);
-        operator
-            .persist("its creation", async || operator.source.create_topic(topic.clone()).await.then_some(()).ok_or(()))
-            .await?;
-        let mut writer = Writer { operator, name, written: &self.written, random: random.fork() };
+        for (name, partitions) in [(self.output.as_str(), 1), (name, PARTITIONS.len() as i32)] {
+            let topic = new_topic(name, partitions, "sync/sync".to_owned(), None);
+            let create = async || operator.source.create_topic(topic.clone()).await.then_some(()).ok_or(());
+            operator.persist("its creation", create).await?;
+        }
+        let mut writer = Writer {
+            operator,
+            name,
+            output: &self.output,
+            holds_output: random.one_in(2),
+            written: &self.written,
+            random: random.fork(),
+        };
         while_writing(&mut writer, self.watch(random)).await?;
         if self.cutover == Cutover::FailOver {
             operator.count("fail-overs of mirrors", 1);
@@ -91,13 +107,24 @@ impl<'a> Migration<'a> {
 
     async fn promote(&self) -> Result<(), String> {
         let operator = self.operator;
-        let request =
-            PromoteTopics { topics: vec![self.name.to_owned()], accept_loss: self.cutover == Cutover::FailOver };
+        let request = PromoteTopics {
+            topics: vec![self.name.to_owned(), self.output.clone()],
+            all: false,
+            accept_loss: self.cutover == Cutover::FailOver,
+            // The target may have fewer broker groups.
+            abandon: vec![StateKind::QueueLayout],
+        };
         let promote = |links: Links| async move { links.promote(LINK.to_owned(), request).await };
         let attempt = async || -> Result<(), String> {
-            operator.call(promote.clone()).await?.remove(0).error.map_or(Ok(()), Err)
+            let outcome = operator.call(promote.clone()).await?;
+            let errors = outcome.topics.into_iter().filter_map(|result| result.error);
+            outcome.obstacles.into_iter().chain(errors).next().map_or(Ok(()), Err)
         };
-        operator.persist("its promotion", attempt).await?;
+        tokio::select! {
+            biased;
+            violation = self.partial_fence() => return Err(violation),
+            result = operator.persist("its promotion", attempt) => result?,
+        }
         let stored = async || {
             let node = &self.target.nodes[operator.next_node()];
             node.inspect(|broker| broker.mirrors().promotions(LINK).ok()?.remove(self.name)).flatten().ok_or(())
@@ -113,12 +140,27 @@ impl<'a> Migration<'a> {
         Ok(())
     }
 
+    /// Returns when a node's catalog has fenced only one of the two topics. A crash at that moment would leave them so.
+    async fn partial_fence(&self) -> String {
+        loop {
+            for node in self.target.nodes.iter() {
+                let mirrors = node.inspect(|broker| broker.mirrors().topics(LINK)).unwrap_or_default();
+                let is_fenced = |name: &str| Some(mirrors.iter().find(|topic| topic.name == name)?.mirror.is_fenced);
+                if is_fenced(self.name).zip(is_fenced(&self.output)).is_some_and(|(input, output)| input != output) {
+                    return format!("node {} has fenced only one topic of the promotion", node.id);
+                }
+            }
+            sleep(FENCE_INTERVAL).await;
+        }
+    }
+
     async fn check(&self, partition: i32, promoted_at: Option<i64>) -> Result<(), String> {
         let index = partition as usize;
-        // Each read is limited by the next one, and all three only grow.
+        // Each read is limited by later ones, and all of them only grow.
         let offset = self.group_offsets(self.target).await?[index];
-        let mirror = self.read(self.target, partition).await?;
-        let source = self.read(&self.operator.source, partition).await?;
+        let output = self.read(self.target, &self.output, 0).await?;
+        let mirror = self.read(self.target, self.name, partition).await?;
+        let source = self.read(&self.operator.source, self.name, partition).await?;
         let (end, written) = (promoted_at.unwrap_or(mirror.end), self.written[index].borrow());
         let check = || {
             checks::fence(&mirror, end)?;
@@ -129,17 +171,19 @@ impl<'a> Migration<'a> {
             checks::prefix(&mirror, &source, end, &written)?;
             if promoted_at.is_some() && self.cutover == Cutover::Planned {
                 checks::no_loss(end, &written)?;
+                checks::outputs(Some(end), &output, &written)?;
             }
-            checks::group_offset(offset, end, &written)
+            checks::group_offset(offset, end, &written)?;
+            checks::outputs(offset, &output, &written)
         };
         check().map_err(|violation| format!("partition {partition}: {violation}"))
     }
 
-    async fn read(&self, cluster: &SimCluster, partition: i32) -> Result<Log, String> {
+    async fn read(&self, cluster: &SimCluster, topic: &str, partition: i32) -> Result<Log, String> {
         let read = async |node| -> Result<Log, Failure> {
             let mut log = Log::default();
             loop {
-                let fetched = cluster.read_committed(node, self.name, partition, log.end).await?;
+                let fetched = cluster.read_committed(node, topic, partition, log.end).await?;
                 let records = fetched.records.into_iter();
                 log.records.extend(
                     records.map(|record| (record.offset.0, (record.timestamp, record.value.unwrap_or_default()))),

@@ -1,4 +1,4 @@
-//! A cluster link into the seed's cluster. One topic after another is written at the source, mirrored and promoted.
+//! A cluster link into the seed's cluster. One pair of topics after another is written at the source, mirrored and promoted.
 
 mod checks;
 mod migration;
