@@ -23,8 +23,8 @@ def login(user, mechanism="PLAIN", passwords=KEYS, ca=CA):
             "--source-sasl-mechanism", mechanism, SENDS_SECRETS]
 
 
-def grant(test, user, kind, name, *operations, permission="ALLOW"):
-    bindings = [AclBinding(ResourceType[kind], name, ResourcePatternType.LITERAL, f"User:{user}", "*", AclOperation[operation],
+def grant(test, user, kind, name, *operations, permission="ALLOW", principal_type="User"):
+    bindings = [AclBinding(ResourceType[kind], name, ResourcePatternType.LITERAL, f"{principal_type}:{user}", "*", AclOperation[operation],
                            AclPermissionType[permission]) for operation in operations]
     for creation in test.source.admin.create_acls(bindings).values():
         creation.result()
@@ -110,3 +110,12 @@ def acls(test):
     expect("the ACLs without --acls", set(), users())
     test.link("alter", "--acls")
     test.wait_until("the copied ACLs", lambda: users() == {"reader", "member", "denied"})
+
+
+def unsupported_acl(test):
+    """The dry run fails for a grant that would prevent the promotion."""
+    test.source.create(test.topic, 1)
+    grant(test, "staff", "TOPIC", test.topic, "READ", principal_type="Group")
+    test.wait_until("the finding", lambda: test.create_link("--acls", "--dry-run", exit_code=None).returncode == 1)
+    expect_text("error: .*Group:staff.*--acls=false", test.create_link("--acls", "--dry-run", exit_code=1).stdout)
+    test.create_link("--acls=false")

@@ -5,6 +5,7 @@ from fixture import Cluster, expect, expect_text, numbered
 
 
 def pause(test, partitions=1):
+    test.link("status", "--wait")
     test.link("pause")
     test.wait_until("the end of the last fetch", lambda: all(each["lag_ms"] > 3000 for each in test.await_states(*["paused"] * partitions)))
 
