@@ -643,6 +643,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologExpiryPaused", job="duolog"}', value: 1 }
 
+  - name: DuologTaskStopped
+    interval: 1m
+    input_series:
+      - { series: 'duolog_node_stopped_tasks{job="duolog", instance="a"}', values: 0 1x5 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{alertname="DuologTaskStopped", job="duolog", instance="a"}', value: 1 }
+
   - name: DuologNoBackup
     interval: 1m
     input_series:

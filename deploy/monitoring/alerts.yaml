@@ -294,6 +294,14 @@ groups:
           summary: "Expiry is paused, so the disks fill up."
           runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
 
+      - alert: DuologTaskStopped
+        expr: max by (job, namespace, instance) (duolog_node_stopped_tasks) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Background work has stopped on {{ $labels.instance }}."
+          runbook_url: docs/operations/runbook.md#when-background-work-has-stopped
+
       - alert: DuologNoBackup
         expr: max by (job, namespace) (duolog_backups_retained and duolog_backup_interval_seconds) == 0
         for: 6h

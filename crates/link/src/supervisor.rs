@@ -25,7 +25,7 @@ impl Links {
         let service = Arc::new(links.clone());
         copy::status::register(&service);
         admin::register(&service);
-        links.broker.replication().tasks().spawn("link-supervisor", None, supervise(links.clone()));
+        links.broker.replication().tasks().spawn_optional("link-supervisor", None, supervise(links.clone()));
         links
     }
 }

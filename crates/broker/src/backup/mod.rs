@@ -35,10 +35,10 @@ impl BucketService {
         leader_query::register::<collector::ListTieredObjects>(&Arc::new(self.partitions.clone()));
         leader_query::register::<collector::ReportLost>(&Arc::new(self.partitions.clone()));
         topic_restore::start(self);
-        cluster.tasks().spawn("backup-schedule", None, schedule::run(self.clone()));
+        cluster.tasks().spawn_optional("backup-schedule", None, schedule::run(self.clone()));
         if cluster.bucket().is_some() {
-            cluster.tasks().spawn("bucket-collector", None, collector::run(self.clone()));
+            cluster.tasks().spawn_optional("bucket-collector", None, collector::run(self.clone()));
         }
-        cluster.tasks().spawn("bucket-check", None, check::run(self.clone()));
+        cluster.tasks().spawn_optional("bucket-check", None, check::run(self.clone()));
     }
 }

@@ -39,17 +39,17 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
     term.spawn("delayed-delivery", |term| deferred::deliver(deferred.clone(), term));
     term.spawn("check-back", |term| deferred::check(deferred.clone(), term));
     term.spawn("publication", deferred::publish);
-    term.spawn("deferred-cleanup", |term| deferred::clean_up(replicas.clone(), term));
+    term.spawn_optional("deferred-cleanup", |term| deferred::clean_up(replicas.clone(), term));
 
     let interval = settings.retention_check_interval;
-    term.spawn("retention", |term| retention::run(replicas.clone(), term, interval));
+    term.spawn_optional("retention", |term| retention::run(replicas.clone(), term, interval));
     term.every("light-retention", interval, pop, delivery::trim_light_queues);
-    term.spawn("uploader", |term| upload::run(replicas.clone(), term, interval));
-    term.spawn("local-retention", |term| local_retention::run(replicas.clone(), term, interval));
+    term.spawn_optional("uploader", |term| upload::run(replicas.clone(), term, interval));
+    term.spawn_optional("local-retention", |term| local_retention::run(replicas.clone(), term, interval));
 
     term.every("consumer-expiry", offset_sync::EXPIRY_INTERVAL, pop, offset_sync::expire_idle);
     let (interval, age_max) = (settings.producer_id_expiration_check_interval, settings.producer_id_expiration);
-    term.spawn("producer-expiry", |term| producer_expiry::run(replicas.clone(), term, interval, age_max));
+    term.spawn_optional("producer-expiry", |term| producer_expiry::run(replicas.clone(), term, interval, age_max));
     let (interval, age_max) = (settings.offsets_retention_check_interval, settings.offsets_retention);
-    term.spawn("offset-expiry", |term| group::expire(groups.clone(), term, interval, age_max));
+    term.spawn_optional("offset-expiry", |term| group::expire(groups.clone(), term, interval, age_max));
 }

@@ -66,6 +66,6 @@ impl OpenReplica {
         );
         let (tasks, id) = (replica.group().tasks(), Some(replica.id()));
         tasks.spawn("state-corruption", id, scrubber::watch(replica.clone()));
-        tasks.spawn("state-scrubber", id, scrubber::verify(replica.clone()));
+        tasks.spawn_optional("state-scrubber", id, scrubber::verify(replica.clone()));
     }
 }

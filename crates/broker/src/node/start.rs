@@ -194,8 +194,8 @@ impl Broker {
         tasks.spawn("backlog-limit", None, pop.clone().limit_backlog());
         tasks.spawn("liveness", None, liveness::watch(metadata.clone()));
         tasks.spawn("run-loader", None, cache::loader::run(tiered_cache, replicas.clone()));
-        tasks.spawn("trace-writer", None, trace::run(pop.clone(), trace_events));
-        tasks.spawn("automatic-splits", None, automatic::run(broker.clone()));
+        tasks.spawn_optional("trace-writer", None, trace::run(pop.clone(), trace_events));
+        tasks.spawn_optional("automatic-splits", None, automatic::run(broker.clone()));
         compaction::start(replicas, settings);
         if let Some(user) = settings.bootstrap_user.clone() {
             tasks.spawn("bootstrap-user", None, create_bootstrap_user(controller.clone(), user));

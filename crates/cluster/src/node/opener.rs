@@ -112,7 +112,7 @@ impl Opened {
         shared.set_group(group.id(), Some(group.clone()));
         lifecycle::start_tasks(&group, epoch, shared.fitness.clone());
         let (tasks, id) = (group.tasks(), Some(group.id()));
-        tasks.spawn("replica-mover", id, mover::run(shared.clone(), group.clone()));
+        tasks.spawn_optional("replica-mover", id, mover::run(shared.clone(), group.clone()));
         tasks.spawn("leader-announcer", id, routes::announce(shared.clone(), group.clone()));
     }
 }

@@ -180,12 +180,12 @@ pub(crate) async fn start(
     tasks.spawn("announcement", None, addresses::announce(shared.clone()));
     tasks.spawn("address-updater", None, addresses::update_members(shared.clone()));
     tasks.spawn("removal-watcher", None, decommission::watch(shared.clone()));
-    tasks.spawn("config-check", None, config_check::run(shared.clone()));
+    tasks.spawn_optional("config-check", None, config_check::run(shared.clone()));
     tasks.spawn("generations", None, rollback::run(shared.clone()));
-    tasks.spawn("set-aside", None, set_aside::delete_after_refill(shared.clone()));
+    tasks.spawn_optional("set-aside", None, set_aside::delete_after_refill(shared.clone()));
     tasks.spawn("guard-release", None, guard_release::run(shared.clone()));
-    tasks.spawn("replica-balancer", None, replica_balancer::run(shared.clone()));
-    tasks.spawn("leader-balancer", None, leader_balancer::run(shared.clone()));
+    tasks.spawn_optional("replica-balancer", None, replica_balancer::run(shared.clone()));
+    tasks.spawn_optional("leader-balancer", None, leader_balancer::run(shared.clone()));
     Ok(Started { shared, lock, call_connections })
 }
 

@@ -32,6 +32,21 @@ fn task_panic_stops_node() {
     assert_eq!(fatal.borrow().as_deref(), Some("task sequencer of broker group 7 panicked: out of order"));
 }
 
+#[scenario]
+fn optional_task_panic_is_reported_until_the_task_runs_again() {
+    let nodes = Nodes::start();
+    let node = nodes.node(nodes.leader());
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    runtime.block_on(async {
+        node.tasks().scope().spawn_optional("balancer", None, async { panic!("no such node") });
+        tokio::task::yield_now().await;
+        assert_eq!(node.tasks().stopped(), ["task balancer panicked: no such node"]);
+        node.tasks().spawn_optional("balancer", None, async {});
+    });
+    assert!(node.tasks().stopped().is_empty());
+    assert_eq!(*node.fatal().borrow(), None);
+}
+
 /// No proposal follows the panic, so no later request would reveal the dead thread.
 fn ends_its_node(text: &str) {
     let nodes = Nodes::start();

@@ -1,5 +1,6 @@
 //! Supervision of a node's long-lived tasks.
 
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
@@ -15,8 +16,20 @@ use tracing::{Instrument, Span};
 #[derive(Debug, Clone, Default)]
 pub struct Tasks {
     fatal: watch::Sender<Option<String>>,
+    /// The optional tasks that have panicked, with the reasons.
+    stopped: Arc<Mutex<BTreeMap<TaskId, String>>>,
     /// `None` if the tasks end only with the node.
     scope: Option<Arc<Scope>>,
+}
+
+/// The name of a task, and its broker group.
+type TaskId = (&'static str, Option<BrokerGroupId>);
+
+/// What a panic of a task stops.
+#[derive(Clone, Copy)]
+enum OnPanic {
+    StopNode,
+    StopTask,
 }
 
 /// The tasks that end together; `None` once they have ended.
@@ -38,13 +51,31 @@ impl Tasks {
         broker_group: Option<BrokerGroupId>,
         future: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.spawn_boxed(name, broker_group, span_of(name, broker_group), future.boxed());
+        self.spawn_boxed(name, broker_group, span_of(name, broker_group), OnPanic::StopNode, future.boxed());
+    }
+
+    /// Like [`Tasks::spawn`], for background work that no request waits for. A panic stops only the task, and
+    /// [`Tasks::stopped`] reports it. Otherwise a fault that follows from the replicated state would stop every node at every start.
+    pub fn spawn_optional(
+        &self,
+        name: &'static str,
+        broker_group: Option<BrokerGroupId>,
+        future: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.stopped.lock().remove(&(name, broker_group));
+        self.spawn_boxed(name, broker_group, span_of(name, broker_group), OnPanic::StopTask, future.boxed());
+    }
+
+    /// Why optional tasks of the node have stopped, one sentence each. A task is listed until it is spawned again.
+    #[must_use]
+    pub fn stopped(&self) -> Vec<String> {
+        self.stopped.lock().values().cloned().collect()
     }
 
     /// Like [`Tasks::spawn`], for a task that runs for every log entry. Each poll enters the span, so it has the level DEBUG.
     pub fn spawn_busy(&self, name: &'static str, broker_group: BrokerGroupId, future: BoxFuture<'static, ()>) {
         let span = tracing::debug_span!(parent: None, "task", name, broker_group = broker_group.0);
-        self.spawn_boxed(name, Some(broker_group), span, future);
+        self.spawn_boxed(name, Some(broker_group), span, OnPanic::StopNode, future);
     }
 
     /// Not generic, so that tokio's task is compiled once.
@@ -53,16 +84,24 @@ impl Tasks {
         name: &'static str,
         broker_group: Option<BrokerGroupId>,
         span: Span,
+        on_panic: OnPanic,
         future: BoxFuture<'static, ()>,
     ) {
         let tasks = self.of_node();
-        // The node stops after a panic, so it does not rely on the state that the task leaves behind.
+        // The node stops after a panic, unless no request relies on the state that the task leaves behind.
         let supervised = AssertUnwindSafe(future).catch_unwind().map(move |result| {
             let Err(panic) = result else { return };
             let message = panic.downcast_ref::<String>().map(String::as_str);
             let message = message.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
             let of_group = broker_group.map(|id| format!(" of broker group {id}")).unwrap_or_default();
-            tasks.fail(format!("task {name}{of_group} panicked: {message}"));
+            let reason = format!("task {name}{of_group} panicked: {message}");
+            match on_panic {
+                OnPanic::StopNode => tasks.fail(reason),
+                OnPanic::StopTask => {
+                    tracing::error!(reason, "a background task has stopped; the node continues without it");
+                    tasks.stopped.lock().insert((name, broker_group), reason);
+                }
+            }
         });
         let task = tokio::spawn(supervised.instrument(span));
         let Some(scope) = &self.scope else { return };
@@ -78,12 +117,12 @@ impl Tasks {
     /// A handle whose tasks can be cancelled together. They do not end with the scope of `self`.
     #[must_use]
     pub fn scope(&self) -> Self {
-        Self { fatal: self.fatal.clone(), scope: Some(Arc::new(Mutex::new(Some(Vec::new())))) }
+        Self { scope: Some(Arc::new(Mutex::new(Some(Vec::new())))), ..self.clone() }
     }
 
     /// A handle whose tasks outlive this scope.
     pub(crate) fn of_node(&self) -> Self {
-        Self { fatal: self.fatal.clone(), scope: None }
+        Self { scope: None, ..self.clone() }
     }
 
     /// The names of this scope's tasks that have not finished.

@@ -152,7 +152,7 @@ impl Deref for TestNode {
 
 impl Drop for TestNode {
     fn drop(&mut self) {
-        let failure = self.fatal().borrow().clone();
+        let failure = self.fatal().borrow().clone().or(self.replication().tasks().stopped().pop());
         self.runtime = None;
         duolog_cluster::testing::kill(self.broker.replication());
         assert!(failure.is_none() || std::thread::panicking(), "the node failed: {failure:?}");

@@ -38,10 +38,9 @@ pub struct NodeReport {
     /// Its addresses.
     pub member: Member,
     led: Vec<GroupStatus>,
-    dns_failures: BTreeMap<NodeId, String>,
     /// The highest broker group that it knows.
     last_group: Option<BrokerGroupId>,
-    dependency_problems: Vec<Problem>,
+    problems: Vec<Problem>,
 }
 
 impl Call for Report {
@@ -62,9 +61,8 @@ impl Call for Report {
             free_bytes: space.usage.free_bytes,
             member: replication.own_member(),
             led: local_view(broker, led).await,
-            dns_failures: replication.dns_failures(),
             last_group: replication.group_ids().into_iter().max(),
-            dependency_problems: broker.0.dependency_problems.lock().clone(),
+            problems: own_problems(broker),
         })
     }
 }
@@ -117,13 +115,12 @@ pub async fn cluster_health(broker: &Broker) -> ClusterHealth {
         health.status = health.status.max(HealthStatus::Degraded);
         health.problems.push(Problem { status: HealthStatus::Degraded, message });
     }
-    for problem in reports.values().flat_map(|report| &report.dependency_problems) {
+    for problem in reports.values().flat_map(|report| &report.problems) {
         health.status = health.status.max(problem.status);
         health.problems.push(problem.clone());
     }
     // These affect no client, so they must not block a rolling restart that waits for `healthy`.
     health.problems.extend(warnings.into_iter().map(|message| Problem { status: HealthStatus::Healthy, message }));
-    health.problems.extend(reports.iter().filter_map(|(node, report)| dns_problem(*node, report)));
     if broker.is_expiry_paused() {
         health.problems.push(Problem { status: HealthStatus::Healthy, message: EXPIRY_PAUSED.to_owned() });
     }
@@ -139,9 +136,24 @@ pub async fn cluster_health(broker: &Broker) -> ClusterHealth {
     ClusterHealth { reports, groups, health }
 }
 
-fn dns_problem(node: NodeId, report: &NodeReport) -> Option<Problem> {
-    let cause = report.dns_failures.values().next()?;
-    let peers = health::named("node", &Vec::from_iter(report.dns_failures.keys()));
+/// The problems of this node that its broker groups do not show.
+fn own_problems(broker: &Broker) -> Vec<Problem> {
+    let node = broker.node_id();
+    let mut problems = broker.0.dependency_problems.lock().clone();
+    problems.extend(dns_problem(node, &broker.replication().dns_failures()));
+    // A restart is the remedy, so this must not block one.
+    problems.extend(broker.replication().tasks().stopped().into_iter().map(|reason| Problem {
+        status: HealthStatus::Healthy,
+        message: format!(
+            "background work has stopped on node {node}, because {reason}. Restart the node, and report this bug"
+        ),
+    }));
+    problems
+}
+
+fn dns_problem(node: NodeId, failures: &BTreeMap<NodeId, String>) -> Option<Problem> {
+    let cause = failures.values().next()?;
+    let peers = health::named("node", &Vec::from_iter(failures.keys()));
     let message = format!(
         "DNS on node {node} does not resolve {peers} ({cause}): it keeps the addresses that it knows, but only until it restarts"
     );

@@ -284,6 +284,11 @@ impl Broker {
                 "Other nodes whose host names DNS does not resolve.",
                 cluster.dns_failures().len() as u64,
             ),
+            (
+                "node_stopped_tasks",
+                "Background tasks that a panic has stopped.",
+                cluster.tasks().stopped().len() as u64,
+            ),
             ("feature_level", "The cluster's feature level.", cluster.topology().feature_level.0.into()),
             ("feature_level_highest", "The highest feature level of this build.", FeatureLevel::highest().0.into()),
             ("node_drained", "1 while the node is drained of leaderships.", u64::from(cluster.is_drained())),

@@ -59,7 +59,7 @@ impl Broker {
     pub(crate) fn start_sampler(&self) {
         self.0.history.lock().started_at = self.clock().now();
         let sampler = run(self.0.partitions.clone(), self.0.history.clone());
-        self.0.replicas.cluster.tasks().spawn("activity-sampler", None, sampler);
+        self.0.replicas.cluster.tasks().spawn_optional("activity-sampler", None, sampler);
     }
 }
 

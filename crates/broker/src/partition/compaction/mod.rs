@@ -45,9 +45,9 @@ pub(crate) fn start(replicas: &Arc<ReplicaManager>, settings: &Settings) {
     let queue = Arc::new(Queue { pending: Mutex::default(), sender, receiver: tokio::sync::Mutex::new(receiver) });
     let tasks = replicas.cluster.tasks();
     for _ in 0..workers {
-        tasks.spawn("compaction", None, work(replicas.clone(), queue.clone(), limits));
+        tasks.spawn_optional("compaction", None, work(replicas.clone(), queue.clone(), limits));
     }
-    tasks.spawn("compaction-check", None, check(replicas.clone(), queue, settings.compaction_check_interval));
+    tasks.spawn_optional("compaction-check", None, check(replicas.clone(), queue, settings.compaction_check_interval));
 }
 
 async fn check(replicas: Arc<ReplicaManager>, queue: Arc<Queue>, interval: Duration) {

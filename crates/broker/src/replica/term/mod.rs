@@ -159,6 +159,14 @@ impl LeaderTerm {
         self.tasks.spawn(name, Some(self.replica.id()), task(self.clone()));
     }
 
+    /// As [`Self::spawn`], for background work whose panic does not stop the node.
+    pub(crate) fn spawn_optional<F>(self: &Arc<Self>, name: &'static str, task: impl FnOnce(Arc<Self>) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.tasks.spawn_optional(name, Some(self.replica.id()), task(self.clone()));
+    }
+
     /// As [`Self::spawn`], on the broker group's shard thread. The task must never block.
     pub(crate) fn spawn_on_shard<F>(self: &Arc<Self>, name: &'static str, task: impl FnOnce(Arc<Self>) -> F)
     where
@@ -167,7 +175,7 @@ impl LeaderTerm {
         self.replica.group().spawn_in(&self.tasks, name, task(self.clone()));
     }
 
-    /// Starts a task that runs `check` at each of the [`Self::ticks`].
+    /// Starts an optional task that runs `check` at each of the [`Self::ticks`].
     pub(crate) fn every<S, F>(
         self: &Arc<Self>,
         name: &'static str,
@@ -179,7 +187,7 @@ impl LeaderTerm {
         F: Future<Output = ()> + Send + 'static,
     {
         let (service, mut ticks) = (service.clone(), self.ticks(period));
-        self.spawn(name, |term| async move {
+        self.spawn_optional(name, |term| async move {
             loop {
                 ticks.tick().await;
                 check(service.clone(), term.clone()).await;
