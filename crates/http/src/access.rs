@@ -23,7 +23,8 @@ use super::{HttpState, NodeHandles, cross_site, shares};
 
 /// The name of the session cookie.
 pub(super) const COOKIE: &str = "duolog_session";
-const LOADING: &str = "this node is loading its users and ACLs";
+const LOADING: &str = "this node is loading its users and ACLs. If the cluster has lost its quorum, log in as a super user \
+                       or with the node certificate";
 
 /// The authenticated client of a request. It is an extractor on every route that needs credentials.
 #[derive(Clone)]

@@ -75,6 +75,7 @@ fn raft_must_08_a_state_behind_its_log_catches_up_before_it_serves() {
     nodes.until_everywhere("record 29");
     for id in nodes.running() {
         nodes.kill(id);
+        nodes.recorder(id).undo_flushes(GROUP);
     }
     for id in [1, 2, 3] {
         nodes.start_node(id);

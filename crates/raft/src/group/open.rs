@@ -177,6 +177,7 @@ impl RaftGroup {
         let known = leadership.clone();
         let is_follower = move || matches!(*known.borrow(), Leadership { leader: Some(_), is_self: false, .. });
         let state_machine = StateMachine::new(
+            options.id,
             options.forks.clone(),
             cell.clone(),
             progress.clone(),

@@ -4,18 +4,21 @@
 //!
 //! The state has no write-ahead log, so a restart after a crash applies every entry since the state's last flush. A flush
 //! after each segment's worth of entries limits that work.
+//!
+//! The catalog is also flushed after each change. A node that restarts without a quorum applies nothing, and still needs its users.
 
 use std::future::poll_fn;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_commit_log::CommitLog;
 use duolog_scheduler::Scheduler;
 use duolog_state::{AppliedEntry, Command, EntryKind};
-use duolog_types::{LogIndex, Term};
+use duolog_types::{BrokerGroupId, LogIndex, Term};
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, Snapshot, SnapshotMeta};
@@ -38,9 +41,12 @@ use crate::util::blocking::blocking;
 /// Maximum entries and bytes of one applied chunk.
 pub(crate) const APPLY_ENTRIES_MAX: usize = 256;
 pub(crate) const APPLY_BYTES_MAX: usize = 4 << 20;
+/// The shortest time between two flushes of the catalog.
+const CATALOG_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state machine that openraft drives.
 pub struct StateMachine {
+    group: BrokerGroupId,
     forks: Arc<Forks>,
     cell: Arc<StateDir>,
     log: CommitLog,
@@ -57,6 +63,7 @@ pub struct StateMachine {
 
 impl StateMachine {
     pub(crate) fn new(
+        group: BrokerGroupId,
         forks: Arc<Forks>,
         cell: Arc<StateDir>,
         progress: LogProgress,
@@ -67,6 +74,7 @@ impl StateMachine {
         let log = cell.log();
         let eviction = PageEviction::new(log.segment_size_bytes());
         Self {
+            group,
             forks,
             cell,
             log,
@@ -83,6 +91,7 @@ impl StateMachine {
     /// Returns the task that flushes the state on request. Apply never waits for it.
     pub(crate) fn flusher(&self) -> impl Future<Output = ()> + use<> {
         let (cell, request) = (self.cell.clone(), self.flush_request.clone());
+        let is_catalog = self.group.is_system();
         async move {
             loop {
                 request.notified().await;
@@ -94,6 +103,9 @@ impl StateMachine {
                 };
                 if let Err(error) = blocking(flush).await {
                     tracing::warn!(%error, "failed to flush the state");
+                }
+                if is_catalog {
+                    tokio::time::sleep(CATALOG_FLUSH_INTERVAL).await;
                 }
             }
         }
@@ -122,6 +134,7 @@ impl StateMachine {
         if entries.iter().any(|entry| entry.kind == EntryKind::Batches) {
             self.scheduler.note_client_activity();
         }
+        let changes_catalog = self.group.is_system() && entries.iter().any(|entry| entry.kind == EntryKind::Command);
         let evicted = self.eviction.add(&entries).filter(|_| (self.is_follower)());
         let (cell, may_block) = (self.cell.clone(), self.cell.may_block(&entries));
         let apply = move || {
@@ -132,7 +145,7 @@ impl StateMachine {
         };
         // Writing to RocksDB's memtable is faster than a round trip to a blocking thread.
         let responses = if may_block { blocking(apply).await? } else { apply()? };
-        if self.unflushed_bytes >= self.log.segment_size_bytes() {
+        if changes_catalog || self.unflushed_bytes >= self.log.segment_size_bytes() {
             self.unflushed_bytes = 0;
             self.flush_request.notify_one();
         }
