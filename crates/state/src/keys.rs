@@ -10,6 +10,7 @@
 //!                 'f'                       topic defaults
 //!                 'q'                       client quotas
 //!                 'w'                       whether expiry is paused
+//!                 'y'                       recovery from a lost quorum
 //!                 't' topic id[16]          topic
 //!                 'n' name                  topic id
 //!                 'd' topic id[16]          deleted topic
@@ -42,6 +43,7 @@
 //! references      tp[20] offset u64         the deferred message that became visible there
 //! timers          kind u8 time u64* index u64 slot u32   partition of the deferred message
 //! transactions    't' transactional id      the coordinator's row
+//!                 'b' transactional id      number of its last aborted transaction
 //!                 'o' tp[20]                open transactions of a partition
 //!                 'a' tp[20] offset u64     the transaction that the marker at that offset aborted
 //!                 'c' length u16, group id, tp[20]   pending offset commits
@@ -111,6 +113,8 @@ pub const TOPIC_DEFAULTS: &[u8] = b"f";
 pub const CLIENT_QUOTAS: &[u8] = b"q";
 /// Catalog: whether expiry is paused.
 pub const EXPIRY: &[u8] = b"w";
+/// Catalog: the recovery from a lost quorum.
+pub const RECOVERY: &[u8] = b"y";
 
 /// Length of a partition's key, the prefix of all its rows.
 pub const PARTITION_BYTES: usize = 20;

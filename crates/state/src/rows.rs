@@ -195,6 +195,34 @@ pub struct ExpiryRow {
     pub is_paused: bool,
 }
 
+/// A recovery from a lost quorum (ADR 0092). The row exists until an operator resumes expiry. Nothing that may be a last copy is
+/// deleted meanwhile.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecoveryRow {
+    /// The rebuilds of data groups in higher terms belong to it.
+    pub after_term: Term,
+    /// The last version that a rebuilt catalog has kept, until it has taken the later changes of topics from the data groups.
+    pub kept_version: Option<u64>,
+    /// The first version with those changes; 0 unless the catalog was rebuilt.
+    pub repaired_version: u64,
+    /// Whether all its steps are taken.
+    pub is_complete: bool,
+}
+
+impl RecoveryRow {
+    /// Whether some of its steps are still to be taken.
+    #[must_use]
+    pub fn is_incomplete(self) -> bool {
+        !self.is_complete
+    }
+
+    /// Whether the catalog at `version` may lack changes of topics that a data group has.
+    #[must_use]
+    pub fn lacks_changes_at(self, version: u64) -> bool {
+        self.kept_version.is_some() || version < self.repaired_version
+    }
+}
+
 /// All client quotas.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct QuotasRow(pub ClientQuotas);
@@ -531,6 +559,7 @@ versioned!(
     DeletedTopic,
     TopicDefaultsRow,
     ExpiryRow,
+    RecoveryRow,
     QuotasRow,
     NameRow,
     TopicRow,

@@ -114,7 +114,7 @@ impl TransactionRow {
         }
     }
 
-    /// Aborts an ongoing transaction and fences the producer, which may have outlived the backup. That producer may have
+    /// Aborts an ongoing transaction and fences the producer, which may have outlived lost entries. That producer may have
     /// any later epoch, so the row takes the reserved one.
     pub(crate) fn restore(&mut self) {
         (self.producer.epoch, self.previous) = (ProducerEpoch(i16::MAX), None);
@@ -148,6 +148,10 @@ impl TransactionRow {
                 }
                 TransactionPhase::Empty | TransactionPhase::Prepare(_) | TransactionPhase::Complete(_) => Ok(()),
             },
+            TransactionAction::Fence => {
+                self.restore();
+                Ok(())
+            }
             TransactionAction::Abort(_) | TransactionAction::Complete | TransactionAction::Expire(_) => Ok(()),
         }
     }

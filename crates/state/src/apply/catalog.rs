@@ -7,7 +7,7 @@ use duolog_types::{BrokerGroupId, GroupConfig, ProducerId, TimestampMs, TopicCon
 
 use super::catalog_version::bump_version;
 use super::context::Context;
-use super::{access, links, partition_numbers, split};
+use super::{access, links, partition_numbers, rebuild, split};
 use crate::command::{CatalogCommand, Response};
 use crate::event::CatalogChange;
 use crate::rows::{
@@ -65,10 +65,10 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
         CatalogCommand::PutTopicDefaults { defaults, expected_version } => {
             put_topic_defaults(context, defaults, expected_version)
         }
-        CatalogCommand::SetExpiry { is_paused } => {
-            context.put(TableId::Catalog, keys::EXPIRY.to_vec(), &ExpiryRow { is_paused });
-            Ok(Response::Ok)
-        }
+        CatalogCommand::SetExpiry { is_paused } => set_expiry(context, is_paused),
+        CatalogCommand::BeginRecovery { after_term } => rebuild::begin_recovery(context, after_term, None),
+        CatalogCommand::CompleteCatalogRepair => rebuild::complete_catalog_repair(context),
+        CatalogCommand::CompleteRecovery => rebuild::complete_recovery(context),
         CatalogCommand::AlterQuotas { entity, changes } => {
             let mut quotas = reader::client_quotas(&context.tables)?;
             if let Err(error) = quotas.alter(entity, &changes) {
@@ -78,6 +78,18 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
             Ok(Response::AccessChanged { version: bump_version(context, CatalogChange::Access)? })
         }
     }
+}
+
+fn set_expiry(context: &mut Context<'_>, is_paused: bool) -> Result<Response, StateError> {
+    if !is_paused && let Some(recovery) = reader::recovery(&context.tables)? {
+        if recovery.is_incomplete() {
+            let reason = "expiry stays paused, because a recovery is incomplete: repeat `duolog cluster recover`";
+            return Ok(Response::Invalid(reason.to_owned()));
+        }
+        context.tables.delete(TableId::Catalog, keys::RECOVERY.to_vec());
+    }
+    context.put(TableId::Catalog, keys::EXPIRY.to_vec(), &ExpiryRow { is_paused });
+    Ok(Response::Ok)
 }
 
 fn init_cluster(context: &mut Context<'_>, mut row: ClusterRow) -> Result<Response, StateError> {

@@ -2,7 +2,8 @@
 
 use duolog_record::group::{GroupId, OffsetCommit};
 use duolog_types::{
-    ProducerId, TimestampMs, TopicPartition, TransactionError, TransactionMarker, TransactionNumber, TransactionOutcome,
+    FeatureLevel, ProducerId, TimestampMs, TopicPartition, TransactionError, TransactionMarker, TransactionNumber,
+    TransactionOutcome,
 };
 
 use super::context::Context;
@@ -72,8 +73,17 @@ fn update(context: &mut Context<'_>, update: &TransactionUpdate) -> Result<Trans
     let mut row = reader::transaction(&context.tables, &update.id)?;
     let (result, has_changed) = transaction::update(&mut row, update);
     match row {
-        Some(row) if has_changed => context.put(TABLE, key::coordinator(&update.id), &row),
-        None if has_changed => context.tables.delete(TABLE, key::coordinator(&update.id)),
+        Some(row) if has_changed => {
+            let is_aborted = row.marker().is_some_and(|marker| marker.outcome == TransactionOutcome::Abort);
+            if is_aborted && !row.participants.is_empty() && context.level >= FeatureLevel::SECOND {
+                context.put(TABLE, key::last_abort(&update.id), &row.number);
+            }
+            context.put(TABLE, key::coordinator(&update.id), &row);
+        }
+        None if has_changed => {
+            context.tables.delete(TABLE, key::last_abort(&update.id));
+            context.tables.delete(TABLE, key::coordinator(&update.id));
+        }
         Some(_) | None => {}
     }
     Ok(result)

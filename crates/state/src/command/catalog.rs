@@ -4,7 +4,7 @@ use duolog_record::group::GroupId;
 use duolog_types::bucket::{BucketState, DraftRef};
 use duolog_types::topology::Topology;
 use duolog_types::{
-    Acl, BrokerGroupId, FeatureLevel, GroupConfig, NodeId, ProducerId, QuotaChange, QuotaEntity, TimestampMs,
+    Acl, BrokerGroupId, FeatureLevel, GroupConfig, NodeId, ProducerId, QuotaChange, QuotaEntity, Term, TimestampMs,
     TopicConfig, TopicId, User,
 };
 use serde::{Deserialize, Serialize};
@@ -134,6 +134,7 @@ pub enum CatalogCommand {
     /// Replaces the row about the bucket, if the new one has the next version. The catalog version stays.
     PutBucketState(Box<BucketState>),
     /// Pauses or resumes all expiry by time. It needs feature level 2. The catalog version stays.
+    /// Resuming also releases what a recovery has kept, and is invalid while that recovery is incomplete.
     SetExpiry {
         /// Whether nothing expires.
         is_paused: bool,
@@ -144,6 +145,15 @@ pub enum CatalogCommand {
     Link(LinkCommand),
     /// A step of a split, or the switch of automatic splits.
     Split(SplitCommand),
+    /// Begins a recovery from a lost quorum, and pauses expiry. The catalog version stays.
+    BeginRecovery {
+        /// The highest term of any broker group.
+        after_term: Term,
+    },
+    /// Records that a rebuilt catalog has the newest changes of topics. The data groups follow it again.
+    CompleteCatalogRepair,
+    /// Records that all steps of the recovery are taken. Expiry stays paused, and the catalog version stays.
+    CompleteRecovery,
 }
 
 impl CatalogCommand {

@@ -23,4 +23,12 @@ pub enum SplitCommand {
     },
     /// Sets whether only an operator starts splits.
     SetManual(bool),
+    /// Both steps at once, for a split that has happened and that a rebuilt catalog has lost. That catalog may also lack the
+    /// changes that allowed the split, so they are not checked.
+    Restore {
+        /// The split.
+        intent: Box<SplitIntent>,
+        /// The parent's entry with the split.
+        index: LogIndex,
+    },
 }

@@ -102,6 +102,8 @@ pub enum TransactionAction {
     Complete,
     /// Deletes the id if it has no transaction and its row was last updated at this time.
     Expire(TimestampMs),
+    /// Aborts an ongoing transaction, before a broker group is rebuilt. The next producer gets a new producer id. Since level 2.
+    Fence,
 }
 
 /// The result of a [`TransactionUpdate`].

@@ -16,12 +16,19 @@ pub const OFFSET_PRODUCER: u8 = b'p';
 /// The key of the last pause.
 pub const PAUSE: &[u8] = b"z";
 const ABORTED: u8 = b'a';
+const LAST_ABORT: u8 = b'b';
 const PENDING_OFFSETS: u8 = b'c';
 
 /// A transactional id.
 #[must_use]
 pub fn coordinator(id: &TransactionalId) -> Vec<u8> {
     tagged(COORDINATOR, id.0.as_bytes())
+}
+
+/// The last aborted transaction of a transactional id.
+#[must_use]
+pub fn last_abort(id: &TransactionalId) -> Vec<u8> {
+    tagged(LAST_ABORT, id.0.as_bytes())
 }
 
 /// The open transactions of a partition.

@@ -8,7 +8,7 @@ use duolog_types::{Acl, ClientQuotas, TopicId};
 use super::{for_each, get};
 use crate::rows::{
     AclRow, CatalogGroup, CatalogTopic, CatalogUser, ClusterRow, Counter, DeletedTopic, ExpiryRow, NameRow, QuotasRow,
-    TopicDefaultsRow,
+    RecoveryRow, TopicDefaultsRow,
 };
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
@@ -107,6 +107,14 @@ pub fn topic_defaults(tables: &dyn TableReader) -> Result<TopicDefaultsRow, Stat
 /// See [`super::applied`].
 pub fn expiry(tables: &dyn TableReader) -> Result<Option<ExpiryRow>, StateError> {
     get(tables, TableId::Catalog, keys::EXPIRY)
+}
+
+/// The recovery from a lost quorum, until an operator has resumed expiry.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn recovery(tables: &dyn TableReader) -> Result<Option<RecoveryRow>, StateError> {
+    get(tables, TableId::Catalog, keys::RECOVERY)
 }
 
 /// All client quotas.

@@ -24,8 +24,8 @@ mod transactions;
 
 pub use catalog::{
     acls, bucket_state, catalog_version, client_quotas, cluster, deleted_topic, deleted_topic_by_name, expiry,
-    group_config, group_configs, has_acl, next_producer_id, topic_by_id, topic_by_name, topic_defaults, topics,
-    topology, user, user_acls, users,
+    group_config, group_configs, has_acl, next_producer_id, recovery, topic_by_id, topic_by_name, topic_defaults,
+    topics, topology, user, user_acls, users,
 };
 pub use check_back::{check_back_counts, expiring_ids, prepared_id};
 pub use consumer_groups::{consumer_groups, has_consumer_members, is_share_group};
@@ -62,7 +62,7 @@ pub use tiering::{
 pub(crate) use times::last_time_row;
 pub use times::{expired_end, find_batch_by_time, max_timestamp_batch, older_end};
 pub use transactions::{
-    aborted_transactions, all_open_transactions, has_pending_offsets, offset_producer, offset_producers,
+    aborted_transactions, all_open_transactions, has_pending_offsets, last_abort, offset_producer, offset_producers,
     open_transactions, pending_offsets, transaction, transaction_pause, transactions,
 };
 

@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use duolog_record::group::GroupId;
-use duolog_types::{Offset, ProducerId, TopicPartition, TransactionalId};
+use duolog_types::{Offset, ProducerId, TopicPartition, TransactionNumber, TransactionalId};
 
 use super::{for_each, get};
 use crate::codec::Versioned;
@@ -24,6 +24,11 @@ const ABORTED_PAGE_ROWS: usize = 32;
 /// A transactional id that this broker group coordinates.
 pub fn transaction(tables: &dyn TableReader, id: &TransactionalId) -> Result<Option<TransactionRow>, StateError> {
     get(tables, TABLE, &key::coordinator(id))
+}
+
+/// The last transaction of an id that was aborted; 0 for none. It is recorded since level 2.
+pub fn last_abort(tables: &dyn TableReader, id: &TransactionalId) -> Result<TransactionNumber, StateError> {
+    Ok(get(tables, TABLE, &key::last_abort(id))?.unwrap_or_default())
 }
 
 /// All transactional ids that this broker group coordinates, in order.

@@ -163,4 +163,12 @@ impl PauseRow {
     }
 }
 
-versioned!(PauseRow, TransactionRow, OpenTransactionsRow, AbortedTransaction, PendingOffsetsRow, OffsetProducerRow,);
+versioned!(
+    TransactionNumber,
+    PauseRow,
+    TransactionRow,
+    OpenTransactionsRow,
+    AbortedTransaction,
+    PendingOffsetsRow,
+    OffsetProducerRow,
+);

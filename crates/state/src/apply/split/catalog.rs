@@ -1,7 +1,7 @@
 //! Applies the catalog's steps of a split.
 
 use duolog_types::split::{SplitIntent, SplitPoint};
-use duolog_types::topology::{BROKER_GROUPS_MAX, MoveReason, Topology};
+use duolog_types::topology::{BROKER_GROUPS_MAX, MoveReason, NodeRecord, Topology};
 use duolog_types::{BrokerGroupId, LogIndex, limits};
 
 use crate::apply::catalog_version::bump_version;
@@ -20,6 +20,7 @@ pub(in crate::apply) fn apply(context: &mut Context<'_>, command: SplitCommand) 
             begin(&context.tables, &mut topology, *intent, expected_version)?
         }
         SplitCommand::Switch { child, index } => switch(context, &mut topology, child, index)?,
+        SplitCommand::Restore { intent, index } => restore(context, &mut topology, *intent, index)?,
         SplitCommand::SetManual(is_manual) => {
             topology.splits.is_manual = is_manual;
             Response::Ok
@@ -62,10 +63,49 @@ fn begin(
             )));
         }
     }
+    decide(topology, intent);
+    Ok(Response::Ok)
+}
+
+fn decide(topology: &mut Topology, intent: SplitIntent) {
     let numbers = intent.placement.all().map(|replica| replica.number().saturating_add(1));
     topology.next_replica_number = numbers.fold(topology.next_replica_number, u32::max);
     topology.splits.intent = Some(intent);
-    Ok(Response::Ok)
+}
+
+fn restore(
+    context: &mut Context<'_>,
+    topology: &mut Topology,
+    intent: SplitIntent,
+    index: LogIndex,
+) -> Result<Response, StateError> {
+    let child = intent.child;
+    if topology.groups.contains_key(&child) {
+        return Ok(Response::Unchanged);
+    }
+    if let Some(other) = topology.splits.intent.as_ref().filter(|other| other.child != child) {
+        return Ok(Response::Invalid(wait_for(other.parent)));
+    }
+    let nodes = Vec::from_iter(intent.placement.all().map(|replica| replica.node()));
+    decide(topology, intent.clone());
+    register_founders(topology, &intent);
+    // The catalog has also lost the groups before the child. They start empty.
+    while topology.groups.len() < child.0 as usize {
+        topology.add_group(&nodes);
+    }
+    switch(context, topology, child, index)
+}
+
+/// Every placed replica must be on a member. A founder is none if it was declared lost, or if the catalog has lost its admission.
+fn register_founders(topology: &mut Topology, intent: &SplitIntent) {
+    for (replica, member) in &intent.placement.founders {
+        topology.nodes.entry(replica.node()).or_insert_with(|| NodeRecord {
+            member: member.clone(),
+            first_replica_number: replica.number(),
+            is_drained: false,
+            is_leaving: true,
+        });
+    }
 }
 
 fn check_intent(
@@ -103,7 +143,8 @@ fn switch(
     let Some(intent) = topology.splits.intent.take_if(|intent| intent.child == child) else {
         return Ok(Response::Invalid(format!("no split creates broker group {child}")));
     };
-    cluster.data_groups.push(child);
+    let last = cluster.data_groups.last().copied();
+    cluster.data_groups.extend(topology.data_groups().filter(|group| Some(*group) > last).chain([child]));
     context.put(TableId::Catalog, keys::CLUSTER.to_vec(), &cluster);
     // The new version makes the child create the partitions that its parent had not created yet.
     let version = bump_version(context, CatalogChange::Cluster)?;
@@ -117,6 +158,7 @@ fn switch(
         }
         context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { version, ..topic });
     }
+    register_founders(topology, &intent);
     topology.groups.insert(child, intent.placement);
     topology.splits.children.insert(child, SplitPoint { parent: intent.parent, index });
     Ok(Response::Ok)

@@ -181,7 +181,7 @@ fn partition_tags(table: TableId) -> &'static [&'static str] {
 fn parent_prefixes(table: TableId) -> &'static [&'static str] {
     match table {
         TableId::Groups | TableId::Offsets | TableId::ConsumerGroups => &[""],
-        TableId::Transactions => &["t", "c", "p", "z"],
+        TableId::Transactions => &["t", "b", "c", "p", "z"],
         TableId::LightQueues => &["q\0", "m\0", "c\0"],
         TableId::Topics => &["s"],
         _ => &[],

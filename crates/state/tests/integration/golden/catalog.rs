@@ -193,6 +193,12 @@ pub fn bucket(script: &mut Script) {
 pub fn rebuild(script: &mut Script) {
     if script.level >= FeatureLevel::SECOND {
         script.command(Command::Rebuild(TimestampMs(77)));
+        let begin = Catalog::BeginRecovery { after_term: super::script::TERM };
+        let resume = Catalog::SetExpiry { is_paused: false };
+        script.all(
+            Command::Catalog,
+            [Catalog::CompleteCatalogRepair, Catalog::CompleteRecovery, begin, Catalog::CompleteRecovery, resume],
+        );
         let mut topology = reader::topology(script.tables()).unwrap();
         topology.version += 1;
         topology.departed.insert("third".into(), Departure::Lost);

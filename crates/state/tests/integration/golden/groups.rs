@@ -198,6 +198,10 @@ pub fn transactions(script: &mut Script) {
     let number = begin(script).number;
     update(script, vec![Action::Abort(number)]);
     update(script, vec![Action::Expire(NOW)]);
+    if script.level >= duolog_types::FeatureLevel::SECOND {
+        begin(script);
+        update(script, vec![Action::Fence]);
+    }
     begin(script);
     let until = TimestampMs(53);
     script.all(

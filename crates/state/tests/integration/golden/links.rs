@@ -2,9 +2,9 @@
 
 use duolog_record::entry::BatchMeta;
 use duolog_record::gap_batches;
-use duolog_state::Command;
 use duolog_state::command::{CatalogCommand, LinkCommand, PartitionCommand};
 use duolog_state::rows::{MirrorRow, MirrorStop};
+use duolog_state::{Command, reader};
 use duolog_types::link::{Link, LinkLogin, LinkTls, Mirror, Promotion};
 use duolog_types::{
     BrokerGroupId, Durability, EncryptedSecret, FeatureLevel, LeaderEpoch, Offset, TimestampMs, TopicConfig, TopicId,
@@ -53,12 +53,12 @@ pub fn mirror(script: &mut Script) {
     };
     script
         .batches(|entry| gap_batches(Offset(0)..Offset(9), TimestampMs(14)).for_each(|batch| entry.push(meta, &batch)));
+    let version = reader::topic_by_id(script.tables(), id).unwrap().map(|topic| topic.version);
     let promotion = Promotion { source_id, ends: vec![Offset(9)], at: TimestampMs(15) };
     script.all(
         change,
         [
-            LinkCommand::FenceAll(vec![(id, Some(0))]),
-            LinkCommand::FenceAll(vec![(id, None)]),
+            LinkCommand::FenceAll(vec![(id, version)]),
             LinkCommand::Promote(id, promotion),
             LinkCommand::Delete("old".into()),
         ],

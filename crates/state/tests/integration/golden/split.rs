@@ -32,6 +32,8 @@ pub fn split(script: &mut Script) {
     script.command(Command::Split(intent(&[MIRROR])));
     script.command(catalog(SplitCommand::Switch { child: CHILD, index: script.last_index() }));
     script.command(Command::BecomeChild(intent(&[TIERED])));
+    let intent = Box::new(SplitIntent { child: BrokerGroupId(CHILD.0 + 2), ..*intent(&[PLAIN]) });
+    script.command(catalog(SplitCommand::Restore { intent, index: script.last_index() }));
 }
 
 fn catalog(command: SplitCommand) -> Command {
