@@ -655,6 +655,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologTaskStopped", job="duolog", instance="a"}', value: 1 }
 
+  - name: DuologRecoveryHold
+    interval: 1m
+    input_series:
+      - { series: 'duolog_recovery_hold{job="duolog", instance="a"}', values: 0 1x5 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{alertname="DuologRecoveryHold", job="duolog"}', value: 1 }
+
   - name: DuologNoBackup
     interval: 1m
     input_series:

@@ -302,6 +302,14 @@ groups:
           summary: "Background work has stopped on {{ $labels.instance }}."
           runbook_url: docs/operations/runbook.md#when-background-work-has-stopped
 
+      - alert: DuologRecoveryHold
+        expr: max by (job, namespace) (duolog_recovery_hold) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Nothing is deleted since a recovery, so the disks fill up."
+          runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
+
       - alert: DuologNoBackup
         expr: max by (job, namespace) (duolog_backups_retained and duolog_backup_interval_seconds) == 0
         for: 6h

@@ -26,13 +26,14 @@ pub struct Expiry {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Overdue {
     pub kind: OverdueKind,
-    /// The consumer group for `offsets`, and otherwise the topic.
+    /// The consumer group for `offsets`, the key for `object`, and otherwise the topic.
     pub name: String,
-    /// Records are counted by their offsets.
+    /// Records are counted by their offsets, and an object by its bytes.
     pub count: u64,
 }
 
 /// What can be overdue. Half messages are rolled back, or parked if a Kafka producer has prepared them.
+/// After a recovery, the objects in the bucket that nothing names are listed too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OverdueKind {
@@ -40,4 +41,5 @@ pub enum OverdueKind {
     Offsets,
     LiteTopics,
     HalfMessages,
+    Object,
 }

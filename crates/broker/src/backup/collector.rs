@@ -33,7 +33,8 @@ pub(super) async fn run(service: BucketService) {
     loop {
         // Only one retry comes early, because quick epochs fence the uploads in progress.
         sleep(if failures == 1 { service.check_interval() } else { service.settings.bucket_collect_interval }).await;
-        if service.leads() && service.state().is_ok_and(|state| state.is_in_use()) {
+        let is_due = service.leads() && !service.replicas.has_recovery_hold();
+        if is_due && service.state().is_ok_and(|state| state.is_in_use()) {
             let result = service.collect_garbage().await;
             failures = if result.is_ok() { 0 } else { failures + 1 };
             service.record(Chore::Collection, result.err().as_ref());
@@ -76,6 +77,11 @@ impl BucketService {
             };
             let state = self.replicas.update_bucket_state(&commit).await?;
             self.check_no_split(&tiered, &state).await?;
+            // A recovery begins in the catalog, which is now newer than the listing of any rebuilt group.
+            if self.replicas.has_recovery_hold() {
+                let reason = "garbage collection is paused since a recovery: see `duolog cluster expiry status`";
+                return Err(BackupError::Failed(reason.to_owned()));
+            }
             self.correct_published(&published, &state).await?;
             drop(turn);
 
@@ -100,6 +106,22 @@ impl BucketService {
             *self.local.collection.lock() = Some(collection);
             Ok(collection)
         })
+    }
+
+    /// The keys and sizes of the objects that no broker group and no backup names. Uploads in progress are among them.
+    pub(crate) async fn unnamed_objects(&self) -> Result<Vec<(String, u64)>, BackupError> {
+        if self.replicas.cluster.bucket().is_none() {
+            return Ok(Vec::new());
+        }
+        let objects = self.replicas.objects()?;
+        let mut stored = objects.list().await?;
+        let mut named = self.retained_objects(&self.replicas.current_bucket_state().await?).await?;
+        for group in self.metadata.data_groups()? {
+            let deadline = Instant::now() + STATE_TIMEOUT;
+            named.extend(leader_query::ask(&self.replicas, group, ListTieredObjects { epoch: 0 }, deadline).await?);
+        }
+        stored.retain(|(id, _)| !named.contains(id));
+        Ok(stored.into_iter().map(|(id, size_bytes)| (objects.key(id), size_bytes)).collect())
     }
 
     /// The marker, and the objects of all retained backups.

@@ -113,7 +113,7 @@ impl BucketService {
             }
         }
         let due = expired(&state, now);
-        if due.is_empty() {
+        if due.is_empty() || self.replicas.has_recovery_hold() {
             return Ok(());
         }
         self.check_writers().await?.check_deletion()?;

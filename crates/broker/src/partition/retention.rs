@@ -32,6 +32,10 @@ async fn check(replicas: &ReplicaManager, term: &LeaderTerm) -> Result<(), State
     let mut all = disk_read::cold(|| replica.partitions_with(has_retention)).await?;
     log_start::rotate_randomly(&mut all, ADVANCED_AT_ONCE);
     for partitions in all.chunks(ADVANCED_AT_ONCE) {
+        // The survivor may have missed a raise of a size limit.
+        if replicas.has_recovery_hold() {
+            break;
+        }
         // A step may wait for its turn, so it reads the time and the configs itself.
         let read = disk_read::cold(|| overdue(replica, partitions, replicas.expiry_time()));
         let starts = replica.group().scheduler().step(Work::Expiry, read).await?;

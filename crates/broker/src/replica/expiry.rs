@@ -6,7 +6,7 @@ use duolog_types::TimestampMs;
 use crate::replica::manager::ReplicaManager;
 
 impl ReplicaManager {
-    /// Whether a restore or an operator has paused expiry. A catalog that cannot be read counts as paused.
+    /// Whether a restore, a recovery or an operator has paused expiry. A catalog that cannot be read counts as paused.
     pub(crate) fn is_expiry_paused(&self) -> bool {
         match reader::expiry(&*self.system().tables()) {
             Ok(Some(row)) => row.is_paused,
@@ -14,6 +14,12 @@ impl ReplicaManager {
             Ok(None) => self.cluster.is_configured_to_restore(),
             Err(_) => true,
         }
+    }
+
+    /// Whether a recovery from a lost quorum has paused size limits and deletions in the bucket too (ADR 0092).
+    pub(crate) fn has_recovery_hold(&self) -> bool {
+        let system = self.system();
+        !matches!(reader::recovery(&*system.tables()), Ok(None)) && !system.group().injected_bugs().ignored_hold()
     }
 
     /// The confirmed time, unless expiry is paused. Whatever deletes by age MUST use it.

@@ -17,7 +17,7 @@ pub enum ExpiryCommand {
     /// Stops all deletion by age, and compaction. Size limits still apply.
     #[command(after_help = "Examples:\n  duolog cluster expiry pause")]
     Pause(PlainCommand),
-    /// Ends the pause. What is overdue is then deleted.
+    /// Ends the pause. What is overdue is then deleted, and so is what a recovery has kept.
     #[command(after_help = "Examples:\n  duolog cluster expiry resume")]
     Resume(ResumeCommand),
 }
@@ -63,13 +63,14 @@ async fn status(common: &CommonArgs) -> anyhow::Result<()> {
     if common.output.is_json() || expiry.overdue.is_empty() {
         return common.output.print(&expiry, &format!("{}; found nothing that is overdue", state(expiry.paused)));
     }
-    let mut table = Table::new(&["TOPIC OR GROUP", ">OVERDUE", "KIND", "TO KEEP THEM"]);
+    let mut table = Table::new(&["NAME", ">OVERDUE", "KIND", "TO KEEP THEM"]);
     for Overdue { kind, name, count } in expiry.overdue {
         let (kind, remedy) = match kind {
-            OverdueKind::Records => ("records", "raise retention.ms"),
+            OverdueKind::Records => ("records", "raise retention.ms or retention.bytes"),
             OverdueKind::Offsets => ("committed offsets", "start the consumers"),
             OverdueKind::LiteTopics => ("lite topics", "raise lite.topic.expiration"),
             OverdueKind::HalfMessages => ("half messages", "start the producers, or decide them"),
+            OverdueKind::Object => ("bytes in the bucket", "copy the object elsewhere"),
         };
         table.row(vec![name, count.to_string(), kind.to_owned(), remedy.to_owned()]);
     }

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_raft::storage::snapshot::SnapshotSource;
 use duolog_state::command::{CatalogCommand, Command, Response, SplitCommand};
+use duolog_state::reader;
+use duolog_state::rows::RecoveryRow;
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, FlushPolicy};
 use futures_util::future::BoxFuture;
@@ -31,6 +34,12 @@ impl Shared {
     /// The topology as this node has applied it. It may be old or empty after a restart.
     pub(crate) fn topology(&self) -> Arc<Topology> {
         self.system().cell.topology.borrow().clone()
+    }
+
+    /// The recovery that no operator has released yet, as this node has applied it.
+    pub(crate) fn recovery(&self) -> Result<Option<RecoveryRow>, TopologyError> {
+        let row = reader::recovery(self.system().cell.files().tables());
+        row.map_err(|error| TopologyError::Unavailable(error.to_string()))
     }
 
     pub(crate) fn watch_topology(&self) -> watch::Receiver<Arc<Topology>> {

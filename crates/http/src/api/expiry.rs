@@ -24,6 +24,7 @@ async fn describe_expiry(node: NodeHandles, caller: Caller) -> ApiResult<Json<Ex
     let total = counts.len();
     counts.retain(|(kind, name), _| match kind {
         OverdueKind::Offsets => caller.may(Action::on_group(Describe, name)),
+        OverdueKind::Object => true,
         _ => caller.may(Action::on_topic(Describe, name)),
     });
     if counts.len() < total {
@@ -35,6 +36,7 @@ async fn describe_expiry(node: NodeHandles, caller: Caller) -> ApiResult<Json<Ex
             OverdueKind::Offsets => api::OverdueKind::Offsets,
             OverdueKind::LiteTopics => api::OverdueKind::LiteTopics,
             OverdueKind::HalfMessages => api::OverdueKind::HalfMessages,
+            OverdueKind::Object => api::OverdueKind::Object,
         };
         api::Overdue { kind, name, count }
     });

@@ -114,6 +114,14 @@ injected_bugs! {
     unfenced_rebuild,
     /// A broker group is rebuilt from the survivor with the oldest log.
     worst_survivor,
+    /// Size limits and the collector go on after a rebuild.
+    ignored_hold,
+    /// A rebuild asks only the members that the node of the request knows.
+    known_survivors,
+    /// A rebuild fences only the transactional producers of rebuilt coordinators.
+    unfenced_producers,
+    /// A share group whose start a rebuild has lost begins at the end.
+    late_share_starts,
     /// Local retention deletes batches without a check of their objects.
     unchecked_objects,
     /// The record locks of share groups expire after a quarter of their time.

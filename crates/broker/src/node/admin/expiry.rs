@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_cluster::{Call, CallOptions, CallResult};
-use duolog_state::command::{CatalogCommand, Command};
+use duolog_state::command::{CatalogCommand, Command, Response};
 use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, TopicPartition};
 use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
@@ -30,19 +30,21 @@ pub enum OverdueKind {
     LiteTopics,
     /// The half messages and prepared records of a topic.
     HalfMessages,
+    /// The bytes of an object in the bucket that nothing names. It is listed only after a recovery.
+    Object,
 }
 
 /// What has passed its time limit.
 #[derive(Debug, Default)]
 pub struct Overdue {
-    /// By kind, and by the name of the topic or group.
+    /// By kind, and by the name of the topic, group or object.
     pub counts: BTreeMap<(OverdueKind, String), u64>,
     /// The broker groups that are not counted, one sentence each.
     pub warnings: Vec<String>,
 }
 
 impl Broker {
-    /// Whether a restore or an operator has paused all expiry by time.
+    /// Whether a restore, a recovery or an operator has paused all expiry by time.
     #[must_use]
     pub fn is_expiry_paused(&self) -> bool {
         self.0.replicas.is_expiry_paused()
@@ -51,7 +53,7 @@ impl Broker {
     /// Pauses or resumes expiry in the whole cluster.
     ///
     /// # Errors
-    /// `InvalidRequest` at feature level 1; `RequestTimedOut`.
+    /// `InvalidRequest` at feature level 1, or during a recovery; `RequestTimedOut`.
     pub fn set_expiry_paused(&self, is_paused: bool) -> BoxFuture<'_, ItemResult<()>> {
         Box::pin(async move {
             let (replicas, deadline) = (&self.0.replicas, deadline(TIMEOUT));
@@ -61,7 +63,10 @@ impl Broker {
                 return Err(BrokerError::InvalidRequest(reason.to_owned()));
             }
             let command = Command::Catalog(CatalogCommand::SetExpiry { is_paused });
-            replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await?;
+            let response = replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await?;
+            if let Response::Invalid(reason) = response {
+                return Err(BrokerError::InvalidRequest(reason));
+            }
             // The caller's next request to this node sees the change.
             while self.is_expiry_paused() != is_paused && tokio::time::Instant::now() < deadline {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -86,6 +91,14 @@ impl Broker {
                         }
                     }
                     Err(error) => overdue.warnings.push(format!("broker group {id} is not counted: {error}")),
+                }
+            }
+            if self.0.replicas.has_recovery_hold() {
+                match self.bucket().unnamed_objects().await {
+                    Ok(all) => {
+                        overdue.counts.extend(all.into_iter().map(|(key, size)| ((OverdueKind::Object, key), size)))
+                    }
+                    Err(error) => overdue.warnings.push(format!("the bucket is not counted: {error}")),
                 }
             }
             Ok(overdue)

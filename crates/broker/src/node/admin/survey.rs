@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use duolog_cluster::admin::GroupStatus;
 use duolog_cluster::{Call, CallResult, DiskState, Member};
+use duolog_state::reader;
 use duolog_types::topology::Departure;
 use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::future::{join, join_all};
@@ -17,6 +18,9 @@ use crate::node::Broker;
 /// The warning in the cluster's health.
 const EXPIRY_PAUSED: &str = "expiry is paused, so the disks fill up: check `duolog cluster expiry status`, and then \
                                  run `duolog cluster expiry resume`";
+const RECOVERY_HOLD: &str = "expiry is paused since a recovery, and so are size limits and garbage collection, so the disks \
+                             fill up: check `duolog cluster expiry status`, and then run `duolog cluster expiry resume`";
+const RECOVERY_INCOMPLETE: &str = "a recovery is incomplete: repeat `duolog cluster recover`";
 
 /// Returns the state of a node and of the broker groups that it leads.
 #[derive(Clone, Serialize, Deserialize)]
@@ -115,15 +119,12 @@ pub async fn cluster_health(broker: &Broker) -> ClusterHealth {
         health.status = health.status.max(HealthStatus::Degraded);
         health.problems.push(Problem { status: HealthStatus::Degraded, message });
     }
-    for problem in reports.values().flat_map(|report| &report.problems) {
+    for problem in reports.values().flat_map(|report| &report.problems).chain(&expiry_problem(broker)) {
         health.status = health.status.max(problem.status);
         health.problems.push(problem.clone());
     }
     // These affect no client, so they must not block a rolling restart that waits for `healthy`.
     health.problems.extend(warnings.into_iter().map(|message| Problem { status: HealthStatus::Healthy, message }));
-    if broker.is_expiry_paused() {
-        health.problems.push(Problem { status: HealthStatus::Healthy, message: EXPIRY_PAUSED.to_owned() });
-    }
     let topology = broker.replication().topology();
     let (count, factor) = (topology.replica_count(), topology.replication_factor as usize);
     // Other small clusters are small on purpose.
@@ -134,6 +135,15 @@ pub async fn cluster_health(broker: &Broker) -> ClusterHealth {
         health.problems.push(Problem { status: HealthStatus::Healthy, message });
     }
     ClusterHealth { reports, groups, health }
+}
+
+fn expiry_problem(broker: &Broker) -> Option<Problem> {
+    let (status, message) = match reader::recovery(&*broker.0.replicas.system().tables()) {
+        Ok(Some(recovery)) if recovery.is_incomplete() => (HealthStatus::Degraded, RECOVERY_INCOMPLETE),
+        Ok(Some(_)) => (HealthStatus::Healthy, RECOVERY_HOLD),
+        Ok(None) | Err(_) => broker.is_expiry_paused().then_some((HealthStatus::Healthy, EXPIRY_PAUSED))?,
+    };
+    Some(Problem { status, message: message.to_owned() })
 }
 
 /// The problems of this node that its broker groups do not show.

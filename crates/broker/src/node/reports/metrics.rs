@@ -292,6 +292,7 @@ impl Broker {
             ("feature_level", "The cluster's feature level.", cluster.topology().feature_level.0.into()),
             ("feature_level_highest", "The highest feature level of this build.", FeatureLevel::highest().0.into()),
             ("node_drained", "1 while the node is drained of leaderships.", u64::from(cluster.is_drained())),
+            ("recovery_hold", "1 while a recovery keeps all data.", u64::from(self.0.replicas.has_recovery_hold())),
             ("expiry_paused", "1 while nothing expires by time.", u64::from(self.is_expiry_paused())),
         ] {
             family(encoder, name, Gauge, help, [(Labels::new(), value)])?;

@@ -51,13 +51,16 @@ fn move_contents(data_dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes what was set aside, once no broker group misses a replica of this node.
+/// Deletes what was set aside, once no broker group misses a replica of this node. A rebuilt group may lack its records.
 pub(crate) async fn delete_after_refill(shared: Arc<Shared>) {
     if !exists(&shared.options.data_dir) {
         return;
     }
     let incarnation = shared.identity.get().incarnation.0;
-    while !shared.topology().is_member(shared.node_id(), &incarnation) || !shared.refilling().is_empty() {
+    while !shared.topology().is_member(shared.node_id(), &incarnation)
+        || !shared.refilling().is_empty()
+        || shared.recovery() != Ok(None)
+    {
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
     let dir = shared.options.data_dir.join(DIR);
