@@ -34,6 +34,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const FOUNDER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often the founder of a child checks a parent that applies nothing.
 const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a node that must delete a replica checks whether its group has a leader.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The data replicas of a running node.
 pub(super) struct Replicas {
@@ -62,6 +64,7 @@ impl Replicas {
     async fn follow_placement(self: Arc<Self>, id: BrokerGroupId) {
         let (node, incarnation) = (self.shared.node_id(), self.shared.identity.get().incarnation.0);
         let mut changes = self.shared.watch_topology();
+        let mut is_cleared = false;
         loop {
             let topology = changes.borrow_and_update().clone();
             if topology.is_member(node, &incarnation) {
@@ -72,7 +75,9 @@ impl Replicas {
                 };
                 match (local, topology.replica_on(id, node)) {
                     (Some(replica), _) if topology.has_removed(id, replica) || is_early(replica) => {
-                        self.delete(id, replica).await;
+                        if self.is_served_elsewhere(id, &topology).await {
+                            self.delete(id, replica).await;
+                        }
                         continue;
                     }
                     (None, Some(replica)) if self.list.is_new(id, replica) => {
@@ -82,7 +87,11 @@ impl Replicas {
                         self.create(id, replica, &topology).await;
                     }
                     // The child has left this node before it adopted its fork.
-                    (None, None) if topology.splits.children.contains_key(&id) => {
+                    (None, None) if topology.splits.children.contains_key(&id) && !is_cleared => {
+                        is_cleared = self.is_served_elsewhere(id, &topology).await;
+                        if !is_cleared {
+                            continue;
+                        }
                         let remove = || {
                             self.blocking(move |this| {
                                 this.shared.forks.claim(id);
@@ -98,6 +107,18 @@ impl Replicas {
                 return;
             }
         }
+    }
+
+    /// Whether a group has a leader, and `topology` is still current afterwards. If not, it waits a little. What this node has of
+    /// the group may then be its last copy, from which a recovery rebuilds it.
+    async fn is_served_elsewhere(&self, id: BrokerGroupId, topology: &Topology) -> bool {
+        let is_same = |current: Arc<Topology>| current.groups.get(&id) == topology.groups.get(&id);
+        let is_served =
+            self.shared.leader_last(id).await.is_some() && self.shared.current_topology().await.is_ok_and(is_same);
+        if !is_served {
+            sleep(LEADER_POLL_INTERVAL).await;
+        }
+        is_served
     }
 
     /// If the local replica of a child's parent may still fork for `replica`, waits a little for it and returns `true`.
