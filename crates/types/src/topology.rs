@@ -270,6 +270,12 @@ impl Topology {
         self.nodes.values().filter(|node| !node.is_leaving).count().min(self.replication_factor as usize)
     }
 
+    /// Whether a recovery has ever declared a node lost.
+    #[must_use]
+    pub fn has_lost_nodes(&self) -> bool {
+        self.departed.values().any(|departure| *departure == Departure::Lost)
+    }
+
     /// Whether a node is a member with this data directory.
     #[must_use]
     pub fn is_member(&self, node: NodeId, incarnation: &str) -> bool {

@@ -163,6 +163,8 @@ impl Shared {
 
     /// A caller that announces itself gets only its own entry of each list, so the reply does not grow with the cluster.
     pub(crate) fn probe_reply(&self, caller: Option<&proto::Member>) -> proto::ProbeReply {
+        // It is read first, so that the members are at least as new.
+        let leads_recovered_cluster = self.leads_recovered_cluster();
         let (file, topology) = (self.identity.get(), self.topology());
         let incarnation = caller.map(|caller| caller.incarnation.as_str());
         let members = match caller.map(|caller| NodeId(caller.node_id)) {
@@ -186,6 +188,7 @@ impl Shared {
             knows_all_leaders: caller.is_none()
                 && !topology.groups.is_empty()
                 && topology.groups.keys().all(|group| self.leader_of(*group).1.is_some()),
+            leads_recovered_cluster,
             may_found: bootstrap::may_found(self),
             members: members.into_iter().map(|(node, member)| codec::member_to_wire(node, member)).collect(),
             broker_groups: self.options.broker_groups,
@@ -198,6 +201,13 @@ impl Shared {
             superseded: departed(Departure::Superseded),
             lost: file.fenced.into_iter().filter(|name| is_wanted(&name)).chain(departed(Departure::Lost)).collect(),
         }
+    }
+
+    fn leads_recovered_cluster(&self) -> bool {
+        let leadership = self.system().current_leadership();
+        let is_applied = self.system().applied().borrow().is_some_and(|mark| mark.term == leadership.term.0);
+        let is_leading = leadership.is_self && is_applied && self.system().lease_is_valid(leadership.term);
+        is_leading && self.topology().has_lost_nodes()
     }
 
     pub(crate) fn replica_status(&self, group: &RaftGroup) -> proto::ReplicaStatusReply {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use duolog_cluster::admin::GroupStatus;
 use duolog_cluster::{Call, CallResult, DiskState, Member};
 use duolog_state::reader;
-use duolog_types::topology::Departure;
 use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
@@ -128,7 +127,7 @@ pub async fn cluster_health(broker: &Broker) -> ClusterHealth {
     let topology = broker.replication().topology();
     let (count, factor) = (topology.replica_count(), topology.replication_factor as usize);
     // Other small clusters are small on purpose.
-    if count < factor && topology.departed.values().any(|departure| *departure == Departure::Lost) {
+    if count < factor && topology.has_lost_nodes() {
         let message = format!(
             "nodes were lost, so each broker group has only {count} of {factor} replicas: add nodes, or lower the replication factor"
         );

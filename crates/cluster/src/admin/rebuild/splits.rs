@@ -8,7 +8,7 @@ use duolog_raft::util::backoff::Backoff;
 use duolog_state::command::{CatalogCommand, Command, Response, SplitCommand};
 use duolog_state::reader;
 use duolog_types::split::{SplitIntent, SplitReason};
-use duolog_types::topology::{Departure, ReplicaId, Topology};
+use duolog_types::topology::{ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, NodeId, TopicPartition};
 use tokio::time::Instant;
 
@@ -21,8 +21,7 @@ use crate::control::calls::Calls;
 /// node would delete that data.
 pub(in crate::admin) async fn check_free_ids(calls: &Calls, topology: &Topology) -> Result<(), AdminError> {
     // No group is added during a split.
-    if topology.running_split().is_some() || !topology.departed.values().any(|departure| *departure == Departure::Lost)
-    {
+    if topology.running_split().is_some() || !topology.has_lost_nodes() {
         return Ok(());
     }
     let nodes: Vec<NodeId> = topology.nodes.iter().filter(|(_, node)| !node.is_leaving).map(|(id, _)| *id).collect();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use duolog_raft::local::identity::IdentityError;
 use duolog_raft::transport::client;
 use duolog_raft::transport::codec::proto;
 use duolog_raft::transport::dialer::Address;
@@ -22,18 +23,32 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Stops this node if a peer reports its data directory as departed.
 pub(crate) fn stop_if_departed(shared: &Shared, peer: &proto::ProbeReply) {
     let own = shared.identity.get();
-    if let Some(reason) = client::removal(&own, peer) {
-        let is_lost = peer.lost.contains(&own.incarnation.0);
-        // At its next start, it may reach only other lost nodes.
-        if is_lost && let Err(error) = shared.identity.fence(vec![own.incarnation.0]) {
-            tracing::warn!(%error, "failed to record the fence in node.json");
-        }
-        // A lost node gets no time to redirect its clients, because it may have a quorum of its own.
-        shared.is_removed.store(!is_lost, Ordering::Release);
+    if peer.lost.contains(&own.incarnation.0) {
+        stop_as_lost(shared);
+    } else if let Some(reason) = client::removal(&own, peer) {
+        shared.is_removed.store(true, Ordering::Release);
         shared.fail(reason);
     } else if peer.superseded.contains(&own.incarnation.0) {
         rollback::stop(shared, NodeId(peer.node_id));
     }
+}
+
+/// A lost node gets no time to redirect its clients, because it may have a quorum of its own.
+fn stop_as_lost(shared: &Shared) {
+    // At its next start, it may reach only other lost nodes.
+    if let Err(error) = shared.identity.fence(vec![shared.identity.get().incarnation.0]) {
+        tracing::warn!(%error, "failed to record the fence in node.json");
+    }
+    shared.is_removed.store(false, Ordering::Release);
+    shared.fail(IdentityError::Fenced(shared.node_id()).to_string());
+}
+
+/// Whether a recovery has lost the admission of this node. No survivor knew its data directory, so none has fenced it.
+fn is_forgotten(shared: &Shared, peer: &proto::ProbeReply) -> bool {
+    let own = shared.identity.get();
+    let members = peer.members.iter().map(|member| &member.incarnation);
+    let is_known = members.chain(&peer.removed).chain(&peer.superseded).any(|known| *known == own.incarnation.0);
+    peer.leads_recovered_cluster && own.cluster_id.as_ref() == Some(&peer.cluster_id) && !is_known
 }
 
 /// Whether the peer's cluster has this node's cluster name, and a member with its id and address.
@@ -84,7 +99,11 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
 pub(crate) fn poll(shared: &Arc<Shared>, (host, port): Address) {
     let (tasks, shared) = (&shared.tasks, shared.clone());
     tasks.spawn("removal-watcher", None, async move {
-        if shared.probe(&host, port).await.is_ok_and(|reply| is_duplicate_cluster(&shared, &reply)) {
+        let was_admitted = shared.is_initialized();
+        let Ok(reply) = shared.probe(&host, port).await else { return };
+        if was_admitted && is_forgotten(&shared, &reply) {
+            stop_as_lost(&shared);
+        } else if is_duplicate_cluster(&shared, &reply) {
             shared.fail(format!(
                 "node {} founded a new cluster in an empty data directory, but it is a member of the cluster of {host}:{port}. To \
                  refill it from there, move data_dir away, set join = [\"{host}:{port}\"] in node.toml, and start it again. To keep \

@@ -163,6 +163,10 @@ async fn probe(shared: &Arc<Shared>, node: NodeId, member: Member) -> Probe {
     }
     let ids = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect();
     let reach = Reach { reached: ids(&reply.reached), unreached: ids(&reply.unreached) };
+    // The node was down when this one joined. Without a quorum, only an announcement tells it of this node.
+    if !reach.reached.contains(&shared.node_id()) && !reach.unreached.contains(&shared.node_id()) {
+        decommission::poll(shared, shared.dialer.address(node, &member));
+    }
     record(shared, node, member.incarnation, reply, sent_at);
     Probe::Responded(reach)
 }
