@@ -232,6 +232,7 @@ impl Broker {
         leader_query::register::<FindLightCommits>(&partitions);
         leader_query::register::<FindTransaction>(&partitions);
         leader_query::register::<transaction::hanging::ListParticipants>(&partitions);
+        leader_query::register::<transaction::rebuilds::FindLastAbort>(&partitions);
         calls.register::<WaitReconciled>(&Arc::new(self.controller().clone()));
         self.groups().register_calls(&partitions);
         super::admin::register_calls(self);

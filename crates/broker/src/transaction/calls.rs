@@ -10,7 +10,7 @@ use duolog_types::{BrokerGroupId, LeaderEpoch, TopicPartition, TransactionMarker
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::{TransactionService, coordinator, markers};
+use super::{TransactionService, coordinator, markers, rebuilds};
 use crate::error::{BrokerError, ItemResult};
 use crate::metadata::routing::transaction_coordinator;
 
@@ -21,6 +21,7 @@ pub(crate) fn register(service: &Arc<TransactionService>) {
     let calls = service.replicas.cluster.calls();
     calls.register::<Update>(service);
     calls.register::<WriteMarkers>(service);
+    calls.register::<rebuilds::FenceProducers>(service);
 }
 
 impl CallService for TransactionService {

@@ -6,13 +6,13 @@ use duolog_leader::sequencer::{Item, MarkerItem};
 use duolog_record::entry::MARKER_BATCH_BYTES;
 use duolog_state::command::{Command, TransactionCommand};
 use duolog_state::reader;
-use duolog_state::rows::{Participant, Participants};
+use duolog_state::rows::{Participant, Participants, RecoveryRow};
 use duolog_types::{BrokerGroupId, FlushPolicy, LeaderEpoch, TopicPartition, TransactionMarker};
 use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep};
 
-use super::TransactionService;
 use super::calls::{CALL_TIMEOUT, WriteMarkers};
+use super::{TransactionService, rebuilds};
 use crate::clock::POLL_INTERVAL;
 use crate::error::ItemResult;
 use crate::partition::produce::{submit, wait};
@@ -84,8 +84,15 @@ pub(super) async fn append(service: &TransactionService, request: WriteMarkers) 
     let WriteMarkers { group, marker, coordinator_epoch, partitions } = request;
     let replica = service.replicas.get(group)?;
     let mut responses = Vec::new();
+    // A served term has applied the rebuild that precedes it.
+    replica.served_term(Instant::now() + CALL_TIMEOUT).await?;
+    let rebuild = reader::rebuilds(&*replica.tables())?.pop();
     for partition in partitions {
         if may_exist(service, partition).await? {
+            let marker = match rebuild {
+                Some(rebuild) => rebuilds::safe_marker(service, &replica, rebuild.term, partition, marker).await?,
+                None => marker,
+            };
             let item = MarkerItem {
                 waiter: replica.inbox().waiter(),
                 partition,
@@ -120,6 +127,10 @@ async fn may_exist(service: &TransactionService, partition: TopicPartition) -> I
     }
     let is_rebuilt = !reader::rebuilds(&*system.tables())?.is_empty();
     if !is_rebuilt || service.replicas.catch_up(&system, Instant::now() + CALL_TIMEOUT).await.is_none() {
+        return Ok(true);
+    }
+    // The recovery may yet find the partition in a data group.
+    if reader::recovery(&*system.tables())?.is_some_and(RecoveryRow::is_incomplete) {
         return Ok(true);
     }
     let topic = reader::topic_by_id(&*system.tables(), partition.topic)?;

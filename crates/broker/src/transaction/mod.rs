@@ -22,6 +22,7 @@ pub(crate) mod coordinator;
 pub(crate) mod driver;
 pub(crate) mod hanging;
 mod markers;
+pub(crate) mod rebuilds;
 pub(crate) mod writes;
 
 use std::sync::Arc;
