@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::delivery::PopService;
+use crate::delivery::queue::lost_start::latest_start;
 use crate::error::{BrokerError, ItemResult};
 use crate::group::resume_offset;
 use crate::group::stored_offsets::{HasOffsets, ReadOffsets, StoredOffset};
@@ -158,7 +159,8 @@ impl LeaderQuery for FindStarts {
                 }
                 // This node's catalog may be behind the caller's.
                 let reader = leader.partitions.reader_by_id(partition).map_err(|_| BrokerError::LeaderNotAvailable)?;
-                starts.push(start_offset(reader, self.start)?);
+                let latest = latest_start(&leader.partitions.replicas, &leader.replica, partition)?;
+                starts.push(start_offset(reader, self.start, latest)?);
                 leader.replica.check_not_moved(partition)?;
             }
             Ok(Some(starts))
@@ -175,6 +177,7 @@ impl LeaderQuery for FindStarts {
 fn start_offset(
     reader: PartitionReader,
     start: ConsumptionStart,
+    latest: Option<Offset>,
 ) -> ItemResult<BoxFuture<'static, ItemResult<(TopicPartition, Offset)>>> {
     let (replica, partition, log_start) = (&reader.replica, reader.partition, reader.log_start()?);
     let end = reader::log_end(&*replica.tables(), partition)?.unwrap_or_default();
@@ -183,7 +186,7 @@ fn start_offset(
     Ok(Box::pin(async move {
         let offset = match start {
             ConsumptionStart::First => log_start,
-            ConsumptionStart::Last => stable_end,
+            ConsumptionStart::Last => latest.map_or(stable_end, |latest| latest.min(stable_end)),
             ConsumptionStart::At(time) => reader.applied_since(time, end).await?.unwrap_or(stable_end),
         };
         Ok((partition, offset))

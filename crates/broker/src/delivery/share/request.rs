@@ -15,6 +15,7 @@ use super::connection::{ShareConnection, Unsent, release};
 use super::queue::{ShareQueue, barrier, publish};
 use super::sessions::SessionRef;
 use crate::delivery::PopService;
+use crate::delivery::queue::lost_start::latest_start;
 use crate::delivery::share::acknowledgements::AcknowledgementBatch;
 use crate::delivery::share::progress::poll_name;
 use crate::delivery::share::read::ShareRead;
@@ -359,7 +360,9 @@ impl Call<'_> {
             let _ = self.service.metadata.catch_up_catalog(Instant::now() + PARK_MAX).await;
             self.config = self.service.metadata.share_config(&self.session.key.0);
         }
-        reader.share_start(self.config.start).await
+        let start = reader.share_start(self.config.start).await?;
+        let latest = latest_start(&self.service.replicas, &reader.replica, reader.partition)?;
+        Ok(latest.map_or(start, |latest| latest.min(start)))
     }
 
     /// Returns whether the item had valid acknowledgements.
