@@ -80,10 +80,20 @@ pub struct RecoverCluster {
 pub struct Recovery {
     /// Whether a broker group has no quorum, or an earlier recovery was interrupted.
     pub is_needed: bool,
+    /// The members that respond with their data. They include those that the node of the request does not know.
+    pub surviving_nodes: Vec<u64>,
     /// The members that do not respond with their data.
     pub lost_nodes: Vec<u64>,
     /// Those of them that run with an empty disk. They are refilled, and the others are removed.
     pub emptied_nodes: Vec<u64>,
+    /// The inter-node address of each lost node.
+    pub lost_addresses: BTreeMap<u64, String>,
+    /// The survivors that have set aside an outdated data directory. It is not used, and is kept until expiry is resumed.
+    pub set_aside_nodes: Vec<u64>,
+    /// Whether the cluster has a bucket. Its objects are kept until expiry is resumed.
+    pub has_bucket: bool,
+    /// The changes of topics that the rebuilt catalog lacked, one sentence each. Empty in a dry run.
+    pub repaired_topics: Vec<String>,
     /// The broker groups without a quorum.
     pub broker_groups: Vec<LostQuorum>,
 }
@@ -92,9 +102,11 @@ pub struct Recovery {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LostQuorum {
     pub broker_group: u32,
-    /// Null if no replica with data is left. The group then starts empty.
+    /// Null if no replica with data is left. The group then starts empty, unless its parent has data from before the split.
     pub survivor: Option<SurvivingReplica>,
-    /// Its partitions, by the topics that the caller may describe. A node that has restarted without a quorum may not know all.
+    /// The group from which it was split.
+    pub parent: Option<u32>,
+    /// Its partitions, by the topics that the caller may describe. A catalog without a quorum may lack the newest ones.
     pub partitions: BTreeMap<String, Vec<u32>>,
 }
 

@@ -7,7 +7,6 @@ pub(crate) mod elections;
 pub(crate) mod group_configs;
 pub(crate) mod hosting;
 pub(crate) mod internal_topics;
-mod lost_changes;
 pub(crate) mod partitions;
 pub(crate) mod placement;
 pub(crate) mod producer_ids;

@@ -9,8 +9,8 @@ use duolog_state::rows::TopicRow;
 use duolog_state::{Response, StateError, TableReader, reader};
 use duolog_types::{BrokerGroupId, FeatureLevel, limits};
 
+use crate::controller::Controller;
 use crate::controller::batch::CommandBatch;
-use crate::controller::{Controller, lost_changes};
 use crate::metadata::image::MetadataImage;
 use crate::replica::Replica;
 use crate::replica::catalog_journal::CatalogDelta;
@@ -127,17 +127,20 @@ pub(crate) async fn reconcile(controller: Controller, term: Arc<LeaderTerm>) {
         catalog.mark_unchanged();
         let image = controller.metadata.catalog();
         let delta = complete.take().and_then(|before| controller.metadata.delta(&before, &image));
-        // A rebuild of the catalog has no delta.
-        let is_repaired = delta.is_some() || lost_changes::repair(&controller, group).await.is_ok();
-        let changes = {
+        let changes = || {
             let system = controller.replicas.system().tables();
-            reader::feature_level(&*system).and_then(|level| Ok((level, missing(&image, &*system, group, delta)?)))
+            // A rebuilt catalog must not overwrite the newer configs of this group, which the recovery is about to read.
+            if reader::recovery(&*system)?.is_some_and(|recovery| recovery.lacks_changes_at(image.version)) {
+                return Ok(None);
+            }
+            Ok::<_, StateError>(Some((reader::feature_level(&*system)?, missing(&image, &*system, group, delta)?)))
         };
-        match changes {
-            Ok((level, commands)) => match propagate(&term, level, commands).await {
+        match changes() {
+            Ok(None) => {}
+            Ok(Some((level, commands))) => match propagate(&term, level, commands).await {
                 Ok(()) => {
                     controller.reconciled.raise(group.id(), image.version);
-                    complete = is_repaired.then_some(image);
+                    complete = Some(image);
                 }
                 Err(error) => {
                     tracing::debug!(broker_group = %group.id(), %error, "failed to propagate a catalog change; retrying");

@@ -11,14 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_state::command::{CatalogCommand, Command, SplitCommand};
+use duolog_state::rows::RecoveryRow;
 use duolog_state::{Response, reader};
-use duolog_types::LogIndex;
 use duolog_types::split::SplitIntent;
+use duolog_types::{BrokerGroupId, LogIndex};
 use tokio::time::sleep;
 
 use crate::clock::{POLL_INTERVAL, deadline};
 use crate::controller::{Controller, unexpected};
-use crate::error::ItemResult;
+use crate::error::{BrokerError, ItemResult};
 use crate::replica::term::LeaderTerm;
 
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,6 +52,10 @@ async fn split(controller: &Controller, term: &LeaderTerm, intent: SplitIntent) 
         Some(last) if last.intent == intent => last.index,
         // The local catalog is behind.
         Some(last) if last.intent.child >= child => return Ok(()),
+        // A later split would make the parent skip one that a recovery is about to repeat.
+        last if lacks_earlier_split(controller, &intent, last.as_ref().map(|last| last.intent.child))? => {
+            return Err(BrokerError::LeaderNotAvailable);
+        }
         Some(_) | None => commit(controller, term, intent).await?,
     };
     match controller
@@ -60,6 +65,14 @@ async fn split(controller: &Controller, term: &LeaderTerm, intent: SplitIntent) 
         Response::Ok => Ok(()),
         other => Err(unexpected(&other)),
     }
+}
+
+fn lacks_earlier_split(controller: &Controller, intent: &SplitIntent, last: Option<BrokerGroupId>) -> ItemResult<bool> {
+    let is_recovering =
+        reader::recovery(&*controller.replicas.system().tables())?.is_some_and(RecoveryRow::is_incomplete);
+    let topology = controller.replicas.cluster.topology();
+    let mut earlier = topology.splits.children.range(..intent.child);
+    Ok(is_recovering && earlier.any(|(child, point)| point.parent == intent.parent && Some(*child) > last))
 }
 
 async fn commit(controller: &Controller, term: &LeaderTerm, intent: SplitIntent) -> ItemResult<LogIndex> {

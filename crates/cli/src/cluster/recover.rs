@@ -16,6 +16,11 @@ use crate::terminal::run::confirm;
 const REBUILD_LIMIT: Duration = Duration::from_secs(60);
 /// The text lists this many topics of a broker group.
 const TOPICS_SHOWN: usize = 20;
+const NEXT_STEPS: &str = "Next:
+  1. A rebuilt group tolerates no failure until it has new replicas: see `duolog cluster balancer status`.
+  2. Start the consumers, and then restart the producers. A consumer group whose first commit is lost follows auto.offset.reset.
+  3. Check the retention of the topics, and `duolog cluster expiry status`.
+  4. Run `duolog cluster expiry resume`. Until then nothing is deleted by age or size, so the disks fill up.";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -77,42 +82,65 @@ async fn rebuild(RecoverCommand { common, lost, accept_loss, yes, .. }: RecoverC
     // The rebuilt catalog may name further groups, which the operator has not seen.
     let rest: Recovery = api.post("/cluster/recovery", &RecoverCluster::default()).await?;
     anyhow::ensure!(!rest.is_needed, "further broker groups have no quorum: run `duolog cluster recover` again");
-    let line = format!(
-        "done: rebuilt broker groups {}. They tolerate no failure until they have new replicas: see `duolog cluster balancer status`. \
-         Restart the clients of their topics",
-        list(done.broker_groups.iter().map(|group| group.broker_group))
-    );
-    output.print(&done, &line)
+    let summary = match done.broker_groups.as_slice() {
+        [] => "done: completed the recovery.".to_owned(),
+        groups => format!("done: rebuilt broker groups {}.", list(groups.iter().map(|group| group.broker_group))),
+    };
+    output.print(&done, &[&[summary], done.repaired_topics.as_slice(), &[NEXT_STEPS.to_owned()]].concat().join("\n"))
 }
 
 fn describe(plan: &Recovery) -> String {
-    let nodes = plan.lost_nodes.iter().map(|id| match plan.emptied_nodes.contains(id) {
+    let nodes = plan.lost_addresses.iter().map(|(id, address)| match plan.emptied_nodes.contains(id) {
         true => format!("node {id} has an empty disk: its former disk will be fenced, and the node refilled"),
-        false => format!("node {id} does not respond: its disk will be fenced, and the node removed"),
+        false => format!("node {id} does not respond at {address}: its disk will be fenced, and the node removed"),
     });
-    let mut lines = Vec::from_iter(nodes.chain(plan.broker_groups.iter().map(describe_group)));
-    if plan.broker_groups.iter().any(|group| group.broker_group == 0) {
-        lines.push("The catalog has no quorum, so the groups may have further partitions.".to_owned());
-    }
-    lines.push("A backup may be newer than a survivor that was down: see `duolog backup list`.".to_owned());
+    let mut lines = vec![format!("surviving nodes: {}", list(&plan.surviving_nodes))];
+    lines.extend(nodes.chain(plan.broker_groups.iter().map(describe_group)));
+    lines.extend(
+        plan.set_aside_nodes
+            .iter()
+            .map(|id| format!("node {id} has older data in set-aside: it is kept, but not used")),
+    );
+    let remarks = [
+        (plan.broker_groups.is_empty(), "An earlier recovery was interrupted, and will be completed."),
+        (
+            plan.broker_groups.iter().any(|group| group.broker_group == 0),
+            "The catalog has no quorum, so the groups may have further partitions. A node that is not named above has not \
+             been asked: start it first.",
+        ),
+        (
+            plan.broker_groups.iter().any(|group| group.broker_group != 0),
+            "All open Kafka transactions will be aborted, and all transactional producers fenced.",
+        ),
+        (plan.has_bucket, "Tiered records that a survivor lacks stay in the bucket, but will not be served."),
+        (plan.has_bucket, "A backup may be newer than a survivor that was down: see `duolog backup list`."),
+        (true, "Nothing will expire until you run `duolog cluster expiry resume`."),
+    ];
+    lines.extend(remarks.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()));
     lines.join("\n")
 }
 
-fn describe_group(LostQuorum { broker_group, survivor, partitions }: &LostQuorum) -> String {
-    let (source, extent) = match survivor {
-        None => ("has NO SURVIVOR, and starts empty. Only a backup has its data".to_owned(), "lost: all"),
-        Some(best) => {
+fn describe_group(LostQuorum { broker_group, survivor, parent, partitions }: &LostQuorum) -> String {
+    let (source, extent) = match (survivor, parent) {
+        (None, Some(parent)) => (
+            format!(
+                "has NO SURVIVOR, and gets only what a survivor of broker group {parent} has from before its split"
+            ),
+            "may be lost: all",
+        ),
+        (None, None) => ("has NO SURVIVOR, and starts empty. Only a backup has its data".to_owned(), "lost: all"),
+        (Some(best), _) => {
             let contact = match best.leader_silence_ms {
                 _ if best.was_leader => "was its last known leader".to_owned(),
                 Some(ms) => format!("last heard from its leader {} s ago", ms / 1_000),
-                None => "has not heard from a leader since it started".to_owned(),
+                None => "has not heard from a leader since it started, and may be far behind".to_owned(),
             };
             let (node, index) = (best.node_id, best.last_index);
             (format!("continues after log index {index} of node {node}, which {contact}"), "may be lost: later")
         }
     };
     if *broker_group == 0 {
-        let loss = "changes of users, ACLs, quotas and configs, and later topics with their records";
+        let loss = "changes of users, ACLs, quotas and configs, and the names of later topics";
         return format!("broker group 0 (the catalog) {source}\n  {extent} {loss}");
     }
     let shown = partitions.iter().take(TOPICS_SHOWN).map(|(topic, ids)| format!("{topic} [{}]", list(ids)));

@@ -24,7 +24,9 @@ use crate::control::calls::{CallError, CallOptions, CallService, Calls};
 
 pub use self::membership::{AddNode, FindMember};
 pub use self::node::{Clean, DescribeCleaners, Drain, Recover, TransferToPreferred};
-pub use self::rebuild::{Rebuild, RebuildPlan};
+pub use self::rebuild::Rebuilder;
+pub use self::rebuild::plan::{LostGroup, Rebuild, RebuildPlan};
+pub use self::rebuild::survey::find_coordinator;
 pub use self::split::DescribeSplits;
 pub(crate) use self::status::group_status;
 pub use self::status::{GroupStatus, ReplicaStatus};
@@ -49,7 +51,7 @@ pub(crate) fn register(calls: &Calls) {
     calls.register::<Clean>(&service);
     calls.register::<prepare_fork::PrepareFork>(&service);
     calls.register::<Recover>(&service);
-    calls.register::<Rebuild>(&service);
+    calls.register::<rebuild::survivor::StoreCatalog>(&service);
     calls.register::<rebuild::survivor::Inspect>(&service);
     calls.register::<rebuild::survivor::ForceMembership>(&service);
     calls.register::<upgrade::DescribeNodeLevels>(&service);

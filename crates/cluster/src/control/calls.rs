@@ -20,6 +20,7 @@ use duolog_raft::transport::codec::{MESSAGE_BYTES_MAX, proto};
 use duolog_raft::transport::dialer::Traffic;
 use duolog_raft::util::backoff::Backoff;
 use duolog_raft::util::thread_safe::ThreadSafe;
+use duolog_types::topology::Member;
 use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
@@ -207,6 +208,12 @@ impl Calls {
         Box::pin(async move { decode::<C>(node, response.await)? })
     }
 
+    /// Calls a node of the cluster once, even if this node knows it with another data directory or not at all.
+    pub fn call_member<C: Call>(&self, node: NodeId, member: Member, call: C) -> BoxFuture<'_, CallResult<C>> {
+        let response = self.send_as(node, Some(member), Envelope::new(&call));
+        Box::pin(async move { decode::<C>(node, response.await)? })
+    }
+
     /// Calls the node that `locate` names, and retries after transient errors.
     pub fn call_at<'a, C: Call>(
         &'a self,
@@ -290,13 +297,20 @@ impl Calls {
         Ok((node, response.boxed()))
     }
 
-    fn send(&self, node: NodeId, Envelope { request, options }: Envelope) -> BoxFuture<'_, EncodedResult> {
+    fn send(&self, node: NodeId, envelope: Envelope) -> BoxFuture<'_, EncodedResult> {
+        self.send_as(node, None, envelope)
+    }
+
+    /// `member` overrides what this node knows of the other one.
+    fn send_as(&self, node: NodeId, member: Option<Member>, envelope: Envelope) -> BoxFuture<'_, EncodedResult> {
+        let Envelope { request, options } = envelope;
         let shared = &self.0;
         let response = async move {
             if node == shared.node_id() {
                 return shared.call_registry.serve(request).await;
             }
-            let member = shared.known_member(node).ok_or_else(|| Status::failed_precondition("not a member"))?;
+            let member = member.or_else(|| shared.known_member(node));
+            let member = member.ok_or_else(|| Status::failed_precondition("not a member"))?;
             let mut request = Request::new(request);
             // The receiver also ends the call if the cancellation cannot reach it.
             request.set_timeout(options.timeout);

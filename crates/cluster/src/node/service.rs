@@ -252,7 +252,8 @@ impl proto::cluster_server::Cluster for ClusterService {
     }
 
     async fn report(&self, request: Request<proto::ReportRequest>) -> Result<Response<proto::ReportReply>, Status> {
-        checks::verify_forwarder(&self.0, request.metadata())?;
+        let caller = checks::verify_forwarder(&self.0, request.metadata())?;
+        self.0.reports.probed_at.lock().insert(caller.node_id, tokio::time::Instant::now());
         Ok(Response::new(self.0.own_report()))
     }
 

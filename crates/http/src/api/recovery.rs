@@ -1,8 +1,8 @@
 //! The recovery from a lost quorum.
 
 use duolog_admin_api::{LostQuorum, RecoverCluster, Recovery, SurvivingReplica};
-use duolog_broker::api::TopicView;
-use duolog_cluster::admin::{Rebuild, Survivor};
+use duolog_broker::admin::recovery;
+use duolog_cluster::admin::{LostGroup, Rebuild};
 use duolog_types::AclOperation::Alter;
 use duolog_types::{BrokerGroupId, NodeId, list};
 
@@ -25,38 +25,39 @@ async fn recover_cluster(
     Json(body): Json<RecoverCluster>,
 ) -> ApiResult<Json<Recovery>> {
     caller.set_preview(!body.accept_loss);
-    let call = Rebuild { lost: body.lost_nodes.into_iter().map(NodeId).collect(), accept_loss: body.accept_loss };
-    let plan = node.calls.call(node.node_id, call).await?;
+    let request = Rebuild { lost: body.lost_nodes.into_iter().map(NodeId).collect(), accept_loss: body.accept_loss };
+    let recovery::Recovery { plan, mut topics } = node.broker.recover(request).await?;
     if body.accept_loss && plan.is_needed {
         caller.changed(format!(
             "fenced nodes {}, and rebuilt broker groups {}",
-            list(&plan.lost),
+            list(plan.lost.keys()),
             list(plan.groups.keys())
         ));
     }
-    let mut topics = node.broker.metadata().topics().await;
-    topics.retain(|topic| caller.sees(&topic.name));
+    topics.retain(|(name, _)| caller.sees(name));
     Ok(Json(Recovery {
         is_needed: plan.is_needed,
-        lost_nodes: plan.lost.iter().map(|id| id.0).collect(),
+        surviving_nodes: plan.surviving.keys().map(|id| id.0).collect(),
+        lost_nodes: plan.lost.keys().map(|id| id.0).collect(),
         emptied_nodes: plan.emptied.iter().map(|id| id.0).collect(),
-        broker_groups: plan.groups.into_iter().map(|(group, best)| describe(group, best, &topics)).collect(),
+        lost_addresses: plan.lost.iter().map(|(id, member)| (id.0, member.to_string())).collect(),
+        set_aside_nodes: plan.set_aside.iter().map(|id| id.0).collect(),
+        has_bucket: node.broker.replication().bucket().is_some(),
+        repaired_topics: topics.into_iter().map(|(name, change)| format!("topic {name}: {change}")).collect(),
+        broker_groups: plan.groups.into_iter().map(|(group, lost)| describe(group, lost, &caller)).collect(),
     }))
 }
 
-fn describe(group: BrokerGroupId, best: Option<Survivor>, topics: &[TopicView]) -> LostQuorum {
-    let hosted = |topic: &TopicView| {
-        let partitions = topic.partitions.iter().filter(|partition| partition.broker_group == group);
-        (topic.name.clone(), Vec::from_iter(partitions.map(|partition| partition.partition)))
-    };
+fn describe(group: BrokerGroupId, lost: LostGroup, caller: &Caller) -> LostQuorum {
     LostQuorum {
         broker_group: group.0,
-        survivor: best.map(|best| SurvivingReplica {
+        parent: lost.parent.map(|parent| parent.0),
+        survivor: lost.survivor.map(|best| SurvivingReplica {
             node_id: best.replica.node().0,
             last_index: best.last.map_or(0, |(_, index)| index.0),
             was_leader: best.is_leader,
             leader_silence_ms: best.leader_silence_ms,
         }),
-        partitions: topics.iter().map(hosted).filter(|(_, partitions)| !partitions.is_empty()).collect(),
+        partitions: lost.partitions.into_iter().filter(|(topic, _)| caller.sees(topic)).collect(),
     }
 }

@@ -305,7 +305,7 @@ impl StateDir {
     }
 
     /// Makes the state durable, and returns the durable position. Blocks.
-    pub(crate) fn make_durable(&self) -> io::Result<Option<Mark>> {
+    pub fn make_durable(&self) -> io::Result<Option<Mark>> {
         let _writing = self.writing.lock();
         self.files().make_durable()
     }

@@ -5,6 +5,7 @@ pub mod deferred;
 pub(crate) mod expiry;
 pub mod health;
 pub mod lite_topics;
+pub mod recovery;
 pub mod scan;
 pub mod split;
 pub mod stop_check;
@@ -69,6 +70,7 @@ pub(super) fn register_calls(broker: &Broker) {
     calls.register::<transactions::Describe>(&admin);
     calls.register::<transactions::Abort>(&admin);
     calls.register::<usage::MeasureUsage>(&admin);
+    recovery::register_calls(broker);
 }
 
 /// Waits briefly until this node serves a partition that may be new.

@@ -8,12 +8,13 @@ use duolog_raft::util::backoff::Backoff;
 use duolog_state::command::{CatalogCommand, Command, Response, SplitCommand};
 use duolog_state::reader;
 use duolog_types::split::{SplitIntent, SplitReason};
-use duolog_types::topology::{ReplicaId, Topology};
+use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, NodeId, TopicPartition};
 use tokio::time::Instant;
 
+use super::survey::Survey;
 use super::survivor::Inspect;
-use super::{Nodes, STEP_LIMIT, SYSTEM};
+use super::{Rebuilder, STEP_LIMIT, SYSTEM};
 use crate::admin::AdminError;
 use crate::control::calls::Calls;
 
@@ -42,57 +43,82 @@ pub(in crate::admin) async fn check_free_ids(calls: &Calls, topology: &Topology)
     })
 }
 
-impl Nodes<'_> {
+impl Rebuilder<'_> {
     /// Adds the children to the catalog that it lacks, and of which a survivor has a fork.
     pub(super) async fn record_forks(&self) -> Result<(), AdminError> {
         let survey = self.survey(Vec::new()).await?;
         let forks: BTreeMap<_, _> =
             survey.0.into_values().flat_map(|node| node.forks).map(|fork| (fork.intent.child, fork)).collect();
         for (child, fork) in forks {
-            let topology = self.shared.current_topology().await?;
-            if topology.groups.contains_key(&child) {
-                continue;
+            if !self.shared.topology().groups.contains_key(&child) {
+                let restore = SplitCommand::Restore { intent: Box::new(fork.intent), index: fork.index };
+                self.commit(SYSTEM, child, Command::Catalog(CatalogCommand::Split(restore))).await?;
             }
-            if topology.splits.intent.as_ref() != Some(&fork.intent) {
-                let begin = SplitCommand::Begin { intent: Box::new(fork.intent), expected_version: topology.version };
-                self.commit(SYSTEM, child, Command::Catalog(CatalogCommand::Split(begin))).await?;
-            }
-            let switch = SplitCommand::Switch { child, index: fork.index };
-            self.commit(SYSTEM, child, Command::Catalog(CatalogCommand::Split(switch))).await?;
         }
         Ok(())
     }
 
-    /// Waits until the rebuilt groups have applied their logs, and a decided split has reached the topology.
-    pub(super) async fn await_switch(&self, rebuilt: &[BrokerGroupId]) -> Result<(), AdminError> {
+    /// The group after `previous`. A decided split and the forks of the earlier groups reach the topology before it is `None`.
+    pub(super) async fn next_group(&self, previous: BrokerGroupId) -> Result<Option<BrokerGroupId>, AdminError> {
+        let next = BrokerGroupId(previous.0 + 1);
         let attempt = || async {
-            let busy = |group: BrokerGroupId| {
-                AdminError::Unavailable(format!("broker group {group} has not applied its log yet"))
-            };
-            for &group in rebuilt {
-                let leader = self.shared.leader_of(group).1.and_then(|node| self.surviving.get_key_value(&node));
-                let (node, member) = leader.ok_or_else(|| busy(group))?;
-                let status = self.shared.query_status(group, *node, member).await.ok_or_else(|| busy(group))?;
-                if status.applied.map(|applied| applied.term) != status.vote.map(|vote| vote.term) {
-                    return Err(busy(group));
-                }
-            }
             let topology = self.shared.current_topology().await?;
-            topology.splits.intent.as_ref().map_or(Ok(()), |intent| Err(busy(intent.parent)))
+            if topology.groups.contains_key(&next) {
+                return Ok(Some(next));
+            }
+            if let Some(SplitIntent { parent, .. }) = topology.splits.intent {
+                return Err(AdminError::Unavailable(format!("broker group {parent} has not completed its split yet")));
+            }
+            self.record_forks().await?;
+            Ok(self.shared.current_topology().await?.groups.contains_key(&next).then_some(next))
         };
         Backoff::until(Instant::now() + STEP_LIMIT).retry(attempt, |_| true).await
+    }
+
+    /// Waits until the leader of a group has applied its log, which may hold a split.
+    pub(super) async fn await_applied(&self, group: BrokerGroupId) -> Result<(), AdminError> {
+        let attempt = || async {
+            let busy = || AdminError::Unavailable(format!("broker group {group} has not applied its log yet"));
+            let node = self.shared.leader_of(group).1.ok_or_else(busy)?;
+            let member = self.shared.known_member(node).ok_or_else(busy)?;
+            let status = self.shared.query_status(group, node, &member).await.ok_or_else(busy)?;
+            let is_applied = status.applied.map(|applied| applied.term) == status.vote.map(|vote| vote.term);
+            if status.is_leader && is_applied { Ok(()) } else { Err(busy()) }
+        };
+        Backoff::until(Instant::now() + STEP_LIMIT).retry(attempt, |_| true).await
+    }
+
+    /// Gives a child without a log a replica where its last copy is: in a fork, or else in its parent. The child may have moved
+    /// away from there.
+    fn place_on_last_copy(&self, topology: &mut Topology, child: BrokerGroupId, survey: &Survey) {
+        let forked = survey.0.iter().find_map(|(node, found)| {
+            let fork = found.forks.iter().find(|fork| fork.intent.child == child)?;
+            fork.intent.placement.all().find(|replica| replica.node() == *node)
+        });
+        let parent = survey.survivors(topology.splits.children[&child].parent).into_iter().next();
+        let replica = forked.or_else(|| topology.replicas_for(child, &[parent?.replica.node()]).pop());
+        let replicas = &mut topology.groups.get_mut(&child).expect("a child is a group").replicas;
+        replicas.extend(replica.filter(|replica| !replicas.contains(replica)));
     }
 
     /// Proposes a child's split again. It changes only a parent that has lost it, which then forks unless the child has a log.
     pub(super) async fn repeat_split(&self, child: BrokerGroupId) -> Result<(), AdminError> {
         let survey = self.survey(Vec::new()).await?;
-        let topology = self.shared.topology();
-        let (children, mut placement) = (&topology.splits.children, topology.groups[&child].clone());
+        if !survey.has_log(child) {
+            let place = |topology: &mut Topology| {
+                self.place_on_last_copy(topology, child, &survey);
+                Ok(())
+            };
+            self.shared.update_topology(place).await?;
+        }
+        let topology = self.shared.current_topology().await?;
+        let children = &topology.splits.children;
+        let mut placement = topology.groups[&child].clone();
         placement.founders.clear();
-        if !survey.has_log(child, &topology) {
+        if !survey.has_log(child) {
             // The lost founders stay members, so that the child has no leader before its own rebuild.
-            let member = |id: &ReplicaId| self.surviving.get(&id.node()).or(self.lost.get(&id.node())).cloned();
-            placement.founders = placement.replicas.iter().filter_map(|id| Some((*id, member(id)?))).collect();
+            let member = |node| self.plan.lost.get(&node).unwrap_or(&topology.nodes[&node].member).clone();
+            placement.founders = placement.replicas.iter().map(|id| (*id, member(id.node()))).collect();
         }
         let topics = reader::topics(self.shared.system().cell.files().tables());
         let mut partitions = Vec::new();

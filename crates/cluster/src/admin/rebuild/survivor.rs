@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use duolog_raft::group::RaftGroup;
 use duolog_raft::storage::fork::Fork;
+use duolog_raft::transport::dialer::Address;
 use duolog_raft::types::type_config::{Proposal, RaftEntry, RaftMembership, RaftVote, raft_log_id};
 use duolog_raft::util::blocking::blocking;
 use duolog_state::Command;
@@ -16,10 +17,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::rebuild::rules::Survivor;
 use crate::admin::{AdminError, AdminService};
+use crate::control::Shared;
 use crate::control::calls::{Call, CallOptions, CallResult};
+use crate::control::membership::{addresses, member_cache, set_aside};
 
-/// A node that runs has responded to a liveness probe within this time.
-const REPORT_AGE_MAX: Duration = Duration::from_millis(1_500);
+/// Two nodes that run and have a working path have had contact within this time.
+pub(super) const CONTACT_AGE_MAX: Duration = Duration::from_millis(1_500);
 
 /// Fences data directories, and then describes the node's replicas. No lost node can change them afterwards.
 #[derive(Serialize, Deserialize)]
@@ -34,8 +37,16 @@ pub(in crate::admin) struct Inspection {
     pub(super) forks: Vec<Fork>,
     /// Of any broker group.
     pub(super) highest_term: Term,
-    /// The members that respond to this node.
-    pub(super) responding: BTreeSet<NodeId>,
+    /// The nodes that have just responded to this node, probed it, or sent it a heartbeat.
+    pub(super) contacts: BTreeSet<NodeId>,
+    /// Whether it has run for too short a time to know them.
+    pub(super) is_starting: bool,
+    /// The members of its data groups. The catalog may lack some.
+    pub(super) group_members: BTreeSet<(NodeId, Member)>,
+    /// Every address at which it expects a node.
+    pub(super) addresses: BTreeSet<Address>,
+    /// Whether it has set aside the contents of an outdated data directory.
+    pub(super) has_set_aside: bool,
 }
 
 impl Call for Inspect {
@@ -58,14 +69,31 @@ impl Call for Inspect {
         let forks: Vec<Fork> = blocking(read).await.map_err(|error| AdminError::Rejected(error.to_string()))?;
         let announced = shared.group_ids().into_iter().map(|group| shared.leader_of(group).0);
         let terms = shared.groups().map(|group| group.current_leadership().term).chain(announced);
-        let recent = shared.reports().into_iter().filter(|(_, (_, at))| at.elapsed() < REPORT_AGE_MAX);
+        let members = shared.groups().filter(|group| !group.id().is_system()).flat_map(|group| group.members());
+        let group_members = BTreeSet::from_iter(members.map(|view| (view.node_id, view.member)));
+        let others = member_cache::nodes_to_probe(&shared.options).into_iter().chain(group_members.clone());
         Ok(Inspection {
             forks,
             replicas: shared.groups().map(|group| (group.id(), describe(&group))).collect(),
             highest_term: terms.max().unwrap_or_default(),
-            responding: recent.map(|(node, _)| node).collect(),
+            contacts: contacts(shared),
+            is_starting: shared.started.elapsed() < CONTACT_AGE_MAX,
+            group_members,
+            addresses: &addresses::peers(shared) | &addresses::of_others(shared, others),
+            has_set_aside: set_aside::exists(&shared.options.data_dir),
         })
     }
+}
+
+fn contacts(shared: &Shared) -> BTreeSet<NodeId> {
+    let responses = shared.reports().into_iter().map(|(node, (_, at))| (node, at));
+    let probes = shared.reports.probed_at.lock().clone();
+    let heartbeats = shared.groups().filter_map(|group| {
+        let leader = group.current_leadership().leader;
+        leader.zip(*group.leader_heard_at.lock())
+    });
+    let all = responses.chain(probes).chain(heartbeats);
+    all.filter(|(_, at)| at.elapsed() < CONTACT_AGE_MAX).map(|(node, _)| node).collect()
 }
 
 fn describe(group: &RaftGroup) -> Survivor {
@@ -76,6 +104,27 @@ fn describe(group: &RaftGroup) -> Survivor {
         leader_silence_ms: group.leader_heard_at.lock().map(|at| at.elapsed().as_millis() as u64),
         is_guarded: group.guard.is_guarded(group.id()),
         voter_sets: group.voting_replicas(),
+    }
+}
+
+/// Makes the node apply and flush the current catalog. It then knows of the recovery, also just after a restart.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct StoreCatalog;
+
+impl Call for StoreCatalog {
+    const NAME: &'static str = "admin.store_catalog";
+    type Service = AdminService;
+    type Response = ();
+
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(Duration::from_secs(10))
+    }
+
+    async fn serve(self, AdminService(shared): &AdminService) -> CallResult<Self> {
+        shared.current_topology().await?;
+        let state = shared.system().cell.clone();
+        let flushed = blocking(move || state.make_durable()).await;
+        flushed.map(drop).map_err(|error| AdminError::Unavailable(format!("failed to flush the catalog: {error}")))
     }
 }
 

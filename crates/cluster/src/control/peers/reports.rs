@@ -56,6 +56,8 @@ pub(crate) struct Reports {
     /// The members that did not respond in the last round. It is sent after every round.
     pub(crate) silent: watch::Sender<BTreeSet<NodeId>>,
     reach: Mutex<Reach>,
+    /// When each node has last probed this one.
+    pub(crate) probed_at: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 /// The result of one probe.

@@ -119,7 +119,7 @@ impl World {
             let node = self.some_of(survivors);
             let preview = self.request_rebuild(node, &[], false);
             let Some(Ok(plan)) = self.await_client(&preview)? else { continue };
-            let lost: Vec<u32> = plan.lost.iter().map(|id| id.0 as u32).collect();
+            let lost: Vec<u32> = plan.lost.keys().map(|id| id.0 as u32).collect();
             if lost.iter().any(|node| survivors.contains(node)) {
                 continue;
             }
@@ -183,7 +183,7 @@ impl World {
         let (node, request) =
             (self.node(node).clone(), Rebuild { lost: lost.iter().copied().map(node_id).collect(), accept_loss });
         self.spawn_client(async move {
-            node.call(|broker| async move { broker.calls().call(broker.node_id(), request).await }).await
+            node.call(|broker| async move { broker.recover(request).await.map(|recovery| recovery.plan) }).await
         })
     }
 
