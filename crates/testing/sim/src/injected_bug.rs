@@ -102,6 +102,14 @@ pub enum InjectedBug {
     UnfencedRebuild,
     /// A broker group is rebuilt from the survivor with the oldest log.
     WorstSurvivor,
+    /// Size limits and the collector go on after a rebuild.
+    IgnoredHold,
+    /// A rebuild asks only the members that the node of the request knows.
+    KnownSurvivors,
+    /// A rebuild fences only the transactional producers of rebuilt coordinators.
+    UnfencedProducers,
+    /// A share group whose start a rebuild has lost begins at the end.
+    LateShareStarts,
     /// Local retention deletes batches without a check of their objects.
     UncheckedObjects,
     /// The record locks of share groups expire after a quarter of their time.
@@ -166,7 +174,12 @@ impl InjectedBug {
             | Self::LocalMarkers
             | Self::EndlessCancellation
             | Self::RestlessBalancer => Some(Theme::Scale),
-            Self::UnfencedRebuild | Self::WorstSurvivor => Some(Theme::LostQuorum),
+            Self::UnfencedRebuild
+            | Self::WorstSurvivor
+            | Self::IgnoredHold
+            | Self::KnownSurvivors
+            | Self::UnfencedProducers
+            | Self::LateShareStarts => Some(Theme::LostQuorum),
             Self::SuspicionEndsLease | Self::UnconfirmedAck | Self::SharedOwner => Some(Theme::Modes),
             _ => None,
         }
@@ -197,6 +210,7 @@ impl InjectedBug {
                 | Self::DeposedBackup
                 | Self::UnevenCut
                 | Self::KeptGarbage
+                | Self::IgnoredHold
                 | Self::LostLastPack
                 | Self::SkippedMiss
                 | Self::UncheckedObjects
@@ -274,6 +288,10 @@ impl InjectedBug {
             uneven_cut: bug == Some(Self::UnevenCut),
             unfenced_rebuild: bug == Some(Self::UnfencedRebuild),
             worst_survivor: bug == Some(Self::WorstSurvivor),
+            ignored_hold: bug == Some(Self::IgnoredHold),
+            known_survivors: bug == Some(Self::KnownSurvivors),
+            unfenced_producers: bug == Some(Self::UnfencedProducers),
+            late_share_starts: bug == Some(Self::LateShareStarts),
             lost_copies: bug == Some(Self::LostCopies),
             copied_aborts: bug == Some(Self::CopiedAborts),
             early_fence_ends: bug == Some(Self::EarlyFenceEnds),

@@ -232,6 +232,10 @@ fn run_in_child(arguments: &Arguments, plan: Plan) -> Result<(bool, String)> {
 /// Bisects for the shortest load with which a seed fails, and returns that run's output. A shorter load is a prefix of
 /// a longer one.
 fn shortest(arguments: &Arguments, plan: Plan, mut text: String) -> Result<String> {
+    // Its load ends with the loss.
+    if plan.theme == Theme::LostQuorum {
+        return Ok(text);
+    }
     let lasting = |load_s| Plan { load: Duration::from_secs(load_s), ..plan };
     let (mut passes_s, mut fails_s) = (0, plan.load.as_secs());
     while fails_s - passes_s > 1 {

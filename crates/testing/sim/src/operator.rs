@@ -45,6 +45,8 @@ pub enum Command {
     SetReplicationFactor(u32),
     /// Moves a random broker group to random nodes, and cancels that.
     CancelMove,
+    /// Starts the move of a random broker group to random nodes.
+    Move,
     /// Raises the feature level to that of the rehearsal.
     RaiseLevel,
     /// Waits until the topology stays the same, no split or move is in progress or planned, and no node is silent or leaving.
@@ -125,6 +127,7 @@ impl Operator {
             Command::SetGroups(count) => self.change(TopologyChange::SetBrokerGroups(count)).await,
             Command::SetReplicationFactor(factor) => self.change(TopologyChange::SetReplicationFactor(factor)).await,
             Command::CancelMove => self.cancel_move(&topology).await,
+            Command::Move => self.start_move(&topology, BrokerGroupId::SYSTEM).await.map(drop),
             Command::RaiseLevel => {
                 let request = RaiseLevel { level: Some(FeatureLevel::REHEARSAL), dry_run: false };
                 self.send_request(|broker| async move { broker.calls().call(broker.node_id(), request).await })
@@ -168,13 +171,18 @@ impl Operator {
         Err(format!("the split of broker group {group} has begun"))
     }
 
-    async fn cancel_move(&mut self, topology: &Topology) -> Result<(), String> {
-        let group = BrokerGroupId(self.random.within(1..topology.groups.len() as u64) as u32);
+    /// Moves one of the groups from `first` on, and returns it.
+    async fn start_move(&mut self, topology: &Topology, first: BrokerGroupId) -> Result<BrokerGroupId, String> {
+        let group = BrokerGroupId(self.random.within(first.0.into()..topology.groups.len() as u64) as u32);
         let mut nodes: Vec<_> = topology.nodes.keys().copied().collect();
         while nodes.len() > topology.replica_count() {
             nodes.swap_remove(self.random.below(nodes.len() as u64) as usize);
         }
-        self.change(TopologyChange::Move { group, nodes }).await?;
+        self.change(TopologyChange::Move { group, nodes }).await.map(|()| group)
+    }
+
+    async fn cancel_move(&mut self, topology: &Topology) -> Result<(), String> {
+        let group = self.start_move(topology, BrokerGroupId(1)).await?;
         sleep(self.random.ms(CANCELLED_AFTER_MS)).await;
         self.change(TopologyChange::CancelMoves(Some(group))).await
     }

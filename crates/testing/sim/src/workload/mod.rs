@@ -14,6 +14,7 @@ mod consumer_protocol;
 mod extra;
 mod groups;
 mod lite;
+pub mod lost_quorum;
 mod messages;
 pub mod neighbours;
 mod records;

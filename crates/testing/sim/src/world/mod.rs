@@ -98,7 +98,7 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     let Plan { theme, profile, bug, .. } = plan;
     let has_racks = theme == Theme::Large || theme == Theme::Scale && random.one_in(2);
     let auto_join = theme == Theme::Large || random.one_in(2);
-    let bucket = BucketSetup::choose(&mut random, bug).filter(|_| !matches!(theme, Theme::Large | Theme::LostQuorum));
+    let bucket = BucketSetup::choose(&mut random, bug).filter(|_| theme != Theme::Large);
     let store = Arc::new(Mutex::new(SimBucket::new(random.fork())));
     // With the small budget, requests wait for memory on all nodes, also those that nodes forward to each other.
     let request_bytes = if theme != Theme::Large && random.one_in(4) { 16 << 10 } else { 32 << 20 };
@@ -160,7 +160,7 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         world.live(plan.seed, plan.load, neighbours).err().map(|error| error.to_string()).into_iter().collect();
     let is_complete = errors.is_empty();
     world.fault_log.borrow_mut().extend(world.describe_cluster());
-    if is_complete && cluster.has_bucket() {
+    if is_complete && cluster.has_bucket() && theme != Theme::LostQuorum {
         errors.extend(world.finish_bucket(home).err().map(|error| error.to_string()));
     }
     let World { load, broken, mut faults, fault_log, clients, .. } = world;
@@ -375,7 +375,10 @@ impl World {
         if step.is_multiple_of(OBJECTS_CHECKED_EVERY) && self.clients.cluster.has_bucket() {
             self.check_named_objects()?;
             self.check_last_copies()?;
-            self.check_single_writer()?;
+            // The lost nodes are another writer.
+            if self.theme != Theme::LostQuorum {
+                self.check_single_writer()?;
+            }
         }
         self.crash_trapped();
         self.handle_exits();

@@ -2,5 +2,4 @@
 
 pub mod final_read;
 pub mod log_files;
-pub mod lost_quorum;
 pub mod restored;

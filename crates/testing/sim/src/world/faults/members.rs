@@ -187,7 +187,7 @@ impl World {
     }
 
     /// Starts the next node with an empty disk and the addresses of these members.
-    fn add_node(&mut self, members: Vec<u32>) -> Command {
+    pub(super) fn add_node(&mut self, members: Vec<u32>) -> Command {
         self.count("fault: a node joins");
         let new = self.members.next_node;
         self.members.next_node += 1;
