@@ -21,6 +21,7 @@ mod produce;
 mod queues;
 mod quotas;
 mod races;
+mod recovery;
 mod remote_groups;
 mod replicas;
 mod resets;

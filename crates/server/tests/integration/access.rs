@@ -170,6 +170,31 @@ fn users_survive_restart_and_bootstrap_user_is_created_once() {
     assert_eq!(send(&cluster, Some(("root", "a-good-secret")), "t").code(), Code::Ok);
 }
 
+#[test]
+fn super_user_recovers_at_a_survivor_that_has_crashed() {
+    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables: TABLES });
+    let commands = Commands::of(&cluster).with_login("admin", ADMIN_PASSWORD);
+    commands.run(&["topic", "create", "kept-topic", "--partitions", "1"]);
+    // The table files of later flushes show that the one with the user and the topic has ended.
+    let state_dir = cluster.node(0).data().join("groups/0/state/db-1");
+    let newest_table = || {
+        let paths = std::fs::read_dir(&state_dir).unwrap().map(|entry| entry.unwrap().path());
+        paths.filter(|path| path.extension() == Some("sst".as_ref())).max()
+    };
+    for number in 0..3 {
+        let before = newest_table();
+        commands.run(&["topic", "create", &format!("later-{number}"), "--partitions", "1"]);
+        wait_for("the catalog is flushed", || newest_table() > before);
+    }
+    (0..3).for_each(|id| cluster.node_mut(id).kill());
+    cluster.node_mut(0).start();
+    let commands = Commands::of(&cluster).with_login("admin", ADMIN_PASSWORD);
+    wait_for("the survivor accepts the login", || commands.output(&["cluster", "recover"]).status.success());
+    assert!(commands.run(&["cluster", "recover"]).contains("kept-topic [0]"));
+    commands.run(&["cluster", "recover", "--lost", "1,2", "--accept-loss", "--yes"]);
+    commands.run(&["cluster", "expiry", "resume", "--yes"]);
+}
+
 /// The status line of the response.
 fn create_user(cluster: &Cluster, name: &str, header: &str) -> String {
     let body = r#"{"type":"super"}"#;

@@ -100,6 +100,7 @@ fn a_dead_data_group_gets_no_partition_and_is_backed_up_in_full_after_its_rebuil
     assert_eq!(restored.fetch_all("t"), ["after"]);
 
     // The last backup before the rebuild has the only copy of the lost records, so it does not expire.
+    succeeds(&cluster, &["expiry", "resume", "--yes"], "expiry is running");
     assert!(run(&cluster, &["backup", "schedule", "--keep-count", "1"]).0);
     cluster.node(0).back_up(&[]);
     wait_for("a later backup expires", || !run(&cluster, &["backup", "list"]).1.contains(&backup.id));
