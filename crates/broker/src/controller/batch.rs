@@ -119,7 +119,8 @@ pub(crate) async fn run<T: TopicChange>(scope: Scope<'_>, changes: Vec<T>) -> Ve
 async fn propose(scope: Scope<'_>, batch: CommandBatch<CatalogCommand>) -> ItemResult<Vec<Response>> {
     let count = batch.commands.len();
     let command = batch.finish();
-    match scope.controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, scope.deadline).await? {
+    let proposal = scope.controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, scope.deadline);
+    match scope.controller.metadata.with_catalog_quorum(proposal).await? {
         Response::Each(responses) if responses.len() == count => Ok(responses),
         other => Err(unexpected(&other)),
     }
