@@ -372,13 +372,12 @@ impl World {
 
     pub fn step(&mut self) -> duolog_simulator::Result {
         let step = self.advance()?;
-        if step.is_multiple_of(OBJECTS_CHECKED_EVERY) && self.clients.cluster.has_bucket() {
+        // The lost nodes of a quorum are another writer. They may have collected what an uncommitted entry of a survivor names.
+        let is_only_writer = self.theme != Theme::LostQuorum;
+        if step.is_multiple_of(OBJECTS_CHECKED_EVERY) && self.clients.cluster.has_bucket() && is_only_writer {
             self.check_named_objects()?;
             self.check_last_copies()?;
-            // The lost nodes are another writer.
-            if self.theme != Theme::LostQuorum {
-                self.check_single_writer()?;
-            }
+            self.check_single_writer()?;
         }
         self.crash_trapped();
         self.handle_exits();

@@ -78,7 +78,7 @@ impl World {
         let check = self.spawn_client(async move { lost_quorum::check(&clients, &before, workers).await });
         let lost_count = self.await_client(&check)??;
         self.faults.insert("records lost in rebuilds", lost_count);
-        Ok(())
+        self.check_named_objects()
     }
 
     /// Runs until the moment of the loss, and returns the nodes to lose.
@@ -90,6 +90,7 @@ impl World {
             before.borrow_mut().note_survivor(self.node(stale));
             self.log_fault(&format!("node {stale} is down"));
             self.take_down(stale, Crash::Kill);
+            self.for_time(Duration::from_secs(1))?;
         }
         if lag == Lag::Replaced {
             self.count("survivors that were replaced");
@@ -98,7 +99,9 @@ impl World {
             self.operate(join.into_iter().chain([Command::Configure, Command::AwaitReplaced(stale)]).collect())?;
         }
         self.start_changes();
-        let time = self.random.ms(0..if lag == Lag::Down { 4_000 } else { 1_500 });
+        // Most splits and moves end within the shorter time.
+        let time_ms_max = if self.random.one_in(2) { 300 } else { 3_000 };
+        let time = self.random.ms(0..time_ms_max);
         self.for_time(time)?;
         let lost = self.choose_majority();
         for survivor in self.others(&lost) {
@@ -251,7 +254,7 @@ impl World {
                 // The probes of silent nodes take most of the time, so half of the crashes wait for the new topology.
                 let waits = self.random.one_in(2);
                 self.steps(|world| waits && world.observer.topology.version == version && request.borrow().is_none())?;
-                let (delay, node) = (self.random.ms(0..if waits { 1_000 } else { 2_500 }), self.some_of(survivors));
+                let (delay, node) = (self.random.ms(0..if waits { 150 } else { 2_500 }), self.some_of(survivors));
                 self.for_time(delay)?;
                 let how = if self.random.one_in(2) { Crash::Kill } else { Crash::PowerLoss };
                 self.crash(node, how);
