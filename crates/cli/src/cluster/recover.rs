@@ -19,7 +19,7 @@ const TOPICS_SHOWN: usize = 20;
 const NEXT_STEPS: &str = "Next:
   1. A rebuilt group tolerates no failure until it has new replicas: see `duolog cluster balancer status`.
   2. Start the consumers, and then restart the producers. A consumer group whose first commit is lost follows auto.offset.reset.
-  3. Check the retention of the topics, and `duolog cluster expiry status`.
+  3. Check `duolog cluster health`, the retention of the topics, and `duolog cluster expiry status`.
   4. Run `duolog cluster expiry resume`. Until then nothing is deleted by age or size, so the disks fill up.";
 
 #[derive(Debug, Args)]
