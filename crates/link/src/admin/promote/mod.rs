@@ -30,6 +30,7 @@ use crate::sync::topics;
 
 const TIMEOUT: Duration = Duration::from_secs(55);
 const FAIL_OVER: &str = "If the source is lost, fail over with --accept-loss";
+const EXPIRY_PAUSED: &str = "expiry is paused in this cluster, because records may have passed retention.ms during the outage: check `duolog cluster expiry status`, and then run `duolog cluster expiry resume`";
 const ONLY_AT_SOURCE: &str = "only the source has newer topics and records, delayed and half messages, retries, dead letters, single acknowledgements and the progress of share groups: keep its disks and backups, and set the start of each share group here before its consumers connect";
 
 impl Links {
@@ -120,6 +121,17 @@ impl Job<'_> {
         });
         self.findings.notes.push(ONLY_AT_SOURCE.to_owned());
         let statuses = collect(self.links, &self.link.name, &selection.copied).await;
+        // A mirror deletes nothing while it does not follow its source. Its own retention would then delete the last copy.
+        let may_be_overdue = selection.copied.iter().zip(&statuses).any(|(topic, partitions)| {
+            let follows = !self.link.is_paused && partitions.iter().all(|status| status.state == MirrorState::Copying);
+            topic.config.retention_ms().is_some() && !follows
+        });
+        if may_be_overdue {
+            self.links.broker.set_expiry_paused(true).await?;
+        }
+        if self.links.broker.is_expiry_paused() {
+            self.findings.notes.push(EXPIRY_PAUSED.to_owned());
+        }
         self.finish(selection, statuses).await
     }
 

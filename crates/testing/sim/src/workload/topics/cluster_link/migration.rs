@@ -58,7 +58,9 @@ impl<'a> Migration<'a> {
     pub async fn run(&self, mut random: Random) -> Result<(), String> {
         let Self { operator, name, .. } = *self;
         for (name, partitions) in [(self.output.as_str(), 1), (name, PARTITIONS.len() as i32)] {
-            let topic = new_topic(name, partitions, "sync/sync".to_owned(), None);
+            let mut topic = new_topic(name, partitions, "sync/sync".to_owned(), None);
+            // A fail-over would otherwise pause the expiry that other workloads wait for.
+            topic.configs.push(("retention.ms".to_owned(), Some("-1".to_owned())));
             let create = async || operator.source.create_topic(topic.clone()).await.then_some(()).ok_or(());
             operator.persist("its creation", create).await?;
         }
