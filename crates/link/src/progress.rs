@@ -98,6 +98,8 @@ pub(crate) struct SyncReport {
     pub(crate) topic_problems: BTreeMap<String, String>,
     /// By promoted topic and partition, the offsets that only the source had at the last contact.
     pub(crate) late_offsets: BTreeMap<String, Vec<i64>>,
+    /// The high watermarks of those partitions.
+    pub(crate) source_ends: BTreeMap<String, Vec<i64>>,
 }
 
 /// The sum of counts that the source has reported.

@@ -63,11 +63,16 @@ impl Links {
             _ if topics.is_empty() => MirrorState::Copying,
             _ => MirrorState::Promoted,
         };
+        if link.is_paused && promoted_topics > 0 {
+            report
+                .problems
+                .push(format!("late writes at the source are not counted: run `duolog link resume {}`", link.name));
+        }
         let mut late = topics.iter().filter(|topic| topic.late_offsets > 0);
         if let Some(first) = late.next() {
             report.problems.push(format!(
                 "late writes: the source has records that promoted topic {} lacks (topics affected: {}). Stop the producers \
-                 there, and send these records again. If you are moving back, delete the link instead",
+                 there, and send these records again. Delete the link only after that",
                 first.name,
                 late.count() + 1
             ));
@@ -137,8 +142,9 @@ fn of_promoted(name: String, promotion: &Promotion, report: &Report) -> MirrorTo
     let (state, lag) = (MirrorState::Promoted, Some(0));
     let ends = promotion.ends.iter().zip(0_u32..);
     let late = report.late_offsets.get(&name).map(Vec::as_slice).unwrap_or_default();
+    let source_ends = report.source_ends.get(&name).map(Vec::as_slice).unwrap_or_default();
     let partitions = ends.map(|(end, number)| {
-        let source_end = late.get(number as usize).map(|offsets| end.0.saturating_add(*offsets));
+        let source_end = source_ends.get(number as usize).copied();
         MirrorPartitionStatus { end: Some(end.0), source_end, lag, ..without_progress(number, state) }
     });
     let late_offsets = total(late);
@@ -180,6 +186,7 @@ pub(super) struct Report {
     topic_problems: BTreeMap<String, String>,
     problems: Vec<String>,
     late_offsets: BTreeMap<String, Vec<i64>>,
+    source_ends: BTreeMap<String, Vec<i64>>,
 }
 
 impl Call for GetReport {
@@ -199,6 +206,7 @@ impl Call for GetReport {
             groups: report.groups,
             problems: report.problems,
             late_offsets: report.late_offsets,
+            source_ends: report.source_ends,
         })
     }
 }

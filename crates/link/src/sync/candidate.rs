@@ -18,13 +18,14 @@ use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
 use super::commits::{CommitMap, Commits};
-use super::topics;
+use super::{late_writes, topics};
 use crate::LinkError;
 use crate::copy::status::Mirrors;
 use crate::problems::Problems;
+use crate::progress::total;
 use crate::source::Source;
 
-const BLOCKS: &str = "no newer commit of any group is copied while its mirror is missing or stopped, because it may hold their output: repair the mirror, or leave it out with `duolog link alter --exclude-topics`";
+const BLOCKS: &str = "no newer commit of any group is copied while its mirror is missing or stopped, or was promoted and has late writes, because it may hold their output: repair the mirror, or add it to the pattern of `duolog link alter --exclude-topics`";
 
 pub(crate) struct Candidate {
     commits: Released,
@@ -32,6 +33,8 @@ pub(crate) struct Candidate {
     read_at: Instant,
     /// By topic.
     ends: BTreeMap<String, Ends>,
+    /// The promoted topics of which the source has further records. Those are never copied.
+    late: Vec<String>,
 }
 
 /// The high watermarks of a topic at the source.
@@ -84,8 +87,9 @@ impl Candidate {
         let bugs = broker.mirrors().injected_bugs();
         let is_free = advances.is_empty() || bugs.early_offset_copies() || bugs.uncapped_offsets();
         let ends = if is_free { BTreeMap::new() } else { read_ends(broker, source).await? };
+        let late = if is_free { Vec::new() } else { read_late(broker, source).await? };
         let complete_at = commits.failures.is_empty().then_some(commits.read_at);
-        Ok(Self { commits: Released { advances, complete_at }, read_at: Instant::now(), ends })
+        Ok(Self { commits: Released { advances, complete_at }, read_at: Instant::now(), ends, late })
     }
 
     /// Drops the commits that a group has rewound since, and the topics whose promotion has begun.
@@ -99,7 +103,7 @@ impl Candidate {
 
     /// Takes the commits, if the mirrors have reached all ends.
     pub(crate) fn release(&mut self, mirrors: &Mirrors) -> Result<Released, Awaited> {
-        let mut awaited = Awaited::default();
+        let mut awaited = Awaited { blocked: self.late.clone(), ..Awaited::default() };
         for (name, ends) in &self.ends {
             let followed = mirrors.by_name.get(name).filter(|(topic, partitions)| {
                 topic.mirror.source_id.is_none_or(|id| ends.id == Some(id))
@@ -122,6 +126,25 @@ impl Candidate {
             false => Err(awaited),
         }
     }
+}
+
+async fn read_late(broker: &Broker, source: &Source) -> Result<Vec<String>, LinkError> {
+    let promotions = broker.mirrors().promotions(&source.link.name)?;
+    let names = Vec::from_iter(promotions.keys().filter(|name| source.selects_name(name)).cloned());
+    let mut late = Vec::new();
+    if names.is_empty() {
+        return Ok(late);
+    }
+    for (name, bounds) in source.client.bounds(&names).await? {
+        match (promotions.get(&name), bounds) {
+            (Some(promotion), Ok(of)) if total(&late_writes::beyond(promotion, of.id, &of.partitions)) > 0 => {
+                late.push(name)
+            }
+            (_, Err(error)) if error.code() != Some(ResponseError::UnknownTopicOrPartition) => return Err(error.into()),
+            _ => {}
+        }
+    }
+    Ok(late)
 }
 
 async fn read_ends(broker: &Broker, source: &Source) -> Result<BTreeMap<String, Ends>, LinkError> {

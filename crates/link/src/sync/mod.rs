@@ -87,7 +87,7 @@ async fn pass(
         }
         Err(error) => results.push(Err(error)),
     }
-    results.push(late_writes::count(broker, source, &mut report.late_offsets).await.map(|()| Vec::new()));
+    results.push(late_writes::count(broker, source, report).await.map(|()| Vec::new()));
     if results.iter().all(Result::is_ok) {
         report.synced_at = Some(Instant::now());
     }

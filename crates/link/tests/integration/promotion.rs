@@ -10,7 +10,7 @@ use duolog_simulator::{TICK, pass, scenario};
 use duolog_test_broker::{DATA_GROUP, TIMEOUT, topic_ref, until};
 use duolog_types::{Offset, TimestampMs, TopicPartition, TransactionOutcome, TransactionVersion, TransactionalId};
 
-use crate::fixture::{Cluster, LINK, Pair, assert_contains, batch, commit, planned, run, settle};
+use crate::fixture::{Cluster, LINK, Pair, assert_contains, batch, commit, committed, planned, run, settle};
 
 /// Writes to topic "t" through Kafka, through the admin API, and as RocketMQ's plain and half messages. Returns the errors.
 fn write_in_every_way(target: &Cluster) -> Vec<Option<String>> {
@@ -187,6 +187,22 @@ fn late_writes_at_the_source_are_reported_and_never_copied() {
     pair.target.delete_topic("t");
     settle();
     assert!(!pair.target.has_topic("t"), "a promoted name is not mirrored again");
+}
+
+#[scenario]
+fn late_writes_hold_back_the_commits_of_the_other_topics() {
+    let pair = Pair::start().mirroring("a");
+    pair.source.create_topic("out", 1, &[]);
+    pair.until_state("out", MirrorState::Copying);
+    assert_eq!(pair.promote("out").error, None);
+    pair.source.write("out", 0, "result");
+    commit(&pair.source, "g", 1);
+    settle();
+    assert_ne!(committed(&pair.target, "g"), committed(&pair.source, "g"));
+    pair.assert_not_promotable("late writes");
+    pair.alter(AlterLink { exclude_topics: Some("out".to_owned()), ..AlterLink::default() });
+    settle();
+    assert_eq!(pair.promote("t").error, None);
 }
 
 /// The test plays a round that was in flight during the promotion.

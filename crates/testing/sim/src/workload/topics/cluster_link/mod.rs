@@ -85,10 +85,18 @@ impl Operator {
     }
 
     async fn migrate(&self, cutover: Cutover, mut random: Random) -> Result<(), String> {
+        let mut excluded = Vec::new();
         while !self.clients.is_healed.get() {
             let name = format!("linked-{}", self.clients.number());
             let migration = Migration::new(self, &name, cutover);
             Box::pin(migration.run(random.fork())).await.map_err(|violation| format!("mirror {name}: {violation}"))?;
+            // The late writes of a fail-over hold back the commits of the planned promotions.
+            if cutover == Cutover::FailOver {
+                excluded.push(format!("{name}|{name}-output"));
+                let settings = AlterLink { exclude_topics: Some(excluded.join("|")), ..AlterLink::default() };
+                let alter = |links: Links| async move { links.alter(LINK.to_owned(), settings).await.map(drop) };
+                self.persist("the exclusion of a topic", async || self.call(alter.clone()).await).await?;
+            }
         }
         Ok(())
     }
