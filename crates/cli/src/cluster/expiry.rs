@@ -61,7 +61,9 @@ async fn status(common: &CommonArgs) -> anyhow::Result<()> {
     let expiry: Expiry = common.connection.api().await?.get(PATH).await?;
     warn(&expiry.warnings);
     if common.output.is_json() || expiry.overdue.is_empty() {
-        return common.output.print(&expiry, &format!("{}; found nothing that is overdue", state(expiry.paused)));
+        let found =
+            if expiry.warnings.is_empty() { "found nothing that is overdue" } else { "what is overdue is not known" };
+        return common.output.print(&expiry, &format!("{}; {found}", state(expiry.paused)));
     }
     let mut table = Table::new(&["NAME", ">OVERDUE", "KIND", "TO KEEP THEM"]);
     for Overdue { kind, name, count } in expiry.overdue {

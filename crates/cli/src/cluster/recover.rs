@@ -64,6 +64,14 @@ async fn rebuild(RecoverCommand { common, lost, accept_loss, yes, .. }: RecoverC
         let hint = if plan.lost_nodes.is_empty() { "" } else { ". `duolog cluster remove-node` removes a lost node" };
         return output.print(&plan, &format!("every broker group has a quorum: nothing to recover{hint}"));
     }
+    for id in request.lost_nodes.iter().filter(|id| !plan.lost_nodes.contains(id)) {
+        crate::note!("warning: no survivor knows node {id} as a member. If it was one, all survivors are far behind\n");
+    }
+    if let Some(id) = plan.emptied_nodes.iter().find(|id| accept_loss && !request.lost_nodes.contains(id)) {
+        anyhow::bail!(
+            "node {id} runs with an empty disk: start it on its former disk, or add it to --lost. Nothing was changed"
+        );
+    }
     if !accept_loss {
         let ids = list(&plan.lost_nodes).replace(' ', "");
         let lost = if plan.lost_nodes.is_empty() { String::new() } else { format!(" --lost {ids}") };

@@ -18,7 +18,7 @@ use crate::source::Source;
 /// The most topics in one request.
 pub(crate) const TOPICS_PER_BATCH: usize = 500;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
-pub(crate) const NAME_CONFLICT: &str = "a topic of this name already exists in this cluster, perhaps as another link's mirror: delete it here, or leave it out with --exclude-topics";
+pub(crate) const NAME_CONFLICT: &str = "a topic of this name already exists in this cluster, perhaps as another link's mirror: save its records and delete it here, or add it to the pattern of --exclude-topics";
 
 /// The outcome of a pass.
 pub(crate) struct TopicSync {

@@ -115,6 +115,10 @@ impl Job<'_> {
         for name in self.links.missing_topics(&self.link, &report.topic_problems)?.keys() {
             self.findings.topic_notes.add(name, "no mirror exists, so only the source has the records");
         }
+        if report.synced_at.is_none() {
+            let note = "the current leader has not compared all topics with the source, so some may have no mirror";
+            self.findings.notes.push(note.to_owned());
+        }
         self.findings.notes.push(match report.commits_at {
             Some(at) => format!("groups resume at their commits of {} s ago", at.elapsed().as_secs()),
             None => "groups resume at commits of unknown age".to_owned(),

@@ -55,8 +55,17 @@ impl Scan {
                 return Err(LinkError::Invalid("the cursor is not within the mirror: verify it again".to_owned()));
             }
         };
+        let is_left_behind = links.find(name)?.is_paused && topic.config.mirror().is_some() && end < source_end;
+        let missing =
+            || format!("the mirror lacks {} offsets, because the link is paused: resume it", source_end - end);
+        let incomplete = Vec::from_iter(is_left_behind.then(missing));
         Ok(Self {
-            report: Arc::new(Mutex::new(Verified { cursor: Some(cursor), deleted_offsets, ..Verified::default() })),
+            report: Arc::new(Mutex::new(Verified {
+                cursor: Some(cursor),
+                deleted_offsets,
+                incomplete,
+                ..Verified::default()
+            })),
             cursor,
             source,
             mirror,
