@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use duolog_raft::storage::snapshot::{self, Transfer};
 use duolog_raft::transport::client;
-use duolog_raft::transport::codec::proto;
+use duolog_raft::transport::codec::{proto, vote_to_wire};
 use duolog_raft::transport::lane::{Event, Lane};
 use duolog_security::tls::Connector;
 use duolog_types::topology::ReplicaId;
@@ -124,7 +124,7 @@ pub async fn pretend(
         group: group.0,
         vote: Some(proto::Vote { committed: false, ..vote }),
         last,
-        leadership_transfer: true,
+        transfer_from: Some(vote_to_wire(&replica.current_vote())),
         replica: view.replica.0,
     };
     let transfer =
@@ -206,7 +206,7 @@ pub async fn request_vote(
         group: group.0,
         vote: Some(vote),
         last,
-        leadership_transfer: ballot != Ballot::OrdinaryVote,
+        transfer_from: (ballot != Ballot::OrdinaryVote).then(|| vote_to_wire(&replica.current_vote())),
         replica: view.replica.0,
     };
     let rejected = |status: tonic::Status| status.message().to_owned();

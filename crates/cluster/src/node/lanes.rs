@@ -14,12 +14,12 @@ use duolog_raft::transport::codec::{self, proto};
 use duolog_raft::transport::connector::{Connection, Incoming};
 use duolog_raft::transport::dialer::CALLS_MAGIC;
 use duolog_raft::transport::lane::{Event, Lane, MAGIC};
-use duolog_raft::types::type_config::{RaftVote, TypeConfig, has_records};
+use duolog_raft::types::type_config::{AppendResult, RaftVote, TypeConfig, has_records};
 use duolog_types::{BrokerGroupId, Term};
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, TryFutureExt};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::unconstrained;
@@ -42,7 +42,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Raft's response to a submitted request.
-type PendingResponse<'a> = BoxFuture<'a, Result<AppendEntriesResponse<TypeConfig>, Status>>;
+type PendingResponse<'a> = BoxFuture<'a, Result<AppendResult, Status>>;
 
 /// Why a lane ended.
 enum End {
@@ -171,7 +171,7 @@ fn send(lane: &mut Lane, kind: Kind) {
     lane.send(&proto::LaneResponse { kind: Some(kind) }, &[]);
 }
 
-fn reply(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendReply {
+fn reply(shared: &Shared, response: &AppendResult) -> proto::AppendReply {
     proto::AppendReply {
         is_full: shared.disk_monitor.is_full(),
         rejects_votes_ms: shared.options.times.promise_ms(),
@@ -305,13 +305,12 @@ async fn heartbeat(
     let response = tokio::select! {
         biased;
         response = submit(&group, request) => response?,
-        true = processed_under(&group, vote) => AppendEntriesResponse::Success,
+        true = processed_under(&group, vote) => Ok(None),
     };
-    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+    if !matches!(response, Err(AppendError::HigherVote(_))) {
         group.note_leader_contact(Term(vote.leader_id.term), Instant::now());
     }
-    let is_renewable = matches!(response, AppendEntriesResponse::Success)
-        && group.promise.core_accepted(Term(vote.leader_id.term), version);
+    let is_renewable = response.is_ok() && group.promise.core_accepted(Term(vote.leader_id.term), version);
     let written = group.progress.written.borrow().filter(|_| !shared.options.drop_received_marks);
     let received = written.map(|mark| proto::LogId { term: mark.term, index: mark.index });
     Ok(proto::AppendReply {

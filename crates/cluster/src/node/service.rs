@@ -137,7 +137,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         let request = codec::vote_request_from_wire(request.get_ref())?;
         self.may_vote(&group, &request)?;
         let permit = group.election_permit();
-        let response = if permit.is_some() || request.leadership_transfer {
+        let response = if permit.is_some() || request.leadership_transfer_from.is_some() {
             group.raft.vote(request).await.map_err(|error| Status::unavailable(error.to_string()))?
         } else {
             group.vote_rejection()

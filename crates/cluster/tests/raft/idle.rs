@@ -85,7 +85,7 @@ fn followers_of_a_silent_idle_leader_stand_after_the_usual_time() {
 fn followers_whose_cores_have_stopped_sustain_no_lease() {
     let nodes = idle_nodes();
     for id in [2, 3] {
-        nodes.process(id).block_on(nodes.group(id).raft.shutdown()).unwrap();
+        nodes.process(id).block_on(nodes.group(id).stop_core());
     }
     pass(nodes.lease());
     assert!(!has_lease(&nodes, 1));

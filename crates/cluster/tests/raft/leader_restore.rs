@@ -32,31 +32,6 @@ fn kill_a_leader_without_its_log(nodes: &mut Nodes) -> (u64, u64, u64) {
 }
 
 #[scenario]
-fn raft_must_01_with_leader_restore_replicas_diverge() {
-    let mut nodes = Nodes::start();
-    nodes.hooks.configure = Some(|config| config.enable_leader_restore = Some(true));
-    nodes.hooks.skip_config_check = true;
-    let (leader, term, index) = kill_a_leader_without_its_log(&mut nodes);
-    nodes.start_node(leader);
-    let group = nodes.group(leader);
-    nodes.until_true("leader of its old term again", || {
-        let now = *group.leadership().borrow();
-        now.is_self && now.term.0 == term && group.lease_is_valid(now.term)
-    });
-    let (again, response) = nodes.append(leader, body("overwritten", 0), FlushPolicy::Now);
-    assert_eq!(again.0, index, "the place of the committed entry is given away again");
-    nodes.outcome(response).expect("acknowledged, too");
-    let at = |id: u64| nodes.recorder(id).seen(GROUP).into_iter().find(|seen| (seen.term, seen.index) == (term, index));
-    let texts = nodes.until("applied everywhere", || {
-        nodes.running().into_iter().map(|id| at(id).map(|seen| seen.text)).collect::<Option<Vec<_>>>()
-    });
-    assert!(
-        texts.contains(&"kept".to_owned()) && texts.contains(&"overwritten".to_owned()),
-        "no divergence: {texts:?}"
-    );
-}
-
-#[scenario]
 fn raft_must_01_a_restarted_leader_does_not_lead_its_old_term() {
     let mut nodes = Nodes::start();
     let (leader, term, index) = kill_a_leader_without_its_log(&mut nodes);
@@ -79,6 +54,7 @@ fn raft_must_01_leader_restore_is_rejected_at_start() {
     for (configure, reason) in [
         ((|config| config.enable_leader_restore = Some(true)) as fn(&mut openraft::Config), "enable_leader_restore"),
         (|config| config.enable_leader_restore = None, "enable_leader_restore"),
+        (|config| config.enable_elect = true, "enable_elect"),
         (|config| config.enable_pre_vote = None, "enable_pre_vote"),
         (|config| config.snapshot_policy = openraft::SnapshotPolicy::LogsSinceLast(5_000), "snapshot_policy"),
         (|config| config.max_in_snapshot_log_to_keep = 0, "max_in_snapshot_log_to_keep"),

@@ -15,6 +15,9 @@ pub(crate) fn write_error(error: &ClientWriteError<TypeConfig>) -> String {
         ClientWriteError::ChangeMembershipError(ChangeMembershipError::UnsupportedMembershipTransition(_)) => {
             "the voters cannot change like this in one step"
         }
+        ClientWriteError::ChangeMembershipError(ChangeMembershipError::UncommittedLeaderLog(_)) => {
+            "the leader has not committed an entry yet"
+        }
         ClientWriteError::ChangeMembershipError(other) => return other.to_string(),
     };
     text.to_owned()

@@ -70,7 +70,7 @@ impl RaftGroup {
         Ok(())
     }
 
-    /// Whether this node's disk can persist a vote in time. openraft drops a vote that takes longer than the minimum
+    /// Whether this node's disk can persist a vote in time. A candidate drops a vote that takes longer than the minimum
     /// election timeout. If all disks are that slow, a leader can continue, but no successor can be elected.
     pub async fn flushes_in_time(&self) -> bool {
         matches!(tokio::time::timeout(self.flush_limit(), flushed(self.log())).await, Ok(Ok(())))

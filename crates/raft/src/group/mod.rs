@@ -18,7 +18,7 @@ pub(crate) mod state_recovery;
 pub(crate) mod suspension;
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ use duolog_types::topology::{ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, NodeId, Term};
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -84,6 +85,8 @@ pub struct RaftGroup {
     pub(crate) shard: Arc<shards::Shard>,
     /// The Raft core.
     pub raft: ThreadSafe<GroupRaft>,
+    /// See [`RaftGroup::stop_core`].
+    is_stopping: AtomicBool,
     log: CommitLog,
     pub(crate) clock: Arc<ClusterClock>,
     scheduler: Arc<Scheduler>,
@@ -336,12 +339,14 @@ impl RaftGroup {
 
     /// Waits until the Raft core stops. Returns the cause, or `None` after a requested shutdown.
     pub(crate) async fn core_failure(&self) -> Option<String> {
-        // Server metrics rarely change and close with the core. The full metrics have the cause, but change with every
-        // entry.
-        let mut seldom = self.raft.server_metrics();
-        while seldom.changed().await.is_ok() {}
-        match &self.raft.metrics().borrow_watched().running_state {
-            Err(openraft::errors::Fatal::Stopped) => None,
+        // The metrics change with every entry, so they are watched only after the progress tracker has ended.
+        let mut leadership = self.leadership();
+        while leadership.changed().await.is_ok() {}
+        let mut metrics = self.raft.metrics();
+        while metrics.changed().await.is_ok() {}
+        match &metrics.borrow_watched().running_state {
+            Err(Fatal::Stopped) if self.is_stopping.load(Ordering::SeqCst) => None,
+            Err(Fatal::Stopped) => Some("the task that applies entries has ended".to_owned()),
             Err(other) => Some(error_text::fatal(other)),
             // A failed core reports its error, unless it panicked.
             Ok(()) => Some("it panicked".to_owned()),

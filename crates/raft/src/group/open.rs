@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -152,8 +153,10 @@ impl RaftGroup {
             scheduler: options.scheduler.clone(),
         };
         let transfers = Arc::new(Transfers::new(options.id, options.throttle.clone()));
+        let (leadership_tx, leadership) = watch::channel(Leadership::default());
         let network = Arc::new(GroupNetwork {
             group: options.id.0,
+            leadership: leadership.clone(),
             clock: options.clock.clone(),
             identity: options.identity.clone(),
             marks: marks.clone(),
@@ -173,19 +176,8 @@ impl RaftGroup {
         });
         spawn_scrubber(cell.clone(), peers.clone(), scrub.clone(), scrub_schedule.clone());
         let config = raft_config(&options.cluster_name, options.times, &options.hooks).map_err(io::Error::other)?;
-        let (leadership_tx, leadership) = watch::channel(Leadership::default());
         let known = leadership.clone();
         let is_follower = move || matches!(*known.borrow(), Leadership { leader: Some(_), is_self: false, .. });
-        let state_machine = StateMachine::new(
-            options.id,
-            options.forks.clone(),
-            cell.clone(),
-            progress.clone(),
-            Box::new(is_follower.clone()),
-            options.scheduler.clone(),
-            options.hooks.injected_bugs,
-        );
-        options.tasks.spawn("state-flusher", Some(options.id), state_machine.flusher());
         let log_store = LogStore::new(
             log.clone(),
             observer.clone(),
@@ -194,10 +186,23 @@ impl RaftGroup {
             scrub.clone(),
             Arc::new(is_follower),
         );
+        let state_machine = StateMachine::new(
+            options.id,
+            options.forks.clone(),
+            cell.clone(),
+            progress.clone(),
+            log_store.clone(),
+            options.scheduler.clone(),
+            options.hooks.injected_bugs,
+        );
+        options.tasks.spawn("state-flusher", Some(options.id), state_machine.flusher());
         let shard = options.shard;
         // openraft spawns the task that applies entries on the runtime that builds it.
         let building = Raft::build(options.replica.0, Arc::new(config), PeerFactory(network), log_store, state_machine);
-        let raft = shard.runtime.spawn(building).await?.map_err(|error| io::Error::other(error_text::fatal(&error)))?;
+        let raft =
+            shard.runtime.spawn(building).await?.map_err(|error| {
+                io::Error::other(error.fatal().map_or_else(|| error.to_string(), error_text::fatal))
+            })?;
         let (watermarks_tx, watermarks) = watch::channel(Watermarks::default());
         let tracker = ProgressTracker {
             replica: options.replica,
@@ -222,6 +227,7 @@ impl RaftGroup {
             topology: OnceLock::new(),
             shard,
             raft: ThreadSafe::new(raft),
+            is_stopping: AtomicBool::new(false),
             log,
             progress,
             cell,
@@ -266,9 +272,16 @@ impl RaftGroup {
         Ok(group)
     }
 
+    /// Stops the Raft core. The log and the state stay open.
+    pub async fn stop_core(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
+        // See `core_failure` for a core that has failed.
+        let _ = self.raft.try_shutdown().await;
+    }
+
     /// Stops the Raft core and closes the log; everything is flushed when this returns.
     pub async fn close(&self) -> io::Result<()> {
-        self.raft.shutdown().await.map_err(io::Error::other)?;
+        self.stop_core().await;
         let (cell, log) = (self.cell.clone(), self.log.clone());
         let close = move || {
             cell.make_durable()?;
@@ -281,8 +294,7 @@ impl RaftGroup {
     /// directory again. That needs all other handles to be dropped.
     pub async fn discard(self: Arc<Self>) {
         self.tasks.end().await;
-        // Errors no longer matter, here and below: the data is deleted.
-        let _ = self.raft.shutdown().await;
+        self.stop_core().await;
         let (broker_group, cell, log) = (self.id, self.cell.clone(), self.log.clone());
         drop(self);
         // Requests in flight still read both. The last handles are dropped on a blocking thread, because closing does I/O.
@@ -291,6 +303,7 @@ impl RaftGroup {
             drop(cell);
             Ok(())
         };
+        // Errors no longer matter: the data is deleted.
         let _ = blocking(close_state).await;
         until_released(broker_group, || log.is_last_handle()).await;
         let _ = blocking(move || log.close().map_err(io::Error::other)).await;
@@ -304,11 +317,12 @@ pub(crate) fn raft_config(cluster_name: &str, times: RaftTimes, hooks: &Hooks) -
         // See `heartbeat`.
         heartbeat_interval: heartbeat::timeout_ms(times),
         enable_heartbeat: false,
-        // See `election`. Without ticks, the minimum is the timeout of a vote request, and the maximum is the core's lease.
+        // See `election`. The minimum is the timeout of a vote request, and the maximum is the core's lease.
+        enable_elect: false,
         enable_tick: false,
         election_timeout_min: times.election_timeout_min_ms,
         election_timeout_max: times.promise_ms(),
-        // A leader restored in the same term may lack entries that a quorum committed in that term.
+        // A restarted leader would stand at once, also after a power loss.
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
         // The cleaner purges the log and triggers the snapshots.
@@ -317,15 +331,13 @@ pub(crate) fn raft_config(cluster_name: &str, times: RaftTimes, hooks: &Hooks) -
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: u64::MAX / 2,
         max_payload_entries: 1_024,
-        backoff: "20ms 50ms 100ms ...500ms".to_owned(),
+        backoff: Some("20ms 50ms 100ms ...500ms".to_owned()),
         ..Config::default()
     };
     if let Some(configure) = hooks.configure {
         configure(&mut config);
     }
-    if !hooks.skip_config_check {
-        check_raft_config(&config)?;
-    }
+    check_raft_config(&config)?;
     config.validate().map_err(|error| error.to_string())
 }
 
@@ -333,8 +345,11 @@ pub(crate) fn raft_config(cluster_name: &str, times: RaftTimes, hooks: &Hooks) -
 pub(crate) fn check_raft_config(config: &Config) -> Result<(), String> {
     if config.enable_leader_restore != Some(false) {
         return Err(
-            "enable_leader_restore must be off: with it a restarted leader can overwrite committed entries".to_owned()
+            "enable_leader_restore must be off: with it a restarted leader ignores the power-loss guard".to_owned()
         );
+    }
+    if config.enable_elect {
+        return Err("enable_elect must be off: openraft's timer ignores renewals and the power-loss guard".to_owned());
     }
     if config.enable_pre_vote != Some(true) {
         return Err("enable_pre_vote must be on: without it a rejoining node disrupts a healthy leader".to_owned());

@@ -7,6 +7,7 @@ use duolog_types::Term;
 use duolog_types::topology::ReplicaId;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
 use tokio::sync::watch;
 
 use crate::group::followers::lease::Lease;
@@ -15,7 +16,7 @@ use crate::group::{GroupRaft, Leadership};
 use crate::storage::log_store::{LogProgress, ProgressObserver};
 use crate::storage::transfers::Transfers;
 use crate::types::injected_bugs::InjectedBugs;
-use crate::types::type_config::raft_log_id;
+use crate::types::type_config::{TypeConfig, raft_log_id};
 use crate::types::watermarks::{Mark, Watermarks, quorum_received_next};
 
 /// Watches openraft, the log and the received marks, and publishes leadership and watermarks.
@@ -38,8 +39,8 @@ impl ProgressTracker {
         let mut commit = self.raft.watch_commit_progress();
         let mut marks = self.marks.subscribe();
         loop {
+            let metrics = server.borrow_watched().clone();
             let (leadership, configurations) = {
-                let metrics = server.borrow_watched();
                 let is_self = metrics.state == ServerState::Leader && metrics.current_leader == Some(self.replica.0);
                 // A restarted leader still has its own vote, but is no longer the leader.
                 let leader = metrics
@@ -65,7 +66,12 @@ impl ProgressTracker {
                 // Only the leader has watermarks, so followers do not wake up for each entry.
                 let open = tokio::select! {
                     biased;
-                    changed = server.changed() => break changed.is_ok(),
+                    changed = server.changed() => {
+                        if !has_same_roles(&metrics, &server.borrow_watched()) {
+                            break changed.is_ok();
+                        }
+                        changed.is_ok()
+                    }
                     changed = commit.changed(), if leadership.is_self => changed.is_ok(),
                     changed = self.progress.written.changed(), if leadership.is_self => changed.is_ok(),
                     changed = self.progress.flushed.changed(), if leadership.is_self => changed.is_ok(),
@@ -117,4 +123,12 @@ impl ProgressTracker {
             *current != old && current.only_local_progress_since(old).is_none_or(is_awaited)
         });
     }
+}
+
+/// A follower's metrics also change with each request of its leader.
+fn has_same_roles(old: &RaftServerMetrics<TypeConfig>, new: &RaftServerMetrics<TypeConfig>) -> bool {
+    old.vote == new.vote
+        && old.state == new.state
+        && old.current_leader == new.current_leader
+        && Arc::ptr_eq(&old.membership_config, &new.membership_config)
 }

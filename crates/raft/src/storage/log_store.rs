@@ -12,9 +12,9 @@ use bytes::Bytes;
 use duolog_commit_log::{Caching, CommitLog, LogEntry, LogError, LogObserver};
 use duolog_state::{AppliedEntry, EntryKind};
 use duolog_types::{FlushPolicy, LogIndex, Term};
-use futures_util::Stream;
-use openraft::OptionalSend;
+use futures_util::{Stream, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
@@ -111,7 +111,7 @@ pub(crate) struct LogStore {
     guard: Arc<PowerLossGuard>,
     scrub: Arc<Scrub>,
     /// Whether another node is known to lead.
-    is_follower: Arc<dyn Fn() -> bool + Send + Sync>,
+    pub(super) is_follower: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl LogStore {
@@ -150,6 +150,13 @@ fn batch_count(entry: &LogEntry) -> u64 {
     let kind = EntryKind::from_byte(entry.kind).expect("made by to_log_entry");
     let entry = AppliedEntry { index: entry.index, term: entry.term, kind, body: entry.body.clone() };
     u64::from(entry.slot_count().unwrap_or(1))
+}
+
+fn without_body(mut entry: RaftEntry) -> RaftEntry {
+    if let EntryPayload::Normal(proposal) = &mut entry.payload {
+        proposal.body = Bytes::new();
+    }
+    entry
 }
 
 fn is_purged(error: &io::Error) -> bool {
@@ -227,16 +234,22 @@ impl LogStore {
         }
     }
 
+    /// Reads the first entries of a range that must exist. The result is not empty.
+    pub(super) async fn read_existing(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<RaftEntry>> {
+        let entries = self.read(start, end, bytes_max).await?;
+        if entries.is_empty() {
+            return Err(io::Error::other(format!("log entry {start} is missing")));
+        }
+        Ok(entries)
+    }
+
     /// The term of an entry, from its segment's index if possible.
     async fn term_at(&self, index: u64) -> io::Result<u64> {
         let log = self.log.clone();
         if let Ok(Some(term)) = blocking(move || Ok(log.term_of(LogIndex(index)))).await? {
             return Ok(term.0);
         }
-        let entry = self.read(index, index + 1, usize::MAX).await?.pop();
-        entry
-            .map(|entry| term_of(&entry.log_id))
-            .ok_or_else(|| io::Error::other(format!("log entry {index} is missing")))
+        Ok(term_of(&self.read_existing(index, index + 1, usize::MAX).await?[0].log_id))
     }
 }
 
@@ -249,37 +262,23 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(start, end, usize::MAX).await
     }
 
-    /// Streams committed entries in chunks, to bound memory during a long recovery.
+    /// The entries to apply, without the bodies of proposals. openraft keeps the whole range in memory, also during a long
+    /// recovery, so the state machine reads the bodies itself.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<RaftEntry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = half_open(&range);
-        let store = self.clone();
-        futures_util::stream::unfold((start, Vec::new().into_iter()), move |(mut next, mut piece)| {
-            let store = store.clone();
-            async move {
-                loop {
-                    if let Some(entry) = piece.next() {
-                        return Some((Ok(entry), (next, piece)));
-                    }
-                    if next >= end {
-                        return None;
-                    }
-                    match store.read(next, end, READ_BYTES_MAX).await {
-                        Ok(entries) if entries.is_empty() => {
-                            let error = io::Error::other(format!("log entry {next} is missing"));
-                            return Some((Err(error), (end, piece)));
-                        }
-                        Ok(entries) => {
-                            next += entries.len() as u64;
-                            piece = entries.into_iter();
-                        }
-                        Err(error) => return Some((Err(error), (end, piece))),
-                    }
-                }
+        let store = &*self;
+        let chunks = stream::try_unfold(start, move |next| async move {
+            if next >= end {
+                return io::Result::Ok(None);
             }
-        })
+            let entries = store.read_existing(next, end, READ_BYTES_MAX).await?;
+            let next = next + entries.len() as u64;
+            Ok(Some((stream::iter(entries.into_iter().map(without_body).map(Ok)), next)))
+        });
+        chunks.try_flatten()
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
@@ -406,9 +405,9 @@ mod tests {
 
     use duolog_commit_log::{Disk, DiskHook, HookedDisk, LogOptions, SimDisk};
     use duolog_types::BrokerGroupId;
-    use openraft::EntryPayload;
 
     use super::*;
+    use crate::types::type_config::entry_bytes;
 
     const EIO: i32 = 5;
 
@@ -484,6 +483,14 @@ mod tests {
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         };
         store.limited_get_log_entries(start, end).await.unwrap().into_iter().map(size).collect()
+    }
+
+    #[tokio::test]
+    async fn entries_that_wait_for_apply_hold_no_bodies() {
+        let mut store = store(&[READ_BYTES_MAX, 10, READ_BYTES_MAX, 1]);
+        let entries: Vec<_> = store.entries_stream(1..4).await.try_collect().await.unwrap();
+        let sizes = entries.iter().map(|entry| (entry.log_id.index, entry_bytes(entry)));
+        assert_eq!(Vec::from_iter(sizes), [(1, 0), (2, 0), (3, 0)]);
     }
 
     #[tokio::test]

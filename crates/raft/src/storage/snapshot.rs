@@ -24,7 +24,6 @@ use duolog_scheduler::Work;
 use duolog_types::LogIndex;
 use duolog_types::topology::ReplicaId;
 use futures_util::{Stream, TryStreamExt};
-use openraft::SnapshotMeta;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -39,7 +38,7 @@ use crate::storage::state_dir::StateFiles;
 use crate::storage::transfers::Pacer;
 use crate::transport::codec::proto::snapshot_chunk::Kind;
 use crate::transport::codec::{self, proto};
-use crate::types::type_config::{CommittedLeaderId, Member, RaftVote};
+use crate::types::type_config::{RaftVote, SnapshotMeta, TypeConfig};
 use crate::types::watermarks::Mark;
 use crate::util::blocking::blocking;
 use crate::util::files;
@@ -52,6 +51,8 @@ const STALL_LIMIT: Duration = Duration::from_secs(60);
 const INSTALL_BYTES_PER_SECOND: u64 = 128 << 20;
 /// The longest pause after a snapshot did not fit the receiver's disk.
 const NO_ROOM_BACKOFF_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotHandle>;
 
 /// The snapshot data that openraft holds.
 #[derive(Debug)]
@@ -413,7 +414,7 @@ pub struct Arrived {
     /// The sender's vote.
     pub vote: RaftVote,
     /// Its last entry and its membership.
-    pub meta: SnapshotMeta<CommittedLeaderId, u64, Member>,
+    pub meta: SnapshotMeta,
     /// The directory with its state.
     pub dir: PathBuf,
 }

@@ -16,7 +16,6 @@ use duolog_types::bucket::{BucketState, ObjectRef};
 use duolog_types::split::SplitIntent;
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, Term, TopicPartition};
-use openraft::SnapshotMeta;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -25,7 +24,7 @@ use crate::storage::snapshot::{Scratch, SnapshotPoint, SnapshotSource};
 use crate::storage::state_machine::{APPLY_BYTES_MAX, APPLY_ENTRIES_MAX};
 use crate::transport::codec;
 use crate::types::type_config::{
-    CommandResponse, CommittedLeaderId, Member, RaftLogId, RaftMembership, StoredMembership, raft_log_id, term_of,
+    CommandResponse, RaftLogId, RaftMembership, SnapshotMeta, StoredMembership, raft_log_id, term_of,
 };
 use crate::types::watermarks::Mark;
 use crate::util::blocking::blocking;
@@ -154,7 +153,7 @@ pub trait StateFactory: Send + Sync + 'static {
 struct Inner {
     state: Box<dyn ReplicatedState>,
     /// Metadata of the last snapshot, which is a durable state, not a set of files.
-    snapshot: Option<SnapshotMeta<CommittedLeaderId, u64, Member>>,
+    snapshot: Option<SnapshotMeta>,
 }
 
 impl Inner {
@@ -326,7 +325,7 @@ impl StateDir {
     }
 
     /// Makes the state durable, and records the position before the flush as the snapshot. Blocks.
-    pub(crate) fn take_snapshot(&self) -> io::Result<SnapshotMeta<CommittedLeaderId, u64, Member>> {
+    pub(crate) fn take_snapshot(&self) -> io::Result<SnapshotMeta> {
         let _writing = self.writing.lock();
         let (files, (last_log_id, last_membership)) = {
             let inner = self.inner.lock();
@@ -344,7 +343,7 @@ impl StateDir {
     }
 
     /// The last snapshot that was taken or installed.
-    pub(crate) fn last_snapshot(&self) -> Option<SnapshotMeta<CommittedLeaderId, u64, Member>> {
+    pub(crate) fn last_snapshot(&self) -> Option<SnapshotMeta> {
         self.inner.lock().snapshot.clone()
     }
 
@@ -367,11 +366,7 @@ impl StateDir {
     }
 
     /// Replaces the current state with a received snapshot.
-    pub(crate) async fn install(
-        self: &Arc<Self>,
-        meta: &SnapshotMeta<CommittedLeaderId, u64, Member>,
-        scratch: Scratch,
-    ) -> io::Result<()> {
+    pub(crate) async fn install(self: &Arc<Self>, meta: &SnapshotMeta, scratch: Scratch) -> io::Result<()> {
         let last = meta.last_log_id.as_ref().ok_or_else(|| io::Error::other("a snapshot without a log id"))?;
         self.discard_unapplied(last).await?;
         let mark = Mark { term: term_of(last), index: last.index };

@@ -21,20 +21,18 @@ use duolog_state::{AppliedEntry, Command, EntryKind};
 use duolog_types::{BrokerGroupId, LogIndex, Term};
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
-use openraft::{EntryPayload, OptionalSend, Snapshot, SnapshotMeta};
+use openraft::{EntryPayload, OptionalSend};
 use tokio::sync::Notify;
 
 use crate::storage::fork::Forks;
 use crate::storage::kept_files::KeptFiles;
-use crate::storage::log_store::LogProgress;
+use crate::storage::log_store::{LogProgress, LogStore};
 use crate::storage::page_eviction::PageEviction;
-use crate::storage::snapshot::{SnapshotHandle, SnapshotSource};
+use crate::storage::snapshot::{Snapshot, SnapshotHandle, SnapshotSource};
 use crate::storage::state_dir::StateDir;
 use crate::transport::codec::to_log_entry;
 use crate::types::injected_bugs::InjectedBugs;
-use crate::types::type_config::{
-    CommittedLeaderId, Member, RaftLogId, StoredMembership, TypeConfig, entry_bytes, term_of,
-};
+use crate::types::type_config::{RaftLogId, SnapshotMeta, StoredMembership, TypeConfig, term_of};
 use crate::types::watermarks::Mark;
 use crate::util::blocking::blocking;
 
@@ -56,8 +54,7 @@ pub struct StateMachine {
     unflushed_bytes: u64,
     flush_request: Arc<Notify>,
     eviction: PageEviction,
-    /// Whether another node is known to lead.
-    is_follower: Box<dyn Fn() -> bool + Send + Sync>,
+    store: LogStore,
     scheduler: Arc<Scheduler>,
 }
 
@@ -67,7 +64,7 @@ impl StateMachine {
         forks: Arc<Forks>,
         cell: Arc<StateDir>,
         progress: LogProgress,
-        is_follower: Box<dyn Fn() -> bool + Send + Sync>,
+        store: LogStore,
         scheduler: Arc<Scheduler>,
         injected_bugs: InjectedBugs,
     ) -> Self {
@@ -83,7 +80,7 @@ impl StateMachine {
             unflushed_bytes: 0,
             flush_request: Arc::default(),
             eviction,
-            is_follower,
+            store,
             scheduler,
         }
     }
@@ -123,6 +120,28 @@ impl StateMachine {
             .map_err(|_| io::Error::other("the log was closed"))
     }
 
+    /// Reads, applies and removes as many of the first entries as fit into a chunk.
+    async fn apply_first(&mut self, pending: &mut Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        let Some(start) = pending.first().map(|(entry, _)| entry.log_id.index) else { return Ok(()) };
+        let stored = self.store.read_existing(start, start + pending.len() as u64, APPLY_BYTES_MAX).await?;
+        let mut chunk = Vec::with_capacity(stored.len());
+        for ((committed, responder), entry) in pending.drain(..stored.len()).zip(stored) {
+            assert_eq!(entry.log_id, committed.log_id, "a committed entry was replaced");
+            if let EntryPayload::Normal(proposal) = &entry.payload
+                && proposal.kind == EntryKind::Command
+                && Command::is_split(&proposal.body)
+            {
+                let forks = self.forks.clone();
+                let cell = self.cell.clone();
+                let split = applied_entry(&entry);
+                self.apply_chunk(&mut chunk).await?;
+                blocking(move || forks.write(&cell, &split)).await?;
+            }
+            chunk.push((entry, responder));
+        }
+        self.apply_chunk(&mut chunk).await
+    }
+
     async fn apply_chunk(&mut self, chunk: &mut Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let Some((last, _)) = chunk.last() else { return Ok(()) };
         let last = Mark { term: term_of(&last.log_id), index: last.log_id.index };
@@ -135,7 +154,7 @@ impl StateMachine {
             self.scheduler.note_client_activity();
         }
         let changes_catalog = self.group.is_system() && entries.iter().any(|entry| entry.kind == EntryKind::Command);
-        let evicted = self.eviction.add(&entries).filter(|_| (self.is_follower)());
+        let evicted = self.eviction.add(&entries).filter(|_| (self.store.is_follower)());
         let (cell, may_block) = (self.cell.clone(), self.cell.may_block(&entries));
         let apply = move || {
             // Otherwise openraft would notice the dead worker only at the next apply.
@@ -199,54 +218,42 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.cell.position()
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    /// The entries lack their bodies: see [`LogStore::entries_stream`].
+    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         // The same commit releases producers, who do not wait for apply.
         run_after_ready_tasks().await;
-        let mut chunk = Vec::new();
-        let mut bytes = 0;
-        while let Some(item) = entries.next().await {
-            let item = item?;
-            if let EntryPayload::Normal(proposal) = &item.0.payload
-                && proposal.kind == EntryKind::Command
-                && Command::is_split(&proposal.body)
+        let mut entries = entries.fuse();
+        let mut pending = Vec::new();
+        loop {
+            while pending.len() < APPLY_ENTRIES_MAX
+                && let Some(item) = entries.next().await
             {
-                let (forks, cell, entry) = (self.forks.clone(), self.cell.clone(), applied_entry(&item.0));
-                self.apply_chunk(&mut chunk).await?;
-                blocking(move || forks.write(&cell, &entry)).await?;
+                pending.push(item?);
             }
-            bytes += entry_bytes(&item.0);
-            chunk.push(item);
-            if chunk.len() >= APPLY_ENTRIES_MAX || bytes >= APPLY_BYTES_MAX {
-                self.apply_chunk(&mut chunk).await?;
-                bytes = 0;
-                // A long backlog must not delay the shard's heartbeats.
-                tokio::task::yield_now().await;
+            self.apply_first(&mut pending).await?;
+            if pending.is_empty() && entries.is_done() {
+                return Ok(());
             }
+            // A long backlog must not delay the shard's heartbeats.
+            tokio::task::yield_now().await;
         }
-        self.apply_chunk(&mut chunk).await
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         SnapshotBuilder { cell: self.cell.clone() }
     }
 
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta<CommittedLeaderId, u64, Member>,
-        snapshot: SnapshotHandle,
-    ) -> Result<(), io::Error> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotHandle) -> Result<(), io::Error> {
         match snapshot {
             SnapshotHandle::Received(dir) => self.cell.install(meta, dir).await,
             SnapshotHandle::Own => Err(io::Error::other("a snapshot of this replica itself is never installed")),
         }
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> Result<Option<Snapshot<CommittedLeaderId, u64, Member, SnapshotHandle>>, io::Error> {
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         if self.cell.last_snapshot().is_none() {
             return Ok(None);
         }
@@ -264,7 +271,7 @@ pub struct SnapshotBuilder {
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotHandle;
 
-    async fn build_snapshot(&mut self) -> Result<Snapshot<CommittedLeaderId, u64, Member, SnapshotHandle>, io::Error> {
+    async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let cell = self.cell.clone();
         let meta = blocking(move || cell.take_snapshot()).await?;
         Ok(Snapshot { meta, snapshot: SnapshotHandle::Own })

@@ -9,7 +9,7 @@ use duolog_types::{
     BatchLocation, Endpoint, FeatureLevel, FlushPolicy, LogIndex, NodeId, Protocol, Term, TopicId, TopicPartition,
 };
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tonic::Status;
 
 use crate::local::clock::ClockReport;
@@ -18,7 +18,7 @@ use crate::local::fitness::{UnfitReason, UnfitReasons};
 use crate::local::generations::Generation;
 use crate::types::raft_times::RaftTimes;
 use crate::types::type_config::{
-    Member, Proposal, RaftEntry, RaftLogId, RaftMembership, RaftVote, TypeConfig, raft_log_id, term_of,
+    AppendResult, Member, Proposal, RaftEntry, RaftLogId, RaftMembership, RaftVote, TypeConfig, raft_log_id, term_of,
 };
 
 /// Generated types of `cluster.proto`.
@@ -158,28 +158,32 @@ pub fn append_from_wire(
     })
 }
 
-pub fn response_to_wire(response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendReply {
+pub fn response_to_wire(response: &AppendResult) -> proto::AppendReply {
     use proto::append_reply::Outcome;
     let reply = |outcome: Outcome| proto::AppendReply { outcome: outcome.into(), ..Default::default() };
     match response {
-        AppendEntriesResponse::Success => reply(Outcome::Success),
-        AppendEntriesResponse::PartialSuccess(matching) => {
-            proto::AppendReply { matching: matching.as_ref().map(log_id_to_wire), ..reply(Outcome::Partial) }
-        }
-        AppendEntriesResponse::Conflict => reply(Outcome::Conflict),
-        AppendEntriesResponse::HigherVote(vote) => {
+        Ok(_) => reply(Outcome::Success),
+        Err(AppendError::Conflict { .. }) => reply(Outcome::Conflict),
+        Err(AppendError::HigherVote(vote)) => {
             proto::AppendReply { vote: Some(vote_to_wire(vote)), ..reply(Outcome::HigherVote) }
         }
     }
 }
 
-pub(crate) fn response_from_wire(response: &proto::AppendReply) -> Result<AppendEntriesResponse<TypeConfig>, Status> {
+/// The response to a request with the entries after `prev` up to `last`. A follower accepts all of them or none.
+pub(crate) fn response_from_wire(
+    response: &proto::AppendReply,
+    prev: Option<RaftLogId>,
+    last: Option<RaftLogId>,
+) -> Result<AppendResult, Status> {
     use proto::append_reply::Outcome;
     Ok(match response.outcome() {
-        Outcome::Success => AppendEntriesResponse::Success,
-        Outcome::Partial => AppendEntriesResponse::PartialSuccess(response.matching.as_ref().map(log_id_from_wire)),
-        Outcome::Conflict => AppendEntriesResponse::Conflict,
-        Outcome::HigherVote => AppendEntriesResponse::HigherVote(vote_from_wire(response.vote.as_ref())?),
+        Outcome::Success => Ok(last),
+        Outcome::Conflict => {
+            let log_id = prev.ok_or_else(|| Status::invalid_argument("the start of the log cannot conflict"))?;
+            Err(AppendError::Conflict { log_id, hint: None })
+        }
+        Outcome::HigherVote => Err(AppendError::HigherVote(vote_from_wire(response.vote.as_ref())?)),
     })
 }
 
@@ -189,14 +193,15 @@ pub(crate) fn vote_request_to_wire(group: u32, replica: u64, request: &VoteReque
         replica,
         vote: Some(vote_to_wire(&request.vote)),
         last: request.last_log_id.as_ref().map(log_id_to_wire),
-        leadership_transfer: request.leadership_transfer,
+        transfer_from: request.leadership_transfer_from.as_ref().map(vote_to_wire),
     }
 }
 
 pub fn vote_request_from_wire(request: &proto::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
     let mut vote_request =
         VoteRequest::new(vote_from_wire(request.vote.as_ref())?, request.last.as_ref().map(log_id_from_wire));
-    vote_request.leadership_transfer = request.leadership_transfer;
+    vote_request.leadership_transfer_from =
+        request.transfer_from.map(|vote| vote_from_wire(Some(&vote))).transpose()?;
     Ok(vote_request)
 }
 

@@ -16,8 +16,6 @@ pub struct Hooks {
     pub network: Network,
     /// Changes openraft's configuration before it is checked.
     pub configure: Option<fn(&mut Config)>,
-    /// Skips the validation of openraft's configuration.
-    pub skip_config_check: bool,
     /// Founds a cluster without waiting for an earlier one that knows this node.
     pub skip_founding_delay: bool,
     /// Called during state recovery, after the logs are compared and before the state is copied.

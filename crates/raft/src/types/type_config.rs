@@ -26,9 +26,15 @@ pub type RaftLogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub type RaftVote = openraft::type_config::alias::VoteOf<TypeConfig>;
 /// An entry of the Raft log.
 pub type RaftEntry = openraft::type_config::alias::EntryOf<TypeConfig>;
+/// An append or a heartbeat.
+pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
+/// The last entry that a follower has flushed for a request, or why it has rejected the request.
+pub type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 /// A leader as a log id names it: by its term.
 pub type CommittedLeaderId = openraft::type_config::alias::CommittedLeaderIdOf<TypeConfig>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
+/// The position and the membership of a snapshot.
+pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 /// The voters and learners of a broker group.
 pub type RaftMembership = openraft::Membership<u64, Member>;
 

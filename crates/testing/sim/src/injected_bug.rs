@@ -20,8 +20,6 @@ pub enum InjectedBug {
     LyingDisk,
     /// A node that lost power votes normally, because its boot id does not change.
     NoGuard,
-    /// A restarted leader resumes its term, which is openraft's default.
-    LeaderRestore,
     /// Records are acknowledged after the leader's write, in every mode.
     EarlyAck,
     /// Entries are applied before they are flushed locally.

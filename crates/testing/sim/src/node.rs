@@ -283,11 +283,9 @@ impl SimNode {
     }
 
     fn hooks(&self) -> Hooks {
-        let restores = self.setup.bug == Some(InjectedBug::LeaderRestore);
         Hooks {
             network: self.links.network(self.id),
-            configure: restores.then_some(|config| config.enable_leader_restore = Some(true)),
-            skip_config_check: restores,
+            configure: None,
             // Otherwise a leader keeps the entries for every node that is down, and few nodes need a snapshot.
             behind_bytes_max: self.random.lock().one_in(2).then(|| self.setup.profile.shrink(256 << 10)),
             // Otherwise few faults meet a data group that sends renewals.

@@ -12,7 +12,7 @@ use duolog_state::Command;
 use duolog_types::topology::{BROKER_GROUPS_MAX, Member, ReplicaId};
 use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, NodeId, Term};
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::rebuild::rules::Survivor;
@@ -168,7 +168,7 @@ impl Call for ForceMembership {
             entries: payloads.into_iter().zip(next_index..).map(entry).collect(),
             leader_commit: None,
         };
-        if !matches!(group.raft.append_entries(request).await, Ok(AppendEntriesResponse::Success)) {
+        if !matches!(group.raft.append_entries(request).await, Ok(Ok(_))) {
             return Err(changed());
         }
         tracing::warn!(broker_group = %id, %term, log_index = next_index, "rebuilt a broker group from this replica");

@@ -184,6 +184,7 @@ async fn found(shared: &Shared, replies: &Replies) -> Result<(), String> {
     shared.system().raft.initialize(voters).await.map_err(|error| match error {
         RaftError::APIError(InitializeError::NotAllowed(_)) => "the system group is already initialized".to_owned(),
         RaftError::APIError(InitializeError::NotInMembers(_)) => "this node is not an initial member".to_owned(),
+        RaftError::APIError(error) => error.to_string(),
         RaftError::Fatal(error) => error_text::fatal(&error),
     })?;
     tracing::info!(%cluster_id, nodes = shared.options.nodes.len(), "initialized the cluster");

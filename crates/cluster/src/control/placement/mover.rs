@@ -84,7 +84,8 @@ fn learner_change(
         replicas.extend(current.filter_map(|(node, _)| topology.system_replica(*node)));
     }
     replicas.retain(|replica| !topology.is_lost(group, *replica));
-    let surplus: BTreeSet<u64> = membership.learner_ids().filter(|id| !replicas.contains(&ReplicaId(*id))).collect();
+    let surplus: BTreeSet<u64> =
+        membership.non_write_voter_ids().filter(|id| !replicas.contains(&ReplicaId(*id))).collect();
     if !surplus.is_empty() {
         return Some(ChangeMembers::RemoveNodes(surplus));
     }

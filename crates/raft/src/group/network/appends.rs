@@ -17,16 +17,16 @@ use duolog_types::topology::ReplicaId;
 use futures_util::{Stream, StreamExt};
 use openraft::EntryPayload;
 use openraft::errors::{NetworkError, RPCError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::coalescer::Coalescer;
-use super::{GroupNetwork, unreachable};
+use super::{GroupNetwork, Sent, last_of, unreachable};
 use crate::storage::state_machine::applied_entry;
 use crate::transport::codec::{self, proto};
 use crate::transport::lane::{Event, Lane};
-use crate::types::type_config::{RaftEntry, RaftLogId, TypeConfig, entry_bytes, term_of};
+use crate::types::type_config::{AppendResult, RaftEntry, RaftLogId, TypeConfig, entry_bytes, term_of};
 use crate::types::watermarks::Mark;
 
 /// The least time between two appends that advance the follower's commit index.
@@ -42,16 +42,7 @@ const RUN_SIZE_MAX: RunSize = RunSize { batches: 128, bytes: 256 << 10 };
 const FULL_DISK_BACKOFF: Duration = Duration::from_millis(250);
 
 type Request = AppendEntriesRequest<TypeConfig>;
-type Response = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
-
-/// A request in flight.
-struct Sent {
-    prev: Option<RaftLogId>,
-    last: Option<RaftLogId>,
-    term: u64,
-    /// Taken before sending, so that a process pause cannot extend the lease.
-    at: Instant,
-}
+type Response = Result<AppendResult, RPCError<TypeConfig>>;
 
 /// The size of consecutive entries.
 #[derive(Clone, Copy, Default)]
@@ -89,10 +80,6 @@ struct CommitPacer {
     has_readers: bool,
     /// A request with the newest commit index and no entries, and since when a commit index is delayed.
     delayed: Option<(Request, Instant)>,
-}
-
-fn last_of(request: &Request) -> Option<RaftLogId> {
-    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
 }
 
 fn has_batches(entry: &RaftEntry) -> bool {
@@ -183,6 +170,8 @@ pub(super) struct Session<S> {
     lane: Lane,
     /// openraft's requests; `None` once they have ended.
     input: Option<S>,
+    /// Whether the next request has been polled. Its log read must then finish, because openraft's purge waits for it.
+    is_awaiting_input: bool,
     /// In send order, which is also the response order.
     in_flight: VecDeque<Sent>,
     pacer: CommitPacer,
@@ -231,6 +220,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
             target,
             lane,
             input: Some(input),
+            is_awaiting_input: false,
             in_flight: VecDeque::new(),
             coalescer: Coalescer::new(now),
             timer: Box::pin(sleep_until(now)),
@@ -268,19 +258,20 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
         None
     }
 
-    async fn step(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, RPCError<TypeConfig>> {
+    async fn step(&mut self) -> Result<Option<AppendResult>, RPCError<TypeConfig>> {
         // A follower's readers need the committed entries too.
         let held_until = self.coalescer.due(self.committed.filter(|_| !self.pacer.has_readers));
         let due = self.pacer.due().into_iter().chain(held_until).min();
         if let Some(due) = due.filter(|due| *due != self.timer.deadline()) {
             self.timer.as_mut().reset(due);
         }
-        let takes_requests = self.input.is_some() && self.lane.has_room();
+        self.is_awaiting_input = self.input.is_some() && (self.is_awaiting_input || self.lane.has_room());
         let input = &mut self.input;
         tokio::select! {
             biased;
-            request = async { input.as_mut()?.next().await }, if takes_requests => match request {
+            request = async { input.as_mut()?.next().await }, if self.is_awaiting_input => match request {
                 Some(request) => {
+                    self.is_awaiting_input = false;
                     self.shared.check_disk_space(self.target, &request)?;
                     self.on_request(request);
                 }
@@ -334,16 +325,12 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
 
     fn send(&mut self, request: Option<Request>) {
         let Some(request) = request else { return };
-        let (prev, term) = (request.prev_log_id, request.vote.leader_id.term);
-        self.in_flight.push_back(Sent { prev, last: last_of(&request), term, at: Instant::now() });
+        self.in_flight.push_back(Sent::now(&request));
         let (message, bodies) = codec::append_to_wire(self.shared.group, 0, &request);
         self.lane.send(&message, &bodies);
     }
 
-    fn on_frame(
-        &mut self,
-        kind: proto::lane_response::Kind,
-    ) -> Result<Option<StreamAppendResult<TypeConfig>>, RPCError<TypeConfig>> {
+    fn on_frame(&mut self, kind: proto::lane_response::Kind) -> Result<Option<AppendResult>, RPCError<TypeConfig>> {
         let reply = match kind {
             proto::lane_response::Kind::Reply(reply) => reply,
             proto::lane_response::Kind::Rejection(reason) => return Err(unreachable(reason)),
@@ -354,20 +341,17 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
             }
         };
         self.pacer.has_readers = reply.has_readers;
-        let Sent { prev, last, term, at } =
-            self.in_flight.pop_front().ok_or_else(|| network_error("response without a matching request"))?;
-        let response = self.shared.decode_response(self.target, &reply, term, at)?;
-        let is_success = matches!(response, AppendEntriesResponse::Success);
-        let result = response.into_stream_result(prev, last);
+        let sent = self.in_flight.pop_front().ok_or_else(|| network_error("response without a matching request"))?;
+        let result = self.shared.decode_response(self.target, &reply, &sent)?;
         if let Ok(Some(flushed)) = &result {
             self.shared.marks.update(self.target, Mark { term: term_of(flushed), index: flushed.index });
             self.acknowledged = self.acknowledged.max(flushed.index);
         }
-        if is_success && last != prev {
-            let request = self.coalescer.flushed(last, self.committed);
+        if result.is_ok() && sent.last != sent.prev {
+            let request = self.coalescer.flushed(sent.last, self.committed);
             self.send(request);
         }
-        self.is_rejected = !is_success;
+        self.is_rejected = result.is_err();
         Ok(Some(result))
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Appends and heartbeats use separate lanes, so that a full append lane delays no heartbeat. Elections and snapshots
 //! use gRPC.
+//!
+//! openraft cancels no request, so each needs a limit here.
 
 mod appends;
 mod coalescer;
@@ -11,27 +13,27 @@ pub(crate) mod renewals;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use duolog_types::NodeId;
 use duolog_types::topology::ReplicaId;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
+use openraft::OptionalSend;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
-use openraft::{OptionalSend, Snapshot};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Status};
 
 use self::appends::Session;
 use self::heartbeats::{HeartbeatLane, HeartbeatLanes};
 use self::renewals::{Renewals, Settled};
+use crate::group::Leadership;
 use crate::group::followers::in_sync::InSyncTracker;
 use crate::group::followers::lease::{Lease, Support};
 use crate::group::followers::received_marks::ReceivedMarks;
@@ -40,25 +42,49 @@ use crate::local::disk_space::DiskMonitor;
 use crate::local::identity::Identity;
 use crate::storage::copy::BatchSources;
 use crate::storage::log_store::ProgressObserver;
-use crate::storage::snapshot::{self, SnapshotHandle, SnapshotSource};
+use crate::storage::snapshot::{self, Snapshot, SnapshotHandle, SnapshotSource};
 use crate::storage::transfers::{Pacer, Transfers};
 use crate::transport::client::Client;
 use crate::transport::codec::{self, proto};
 use crate::transport::dialer::{Address, Dialer};
 use crate::transport::lane::Lane;
 use crate::types::raft_times::RaftTimes;
-use crate::types::type_config::{Member, RaftVote, TypeConfig, entry_bytes, has_records};
+use crate::types::type_config::{
+    AppendRequest, AppendResult, Member, RaftLogId, RaftVote, TypeConfig, entry_bytes, has_records,
+};
 use crate::types::watermarks::Mark;
 use crate::util::tasks::Tasks;
 
-/// Timeout of election RPCs.
-const CONTROL_TIMEOUT: Duration = Duration::from_millis(1_000);
-
 type BoxFuture<'a, T> = futures_util::future::BoxFuture<'a, T>;
+
+/// An append or a heartbeat in flight.
+struct Sent {
+    prev: Option<RaftLogId>,
+    last: Option<RaftLogId>,
+    term: u64,
+    /// Taken before sending, so that a process pause cannot extend the lease.
+    at: Instant,
+}
+
+impl Sent {
+    fn now(request: &AppendRequest) -> Self {
+        Self {
+            prev: request.prev_log_id,
+            last: last_of(request),
+            term: request.vote.leader_id.term,
+            at: Instant::now(),
+        }
+    }
+}
+
+fn last_of(request: &AppendRequest) -> Option<RaftLogId> {
+    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
+}
 
 /// State shared by all connections of a broker group.
 pub(crate) struct GroupNetwork {
     pub(crate) group: u32,
+    pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) identity: Arc<Identity>,
     pub(crate) clock: Arc<ClusterClock>,
     pub(crate) marks: Arc<ReceivedMarks>,
@@ -93,25 +119,23 @@ impl GroupNetwork {
         Ok(())
     }
 
-    /// Decodes a response from `node`. Any response without a higher vote confirms the leader of `term`.
+    /// Decodes a response from `node`. Any response without a higher vote confirms the leader.
     fn decode_response(
         &self,
         node: u64,
         reply: &proto::AppendReply,
-        term: u64,
-        sent_at: Instant,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let response = codec::response_from_wire(reply).map_err(|status| rpc_error(&status))?;
+        sent: &Sent,
+    ) -> Result<AppendResult, RPCError<TypeConfig>> {
+        let &Sent { prev, last, term, at: sent_at } = sent;
+        let response = codec::response_from_wire(reply, prev, last).map_err(|status| rpc_error(&status))?;
         assert!(sent_at <= Instant::now(), "the lease of term {term} would start in the future, at {sent_at:?}");
         let support = if reply.is_full { Support::Follows } else { Support::TakesEntries };
         // The lease must not outlast the promise of a follower with shorter timeouts.
         let shortfall = self.times.lease().saturating_sub(RaftTimes::lease_within(reply.rejects_votes_ms));
         let Some(lease_start) = sent_at.checked_sub(shortfall) else { return Ok(response) };
         match response {
-            AppendEntriesResponse::Success
-            | AppendEntriesResponse::PartialSuccess(_)
-            | AppendEntriesResponse::Conflict => self.lease.confirmed(term, node, lease_start, support),
-            AppendEntriesResponse::HigherVote(_) => {}
+            Ok(_) | Err(AppendError::Conflict { .. }) => self.lease.confirmed(term, node, lease_start, support),
+            Err(AppendError::HigherVote(_)) => {}
         }
         Ok(response)
     }
@@ -161,6 +185,15 @@ async fn paced(pacer: Pacer, request: AppendEntriesRequest<TypeConfig>) -> Appen
     request
 }
 
+/// Waits for the response to an election RPC, within openraft's limit for it.
+async fn response_within<T>(
+    option: &RPCOption,
+    call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+) -> Result<T, RPCError<TypeConfig>> {
+    let response = timeout(option.hard_ttl(), call).await.map_err(unreachable)?;
+    response.map(tonic::Response::into_inner).map_err(|status| rpc_error(&status))
+}
+
 fn rpc_error(status: &Status) -> RPCError<TypeConfig> {
     unreachable(status.message())
 }
@@ -189,12 +222,6 @@ impl Peer {
     fn sign<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         self.shared.identity.sign(&mut request, self.node(), &self.member.incarnation);
-        request
-    }
-
-    fn timed<T>(&self, message: T, timeout: Duration) -> Request<T> {
-        let mut request = self.sign(message);
-        request.set_timeout(timeout);
         request
     }
 
@@ -227,33 +254,32 @@ impl Peer {
 impl RaftNetworkV2<TypeConfig> for Peer {
     type SnapshotData = SnapshotHandle;
 
-    /// Sends a heartbeat. openraft applies the timeout.
+    /// Sends a heartbeat.
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        option: RPCOption,
+    ) -> Result<AppendResult, RPCError<TypeConfig>> {
         self.shared.renewals.unsettle(self.target);
         // A new lane would be rejected, but the shard's lane may be older than the fence.
         if self.shared.identity.is_fenced(&self.member.incarnation) {
             return Err(unreachable(format!("node {} was declared lost", self.node())));
         }
         if self.take_local_response() {
-            return Ok(AppendEntriesResponse::Success);
+            return Ok(Ok(rpc.prev_log_id));
         }
         let target = (self.node(), self.member.incarnation.clone(), self.address());
         let lane = self.shared.heartbeat_lanes.get(&self.shared.tasks, target, |address| self.open_lane(address));
-        let (term, sent_at) = (rpc.vote.leader_id.term, Instant::now());
+        let sent = Sent::now(&rpc);
+        let term = sent.term;
         let log_next = rpc.prev_log_id.map_or(0, |id| id.index + 1);
         let settled = Settled { lane: lane.downgrade(), term, log_next, has_accepted: true };
         // The lane stays open while a peer holds it.
-        let response = self
-            .heartbeat_lane
-            .insert(lane)
-            .send(self.shared.group, self.target, self.shared.in_sync.clone(), rpc)
-            .await;
+        let response =
+            self.heartbeat_lane.insert(lane).send(self.shared.group, self.target, self.shared.in_sync.clone(), rpc);
+        let response = timeout(option.hard_ttl(), response).await.map_err(unreachable)?;
         let response = response.inspect_err(|_| self.shared.in_sync.disconnected(self.target)).map_err(unreachable)?;
-        self.shared.lease.note_round_trip(self.target, sent_at.elapsed());
+        self.shared.lease.note_round_trip(self.target, sent.at.elapsed());
         if let Some(id) = response.received.filter(|id| id.term == term) {
             self.shared.marks.update(self.target, Mark { term, index: id.index });
         }
@@ -262,17 +288,14 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         if response.is_renewable && promises_enough && response.applied_next == log_next {
             self.shared.renewals.settle(self.target, settled);
         }
-        self.shared.decode_response(self.target, &response, term, sent_at)
+        self.shared.decode_response(self.target, &response, &sent)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
-    >
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult, RPCError<TypeConfig>>>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -293,6 +316,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 Some((_, lane)) => lane,
                 None => self.open_lane(address.clone()).await.map_err(unreachable)?,
             };
+            let term = first.vote.leader_id.term;
+            let mut leadership = self.shared.leadership.clone();
+            // A follower with a hung disk would otherwise keep the session, and with it this replica's files.
+            let term_ended = async move { drop(leadership.wait_for(|known| known.term.0 > term).await) };
             let session = Box::new(Session::new(self.shared.clone(), self.target, lane, purging, first, input));
             let responses = futures_util::stream::unfold(Some((session, self, address)), |state| async move {
                 let (mut session, peer, address) = state?;
@@ -303,37 +330,37 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 }
                 Some((response?, Some((session, peer, address))))
             });
-            Ok(responses.boxed())
+            Ok(responses.take_until(term_ended).boxed())
         })
     }
 
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let request = self.timed(codec::vote_request_to_wire(self.shared.group, self.target, &rpc), CONTROL_TIMEOUT);
+        let request = self.sign(codec::vote_request_to_wire(self.shared.group, self.target, &rpc));
         let sent_at_us = monotonic_us();
-        let reply = self.election_client().vote(request).await.map_err(|status| rpc_error(&status))?;
-        self.decode_vote(reply.get_ref(), sent_at_us)
+        let reply = response_within(&option, self.election_client().vote(request)).await?;
+        self.decode_vote(&reply, sent_at_us)
     }
 
     /// Fails if the peer is unreachable. openraft's default would grant the vote.
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let request = self.timed(codec::vote_request_to_wire(self.shared.group, self.target, &rpc), CONTROL_TIMEOUT);
+        let request = self.sign(codec::vote_request_to_wire(self.shared.group, self.target, &rpc));
         let sent_at_us = monotonic_us();
-        let reply = self.election_client().pre_vote(request).await.map_err(|status| rpc_error(&status))?;
-        self.decode_vote(reply.get_ref(), sent_at_us)
+        let reply = response_within(&option, self.election_client().pre_vote(request)).await?;
+        self.decode_vote(&reply, sent_at_us)
     }
 
     async fn full_snapshot(
         &mut self,
         vote: RaftVote,
-        snapshot: Snapshot<crate::types::type_config::CommittedLeaderId, u64, Member, SnapshotHandle>,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
@@ -366,13 +393,13 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn transfer_leader(
         &mut self,
         req: TransferLeaderRequest<TypeConfig>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         // openraft also starts a transfer by itself, when the leader is no longer a member.
         self.shared.lease.begin_transfer(req.from_leader().leader_id.term);
-        let request = self.timed(codec::transfer_to_wire(self.shared.group, self.target, &req), CONTROL_TIMEOUT);
-        let reply = self.election_client().transfer_leader(request).await.map_err(|status| rpc_error(&status))?;
-        match reply.into_inner().rejection {
+        let request = self.sign(codec::transfer_to_wire(self.shared.group, self.target, &req));
+        let reply = response_within(&option, self.election_client().transfer_leader(request)).await?;
+        match reply.rejection {
             rejected if rejected.is_empty() => Ok(Ok(())),
             rejected => Err(unreachable(rejected)),
         }

@@ -12,7 +12,6 @@ use crate::build::metadata::{Metadata, Package};
 const BELOW: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("checksum", &[]),
-    ("base2histogram", &[]),
     ("scheduler", &[]),
     ("resources", &["types"]),
     ("bucket", &["types", "checksum", "scheduler"]),
