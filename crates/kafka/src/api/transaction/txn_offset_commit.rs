@@ -82,7 +82,7 @@ impl Handler for TxnOffsetCommitRequest {
             group: server.member_group(&request.group_id, context),
             member_id: member_id(&request.member_id),
             instance_id: instance_id(request.group_instance_id.as_ref()),
-            generation: request.generation_id,
+            generation: request.generation_id_or_member_epoch,
             retention_ms: None,
             partitions: partitions.collect(),
         };
