@@ -42,9 +42,7 @@ pub fn start_core(
         group.transfers.throttle.catalog_caught_up.get_or_init(|| group.caught_up.clone());
     }
     on_open(group.clone());
-    let _shard = group.shard.runtime.enter();
-    // The core would inherit the caller's span, and enter it in every poll.
-    tracing::dispatcher::with_default(&tracing::Dispatch::none(), || group.raft.run());
+    group.run_core();
 }
 
 /// Starts the timers and the maintenance. The replicas of a node share `epoch`, from which they time their heartbeats.

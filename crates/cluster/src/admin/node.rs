@@ -9,9 +9,9 @@ use duolog_types::BrokerGroupId;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{AdminError, AdminService};
+use crate::control::Shared;
 use crate::control::calls::{Call, CallResult};
 use crate::control::placement::leader_balancer;
-use crate::control::{Shared, guard_release};
 
 /// Starts or stops draining. A drained node leads a broker group only if no other node can.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -127,11 +127,7 @@ impl Call for Recover {
     async fn serve(self, AdminService(shared): &AdminService) -> CallResult<Self> {
         let lines = describe_loss(shared).await;
         if self.accept_loss {
-            let guarded = shared.guard.guarded();
             shared.guard.release_all().map_err(|error| AdminError::Rejected(error.to_string()))?;
-            for group in guarded.into_iter().filter_map(|id| shared.group(id)) {
-                guard_release::update_election_flag(&group, true);
-            }
         }
         Ok(lines)
     }

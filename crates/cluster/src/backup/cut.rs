@@ -12,9 +12,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_raft::group::RaftGroup;
 use duolog_raft::group::proposals::outcome;
-use duolog_raft::types::type_config::term_of;
 use duolog_raft::util::thread_safe::ThreadSafe;
 use duolog_state::Command;
 use duolog_types::{BrokerGroupId, LogIndex, Term};
@@ -86,8 +84,7 @@ impl Call for HoldProposals {
 
     async fn serve(self, service: &AdminService) -> CallResult<Self> {
         let group = service.led_group(self.group)?;
-        group.held_until.send_replace(Some(Instant::now() + self.hold));
-        last_entry(&group).await
+        group.hold_proposals(self.hold).await.ok_or(AdminError::NotLeader(None))
     }
 }
 
@@ -109,10 +106,9 @@ impl Call for ReleaseProposals {
 
     async fn serve(self, service: &AdminService) -> CallResult<Self> {
         let (group, (term, index)) = (service.group(self.group)?, self.last);
-        let last = last_entry(&group).await;
-        group.held_until.send_replace(None);
+        let last = group.release_proposals().await.ok_or(AdminError::NotLeader(None))?;
         let is_applied = group.applied_next() > index;
-        if last? != self.last || !group.lease_is_valid(term) {
+        if last != self.last || !group.lease_is_valid(term) {
             return Err(AdminError::Unavailable("its log or its leader has changed during the cut".to_owned()));
         }
         if !is_applied {
@@ -123,12 +119,6 @@ impl Call for ReleaseProposals {
         }
         Ok(index)
     }
-}
-
-/// The Raft core responds after the proposals in its queue.
-async fn last_entry(group: &RaftGroup) -> Result<LogId, AdminError> {
-    let last = group.raft.with_raft_state(|state| state.log_ids.last().copied()).await;
-    last.ok().flatten().map(|id| (Term(term_of(&id)), LogIndex(id.index))).ok_or(AdminError::NotLeader(None))
 }
 
 pub(crate) fn register(calls: &Calls) {

@@ -29,14 +29,13 @@ use duolog_raft::storage::state_machine::applied_entry;
 use duolog_raft::transport::codec::proto::ProbeReply;
 use duolog_raft::transport::codec::to_log_entry;
 use duolog_raft::transport::dialer::Dialer;
-use duolog_raft::types::type_config::{Proposal, RaftEntry, RaftMembership, RaftVote, raft_log_id};
+use duolog_raft::types::type_config::{Proposal, RaftEntry, RaftMembership, RaftPayload, RaftVote, raft_log_id};
 use duolog_raft::util::files;
 use duolog_state::command::{CatalogCommand, Command, SplitCommand, TransactionCommand};
 use duolog_types::bucket::BucketState;
 use duolog_types::topology::{BROKER_GROUPS_MAX, ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, FeatureLevel, Incarnation, LogIndex, ProducerId, Term, TimestampMs};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use openraft::EntryPayload;
 use tokio::time::{Instant, sleep};
 
 use crate::backup::plan::Plan;
@@ -310,9 +309,9 @@ impl Restore<'_> {
         };
         let commands = commands
             .into_iter()
-            .map(|command| EntryPayload::Normal(Proposal::command(command.encode(self.plan.feature_level))));
+            .map(|command| RaftPayload::Normal(Proposal::command(command.encode(self.plan.feature_level))));
         let first_index = saved.map_or(0, |group| group.index + 1);
-        let payloads = [EntryPayload::Membership(membership)].into_iter().chain(commands).zip(first_index..);
+        let payloads = [RaftPayload::Membership(membership)].into_iter().chain(commands).zip(first_index..);
         Ok(payloads.map(|(payload, index)| RaftEntry { log_id: raft_log_id(term, index), payload }).collect())
     }
 

@@ -25,7 +25,7 @@ use duolog_raft::local::power_loss_guard::PowerLossGuard;
 use duolog_raft::storage::fork::Forks;
 use duolog_raft::transport::codec::{self, proto};
 use duolog_raft::transport::dialer::{Address, Dialer};
-use duolog_raft::types::type_config::{Member, RaftLogId};
+use duolog_raft::types::type_config::Member;
 use duolog_raft::types::watermarks::Mark;
 use duolog_raft::util::tasks::Tasks;
 use duolog_types::topology::Departure;
@@ -33,7 +33,6 @@ use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, NodeId, Term};
 use parking_lot::{Mutex, RwLock};
 
 use crate::control::calls::CallRegistry;
-use crate::control::guard_release::PeerLogIds;
 use crate::control::membership::{bootstrap, config_check, rollback};
 use crate::control::peers::{reports, routes};
 use crate::control::placement::drain::Drain;
@@ -75,7 +74,6 @@ pub(crate) struct Shared {
 /// What the last exchanges with the other nodes have shown.
 #[derive(Default)]
 pub(crate) struct PeerStates {
-    pub(crate) log_ids: Mutex<PeerLogIds>,
     pub(crate) probe_replies: Mutex<config_check::ProbeReplies>,
     /// Why TLS fails with a peer, by its address.
     pub(crate) tls_mismatches: Mutex<BTreeMap<Address, String>>,
@@ -136,11 +134,6 @@ impl Shared {
             }
             error.to_string()
         })
-    }
-
-    /// Whether a lease that this node granted before its restart may still be valid.
-    pub(crate) fn pre_restart_lease_may_be_valid(&self) -> bool {
-        self.had_data && self.started.elapsed() < self.options.times.silence_max()
     }
 
     /// This node as a member.
@@ -253,11 +246,5 @@ impl Shared {
 
     pub(crate) fn disk_space(&self) -> DiskSpace {
         self.disk_monitor.space()
-    }
-
-    /// Whether a guarded node may vote for this candidate: every voter responded recently, and none has a newer log.
-    pub(crate) fn guarded_may_grant(&self, group: BrokerGroupId, candidate_last: Option<&RaftLogId>) -> bool {
-        let members = self.group(group).map(|group| group.members()).unwrap_or_default();
-        self.peers.log_ids.lock().candidate_has_everything(group, &members, candidate_last)
     }
 }

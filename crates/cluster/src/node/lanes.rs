@@ -14,15 +14,13 @@ use duolog_raft::transport::codec::{self, proto};
 use duolog_raft::transport::connector::{Connection, Incoming};
 use duolog_raft::transport::dialer::CALLS_MAGIC;
 use duolog_raft::transport::lane::{Event, Lane, MAGIC};
-use duolog_raft::types::type_config::{AppendResult, RaftVote, TypeConfig, has_records};
+use duolog_raft::types::type_config::{AppendRequest, has_records};
 use duolog_types::{BrokerGroupId, Term};
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, TryFutureExt};
-use openraft::raft::{AppendEntriesRequest, AppendError};
 use tokio::io::AsyncReadExt;
-use tokio::sync::{mpsc, oneshot};
-use tokio::task::unconstrained;
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
@@ -42,7 +40,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Raft's response to a submitted request.
-type PendingResponse<'a> = BoxFuture<'a, Result<AppendResult, Status>>;
+type PendingResponse<'a> = BoxFuture<'a, Result<proto::AppendReply, Status>>;
 
 /// Why a lane ended.
 enum End {
@@ -171,14 +169,6 @@ fn send(lane: &mut Lane, kind: Kind) {
     lane.send(&proto::LaneResponse { kind: Some(kind) }, &[]);
 }
 
-fn reply(shared: &Shared, response: &AppendResult) -> proto::AppendReply {
-    proto::AppendReply {
-        is_full: shared.disk_monitor.is_full(),
-        rejects_votes_ms: shared.options.times.promise_ms(),
-        ..codec::response_to_wire(response)
-    }
-}
-
 /// Handles appends in order, and sends *received* marks as the log is written.
 async fn serve_appends(
     shared: &Shared,
@@ -206,7 +196,7 @@ async fn serve_appends(
             Some(response) = oldest => {
                 in_flight_bytes -= in_flight.pop_front().expect("the oldest request has responded").1;
                 let has_readers = group.has_readers();
-                send(lane, Kind::Reply(proto::AppendReply { has_readers, ..reply(shared, &response?) }));
+                send(lane, Kind::Reply(proto::AppendReply { has_readers, ..response? }));
             }
             event = lane.next(in_flight_bytes < IN_FLIGHT_BYTES_MAX) => {
                 let Event::Frame(proto::LaneRequest { append: Some(request), .. }, bodies) = event? else { continue };
@@ -218,20 +208,9 @@ async fn serve_appends(
                     check_disk_space(shared, bytes)?;
                 }
                 in_flight_bytes += bytes;
-                in_flight.push_back((submit(group, request), bytes));
+                in_flight.push_back((group.append(request), bytes));
             }
         }
-    }
-}
-
-/// Submits a request to Raft immediately, to preserve the order. The response follows the flush.
-fn submit(group: &RaftGroup, request: AppendEntriesRequest<TypeConfig>) -> PendingResponse<'_> {
-    let appended = group.raft.append_entries(request);
-    let mut response = appended.map(|result| result.map_err(|error| Status::unavailable(error.to_string()))).boxed();
-    // The first poll puts the request into the core's queue.
-    match unconstrained(&mut response).now_or_never() {
-        Some(done) => std::future::ready(done).boxed(),
-        None => response,
     }
 }
 
@@ -293,44 +272,14 @@ fn renew(shared: &Shared, renewals: &[proto::Renewal]) -> proto::RenewalReply {
     proto::RenewalReply { accepted: renewals.iter().map(accepts).collect(), is_full: shared.disk_monitor.is_full() }
 }
 
-/// Responds as soon as the core has processed the heartbeat, so that a slow disk does not look like a dead node.
-/// Rejections come from Raft.
 async fn heartbeat(
     shared: &Shared,
     group: Arc<RaftGroup>,
     id: u64,
-    request: AppendEntriesRequest<TypeConfig>,
+    request: AppendRequest,
 ) -> Result<proto::AppendReply, Status> {
-    let (vote, version) = (request.vote, group.promise.version());
-    let response = tokio::select! {
-        biased;
-        response = submit(&group, request) => response?,
-        true = processed_under(&group, vote) => Ok(None),
-    };
-    if !matches!(response, Err(AppendError::HigherVote(_))) {
-        group.note_leader_contact(Term(vote.leader_id.term), Instant::now());
-    }
-    let is_renewable = response.is_ok() && group.promise.core_accepted(Term(vote.leader_id.term), version);
+    let reply = group.heartbeat(request).await?;
     let written = group.progress.written.borrow().filter(|_| !shared.options.drop_received_marks);
     let received = written.map(|mark| proto::LogId { term: mark.term, index: mark.index });
-    Ok(proto::AppendReply {
-        id,
-        received,
-        is_renewable,
-        group: group.id().0,
-        replica: group.replica_id().0,
-        applied_next: group.applied_next().0,
-        ..reply(shared, &response)
-    })
-}
-
-/// Waits until the Raft core has processed all earlier messages. Returns whether it follows the leader of `vote`.
-async fn processed_under(group: &RaftGroup, vote: RaftVote) -> bool {
-    let (sender, receiver) = oneshot::channel();
-    // The core flushes a vote before it handles the next message.
-    let inspect = move |state: &openraft::RaftState<TypeConfig>| {
-        // The receiver is dropped if Raft's own response came first.
-        let _ = sender.send(*state.vote_ref() == vote);
-    };
-    group.raft.external_request(inspect).await.is_ok() && receiver.await.unwrap_or(false)
+    Ok(proto::AppendReply { id, received, ..reply })
 }

@@ -27,10 +27,10 @@ use duolog_types::topology::ReplicaId;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
+use crate::control::Shared;
 use crate::control::membership::member_cache;
 use crate::control::peers::routes;
 use crate::control::placement::mover;
-use crate::control::{Shared, guard_release};
 use crate::options::{ClusterOptions, PrepareReplica, ReplicaParts};
 
 /// What the replicas of a node share.
@@ -98,7 +98,7 @@ impl Opener {
             let created = dir.clone();
             blocking(move || files::create_dir_all(&created)).await?;
             let group = lifecycle::open(&dir, group_options).await?;
-            guard_release::update_election_flag(&group, false);
+            group.allow_elections(true);
             Ok(Opened { group, on_open })
         })
     }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_raft::group::RaftGroup;
+use duolog_raft::group::election::VoteKind;
 use duolog_raft::storage::fork::Fork;
 use duolog_raft::storage::snapshot::SnapshotSource;
 use duolog_raft::util::blocking::blocking;
@@ -24,7 +25,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::RwLockReadGuard;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::control::{Shared, guard_release};
+use crate::control::Shared;
 use crate::node::opener::Opener;
 use crate::replica_list::{ReplicaList, remove_files};
 
@@ -253,18 +254,16 @@ async fn first_election(
             founders.iter().map(|(replica, member)| until_open(&shared, group.id(), *replica, member)).collect();
         // Without a founder, a quorum may still exist.
         let _ = timeout(limit, opening.take(awaited).count()).await;
-        // A late founder must not depose a leader, hence the pre-vote. Another task reports a stopped core.
+        // A late founder must not depose a leader, hence the pre-vote.
         // The election timer of a sole founder stands at once.
-        if founders.len() > 1
-            && let Some(_permit) = group.election_permit()
-        {
-            let _ = group.raft.trigger().elect(true).await;
+        if founders.len() > 1 {
+            group.stand(VoteKind::PreVote).await;
         }
     } else {
         let mut leadership = group.leadership();
         let _ = timeout(2 * limit, leadership.wait_for(|now| now.leader.is_some())).await;
     }
-    guard_release::update_election_flag(&group, false);
+    group.allow_elections(true);
 }
 
 async fn until_open(shared: &Shared, group: BrokerGroupId, replica: ReplicaId, member: &Member) {

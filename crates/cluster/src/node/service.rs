@@ -5,22 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_raft::group::RaftGroup;
+use duolog_raft::group::election::VoteKind;
 use duolog_raft::group::proposals::ProposeError;
 use duolog_raft::group::shards::Shards;
 use duolog_raft::local::identity::Caller;
 use duolog_raft::storage::kept_files::KeptFiles;
-use duolog_raft::storage::snapshot::{self, Scratch, SnapshotHandle, SnapshotSource};
+use duolog_raft::storage::snapshot::{self, SnapshotSource};
 use duolog_raft::transport::codec::{self, proto};
 use duolog_raft::transport::connector::{self, Incoming};
 use duolog_raft::transport::hooks::Hooks;
 use duolog_raft::transport::tls;
-use duolog_raft::types::type_config::TypeConfig;
 use duolog_raft::util::blocking::blocking;
-use duolog_types::{LogIndex, NodeId, Term};
+use duolog_types::{LogIndex, NodeId};
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
-use openraft::Snapshot;
-use openraft::raft::VoteRequest;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -51,18 +49,14 @@ impl ClusterService {
         checks::verify_caller(&self.0, request.metadata())
     }
 
-    /// Rejects votes while the node may have lost acknowledged entries, or a lease from before its restart may be
-    /// valid.
-    fn may_vote(&self, group: &RaftGroup, request: &VoteRequest<TypeConfig>) -> Result<(), Status> {
-        if self.0.pre_restart_lease_may_be_valid() {
-            return Err(Status::unavailable(
-                "this node has just started: a lease from before the restart may still be valid",
-            ));
-        }
-        if group.guard.is_guarded(group.id()) && !self.0.guarded_may_grant(group.id(), request.last_log_id.as_ref()) {
-            return Err(Status::unavailable("this node is guarded after a power loss and cannot vote yet"));
-        }
-        Ok(())
+    async fn serve_vote(
+        &self,
+        kind: VoteKind,
+        request: Request<proto::VoteRequest>,
+    ) -> Result<Response<proto::VoteReply>, Status> {
+        self.verify(&request)?;
+        let group = checks::find_replica(&self.0, request.get_ref().group, request.get_ref().replica)?;
+        group.vote(kind, request.get_ref()).await.map(Response::new)
     }
 }
 
@@ -132,31 +126,11 @@ fn serve(shared: Arc<Shared>, incoming: Incoming) -> BoxFuture<'static, ()> {
 #[tonic::async_trait]
 impl proto::cluster_server::Cluster for ClusterService {
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
-        self.verify(&request)?;
-        let group = checks::find_replica(&self.0, request.get_ref().group, request.get_ref().replica)?;
-        let request = codec::vote_request_from_wire(request.get_ref())?;
-        self.may_vote(&group, &request)?;
-        let permit = group.election_permit();
-        let response = if permit.is_some() || request.leadership_transfer_from.is_some() {
-            group.raft.vote(request).await.map_err(|error| Status::unavailable(error.to_string()))?
-        } else {
-            group.vote_rejection()
-        };
-        Ok(Response::new(codec::vote_reply_to_wire(&response, self.0.clock.report())))
+        self.serve_vote(VoteKind::Vote, request).await
     }
 
     async fn pre_vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
-        self.verify(&request)?;
-        let group = checks::find_replica(&self.0, request.get_ref().group, request.get_ref().replica)?;
-        let request = codec::vote_request_from_wire(request.get_ref())?;
-        self.may_vote(&group, &request)?;
-        let permit = group.election_permit();
-        let response = if permit.is_some() {
-            group.raft.pre_vote(request).await.map_err(|error| Status::unavailable(error.to_string()))?
-        } else {
-            group.vote_rejection()
-        };
-        Ok(Response::new(codec::vote_reply_to_wire(&response, self.0.clock.report())))
+        self.serve_vote(VoteKind::PreVote, request).await
     }
 
     async fn transfer_leader(
@@ -165,19 +139,7 @@ impl proto::cluster_server::Cluster for ClusterService {
     ) -> Result<Response<proto::TransferReply>, Status> {
         self.verify(&request)?;
         let group = checks::find_replica(&self.0, request.get_ref().group, request.get_ref().replica)?;
-        if group.guard.is_guarded(group.id()) {
-            let rejection = "this node is guarded after a power loss and cannot stand for election".to_owned();
-            return Ok(Response::new(proto::TransferReply { rejection }));
-        }
-        let request = codec::transfer_from_wire(request.get_ref())?;
-        let term = Term(request.from_leader().leader_id.term);
-        group.promise.release(term);
-        // If the transfer fails, the leader does not return.
-        group.suspect_leader(term);
-        let outcome =
-            group.raft.handle_transfer_leader(request).await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let rejection = outcome.err().map(|error| error.to_string()).unwrap_or_default();
-        Ok(Response::new(proto::TransferReply { rejection }))
+        group.accept_transfer(request.get_ref()).await.map(Response::new)
     }
 
     async fn offer_snapshot(
@@ -209,10 +171,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         });
         let arrived =
             snapshot::receive(header, stream, &scratch, group.log(), Some(&group.transfers.staged_bytes)).await?;
-        let snapshot = Snapshot { meta: arrived.meta, snapshot: SnapshotHandle::Received(Scratch(arrived.dir)) };
-        let installed = group.raft.install_full_snapshot(arrived.vote, snapshot).await;
-        let response = installed.map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(Response::new(proto::SnapshotReply { vote: Some(codec::vote_to_wire(&response.vote)) }))
+        group.install_snapshot(arrived).await.map(Response::new)
     }
 
     type FetchStateStream = Pin<Box<dyn Stream<Item = Result<proto::SnapshotChunk, Status>> + Send>>;

@@ -75,8 +75,8 @@ fn step_until<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
 /// Waits until the leader has the response of node 2 to its next heartbeat or renewal.
 fn until_heartbeat(nodes: &Nodes) {
     let group = nodes.group(2);
-    let before = *group.leader_heard_at.lock();
-    step_until("a heartbeat", || (*group.leader_heard_at.lock() != before).then_some(()));
+    let before = group.leader_heard_at();
+    step_until("a heartbeat", || (group.leader_heard_at() != before).then_some(()));
     pass(2 * TICK);
 }
 
@@ -315,7 +315,7 @@ fn transfer_by_the_raft_core_ends_the_lease() {
     let (group, successor) = (nodes.group(1).clone(), nodes.group(2).replica_id().0);
     {
         let _node = nodes.process(1).enter();
-        tokio::spawn(async move { group.raft.trigger().transfer_leader(successor).await });
+        tokio::spawn(async move { group.core_for_tests().trigger().transfer_leader(successor).await });
     }
     pass(Duration::from_millis(50));
     assert!(!has_lease(&nodes));

@@ -23,7 +23,7 @@ fn idle_nodes() -> Nodes {
     nodes.links.delay(ONE_WAY);
     // The first period of renewals may be a short one.
     pass(Duration::from_secs(3));
-    let metrics = nodes.group(1).raft.data_metrics();
+    let metrics = nodes.group(1).core_for_tests().data_metrics();
     for _ in 0..500 {
         let confirmed_at = metrics.borrow_watched().last_quorum_acked.unwrap().into_inner();
         let age = nodes.process(1).block_on(async { confirmed_at.elapsed() });

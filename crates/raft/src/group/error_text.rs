@@ -23,8 +23,13 @@ pub(crate) fn write_error(error: &ClientWriteError<TypeConfig>) -> String {
     text.to_owned()
 }
 
+/// The response to another replica's request that the Raft core has not handled.
+pub(super) fn unavailable(error: impl ToString) -> tonic::Status {
+    tonic::Status::unavailable(error.to_string())
+}
+
 /// Why a Raft core has stopped.
-pub fn fatal(error: &Fatal<TypeConfig>) -> String {
+pub(crate) fn fatal(error: &Fatal<TypeConfig>) -> String {
     let text = error.to_string().replace(&format!("{}: ", std::any::type_name::<std::io::Error>()), "");
     // A storage error has no accessor for its cause. Its text is `when VERB SUBJECT: TYPE: CAUSE`.
     let has_fields = text.split(": ").next().is_some_and(|start| start.contains('('));

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use duolog_types::Term;
 use duolog_types::topology::ReplicaId;
-use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep_until};
 
 use crate::group::RaftGroup;
@@ -44,7 +43,7 @@ pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant) {
         let Ok(term) = leadership.wait_for(|known| known.is_self).await.map(|known| known.term) else { return };
         let now = Instant::now();
         let mut wake_at = round_down(now, interval) + interval;
-        let log_next = group.log().last().max(group.log().purged()).map_or(0, |(_, index)| index.0 + 1);
+        let log_next = group.last_entry().map_or(0, |(_, index)| index.0 + 1);
         if log_end.replace((term, log_next)) != Some((term, log_next)) {
             appended_at = now;
         }
@@ -74,7 +73,7 @@ pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant) {
 
 /// Sends renewals. Returns `false` if the group needs a heartbeat instead.
 fn renew(group: &RaftGroup, term: Term, log_next: u64) -> bool {
-    let stored = group.raft.server_metrics().borrow_watched().membership_config.clone();
+    let stored = group.membership();
     // The core of a sole voter has no lease that could show that it is awake.
     let needs_followers = matches!(stored.get_joint_config().as_slice(), [voters] if voters.len() > 1);
     let followers = stored.nodes().map(|(id, _)| *id).filter(|id| *id != group.replica_id().0);

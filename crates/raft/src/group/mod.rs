@@ -1,7 +1,7 @@
 //! One replica of a broker group: its log, Raft core, state and replication progress.
 
 pub mod election;
-pub mod error_text;
+mod error_text;
 pub(crate) mod followers;
 pub(crate) mod heartbeat;
 pub(crate) mod leader_transfer;
@@ -32,8 +32,7 @@ use openraft::errors::Fatal;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::group::election::promise::Promise;
-use crate::group::election::suspicion::Suspicion;
+use crate::group::election::machine::Election;
 use crate::group::followers::in_sync::InSyncTracker;
 use crate::group::followers::lagging_replicas::LaggingReplicas;
 use crate::group::followers::lease::{Lease, Support};
@@ -83,8 +82,8 @@ pub struct RaftGroup {
     /// Set before the Raft core runs.
     pub(crate) topology: OnceLock<watch::Receiver<Arc<Topology>>>,
     pub(crate) shard: Arc<shards::Shard>,
-    /// The Raft core.
-    pub raft: ThreadSafe<GroupRaft>,
+    /// The Raft core. It knows neither renewals nor the power-loss guard, so only this module may call it (ADR 0094).
+    raft: ThreadSafe<GroupRaft>,
     /// See [`RaftGroup::stop_core`].
     is_stopping: AtomicBool,
     log: CommitLog,
@@ -100,21 +99,16 @@ pub struct RaftGroup {
     times: RaftTimes,
     renewals: Arc<Renewals>,
     idle_after: Duration,
-    /// What this replica has promised in response to renewals.
-    pub promise: Promise,
-    suspicion: watch::Sender<Option<Suspicion>>,
+    election: watch::Sender<Election>,
     may_stand: watch::Sender<bool>,
     suspension: Suspension,
-    /// When this replica last accepted a heartbeat or a renewal.
-    pub leader_heard_at: Mutex<Option<tokio::time::Instant>>,
     /// See [`RaftGroup::note_read`].
     read_at: Mutex<Option<tokio::time::Instant>>,
     pub(crate) watermarks: watch::Receiver<Watermarks>,
     marks: Arc<ReceivedMarks>,
     /// Which replicas are in sync.
     pub in_sync: Arc<InSyncTracker>,
-    /// See [`RaftGroup::current_leadership`].
-    pub leadership: watch::Receiver<Leadership>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
     recovered: Recovered,
     pub(crate) caught_up: watch::Receiver<bool>,
     /// The copies to new replicas.
@@ -132,7 +126,7 @@ pub struct RaftGroup {
     scrub_schedule: Arc<ScrubSchedule>,
     pub(crate) transferring_leadership: watch::Sender<bool>,
     /// Proposals wait until this time, or until it is reset. The cut of a backup sets it.
-    pub held_until: watch::Sender<Option<tokio::time::Instant>>,
+    held_until: watch::Sender<Option<tokio::time::Instant>>,
     /// Serializes leadership transfers.
     pub(crate) transfer: tokio::sync::Mutex<()>,
     injected_bugs: InjectedBugs,
@@ -261,7 +255,6 @@ impl RaftGroup {
 
     /// Watches leadership changes.
     #[must_use]
-    /// See [`RaftGroup::current_leadership`].
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
     }
@@ -386,10 +379,23 @@ impl RaftGroup {
                 || self.injected_bugs.leases())
     }
 
-    /// Whether this replica has accepted a heartbeat or a renewal within the minimum election timeout.
+    /// Whether this node leads, and a quorum has confirmed it within the maximum election timeout.
+    fn leads_quorum(&self, now: tokio::time::Instant) -> bool {
+        let leadership = self.current_leadership();
+        leadership.is_self && self.lease.is_valid(leadership.term.0, now, self.times.silence_max(), Support::Follows)
+    }
+
+    /// The last entry of the log, even if it is purged.
     #[must_use]
-    pub fn hears_leader(&self) -> bool {
-        self.leader_heard_at.lock().is_some_and(|at| at.elapsed() < self.times.lease())
+    pub fn last_entry(&self) -> Option<(Term, LogIndex)> {
+        self.log.last().max(self.log.purged())
+    }
+
+    /// The Raft core, for tests of its own behaviour.
+    #[cfg(feature = "test-util")]
+    #[must_use]
+    pub fn core_for_tests(&self) -> &GroupRaft {
+        &self.raft
     }
 
     /// This node's id.

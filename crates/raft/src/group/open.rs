@@ -15,7 +15,7 @@ use openraft::{Config, EntryPayload, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::group::election::promise::Promise;
+use crate::group::election::machine::Election;
 use crate::group::followers::in_sync::InSyncTracker;
 use crate::group::followers::lagging_replicas::LaggingReplicas;
 use crate::group::followers::lease::Lease;
@@ -125,6 +125,7 @@ impl RaftGroup {
                 "truncated an incomplete write at the end of the log"
             );
         }
+        let election = Election::new(options.times, log.vote().is_some(), tokio::time::Instant::now());
         if !options.founders.is_empty() {
             write_founders(&log, &options.founders).await?;
         }
@@ -236,11 +237,9 @@ impl RaftGroup {
             times: options.times,
             renewals,
             idle_after: options.hooks.idle_after.unwrap_or(heartbeat::IDLE_AFTER),
-            promise: Promise::new(options.times.promise()),
-            suspicion: watch::Sender::new(None),
+            election: watch::Sender::new(election),
             may_stand: watch::Sender::new(false),
             suspension: Suspension::default(),
-            leader_heard_at: Mutex::default(),
             read_at: Mutex::default(),
             watermarks,
             marks,
@@ -270,6 +269,13 @@ impl RaftGroup {
         group.tasks.of_node().spawn_busy("progress-tracker", group.id, Box::pin(tracker.run()));
         drop(on_shard);
         Ok(group)
+    }
+
+    /// Runs the Raft core on its shard.
+    pub(crate) fn run_core(&self) {
+        let _shard = self.shard.runtime.enter();
+        // The core would inherit the caller's span, and enter it in every poll.
+        tracing::dispatcher::with_default(&tracing::Dispatch::none(), || self.raft.run());
     }
 
     /// Stops the Raft core. The log and the state stay open.

@@ -1,16 +1,18 @@
 //! Proposals to the local leader, and their outcomes.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use duolog_state::{Command, EntryKind};
 use duolog_types::topology::ReplicaId;
 use duolog_types::{FlushPolicy, LogIndex, NodeId, Term};
-use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
+use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use tokio::sync::oneshot;
 
 use crate::group::{RaftGroup, error_text};
-use crate::types::type_config::{CommandResponse, CommittedLeaderId, Proposal, TypeConfig};
+use crate::types::type_config::{CommandResponse, CommittedLeaderId, Proposal, TypeConfig, term_of};
 
 /// How a proposal ended; see [`outcome`].
 pub type ProposalResult = ClientWriteResult<TypeConfig>;
@@ -92,6 +94,26 @@ impl RaftGroup {
         }
     }
 
+    /// Makes new proposals wait for this time, or until [`Self::release_proposals`]. Returns the last entry, or `None` if the Raft
+    /// core has stopped.
+    pub async fn hold_proposals(&self, time: Duration) -> Option<(Term, LogIndex)> {
+        self.held_until.send_replace(Some(tokio::time::Instant::now() + time));
+        self.last_entry_after_queue().await
+    }
+
+    /// Ends [`Self::hold_proposals`], and returns the last entry before that.
+    pub async fn release_proposals(&self) -> Option<(Term, LogIndex)> {
+        let last = self.last_entry_after_queue().await;
+        self.held_until.send_replace(None);
+        last
+    }
+
+    /// The Raft core responds after the proposals in its queue.
+    async fn last_entry_after_queue(&self) -> Option<(Term, LogIndex)> {
+        let last = self.raft.with_raft_state(|state| state.log_ids.last().copied()).await.ok()??;
+        Some((Term(term_of(&last)), LogIndex(last.index)))
+    }
+
     /// Waits until `count` voters, this leader among them, have written the entry at `index` of its `term` to their logs.
     /// Returns `false` when the term ends or is suspended first.
     pub async fn received_by(&self, count: usize, term: Term, index: LogIndex) -> bool {
@@ -135,16 +157,5 @@ pub fn outcome(result: ProposalResult) -> Result<(LogIndex, CommandResponse), Pr
             },
         }),
         Err(error) => Err(ProposeError::Unknown(error_text::write_error(&error))),
-    }
-}
-
-/// Like [`outcome`], for openraft methods that await the result themselves.
-pub fn raft_error(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ProposeError {
-    match error {
-        RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
-            ProposeError::NotLeader { leader: forward.leader_id.map(|id| ReplicaId(id).node()) }
-        }
-        RaftError::APIError(error) => ProposeError::Unknown(error_text::write_error(error)),
-        RaftError::Fatal(error) => ProposeError::Unknown(error_text::fatal(error)),
     }
 }

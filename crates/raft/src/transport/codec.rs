@@ -158,7 +158,7 @@ pub fn append_from_wire(
     })
 }
 
-pub fn response_to_wire(response: &AppendResult) -> proto::AppendReply {
+pub(crate) fn response_to_wire(response: &AppendResult) -> proto::AppendReply {
     use proto::append_reply::Outcome;
     let reply = |outcome: Outcome| proto::AppendReply { outcome: outcome.into(), ..Default::default() };
     match response {
@@ -197,7 +197,7 @@ pub(crate) fn vote_request_to_wire(group: u32, replica: u64, request: &VoteReque
     }
 }
 
-pub fn vote_request_from_wire(request: &proto::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
+pub(crate) fn vote_request_from_wire(request: &proto::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
     let mut vote_request =
         VoteRequest::new(vote_from_wire(request.vote.as_ref())?, request.last.as_ref().map(log_id_from_wire));
     vote_request.leadership_transfer_from =
@@ -213,7 +213,7 @@ pub fn clocks_from_wire(proto::Clocks { wall_us, cluster_us, is_confirmed }: pro
     ClockReport { wall_us, cluster_us, is_confirmed }
 }
 
-pub fn vote_reply_to_wire(response: &VoteResponse<TypeConfig>, clocks: ClockReport) -> proto::VoteReply {
+pub(crate) fn vote_reply_to_wire(response: &VoteResponse<TypeConfig>, clocks: ClockReport) -> proto::VoteReply {
     proto::VoteReply {
         vote: Some(vote_to_wire(&response.vote)),
         granted: response.vote_granted,
@@ -244,7 +244,9 @@ pub(crate) fn transfer_to_wire(
     }
 }
 
-pub fn transfer_from_wire(request: &proto::TransferRequest) -> Result<TransferLeaderRequest<TypeConfig>, Status> {
+pub(crate) fn transfer_from_wire(
+    request: &proto::TransferRequest,
+) -> Result<TransferLeaderRequest<TypeConfig>, Status> {
     Ok(TransferLeaderRequest::new(
         vote_from_wire(request.from.as_ref())?,
         request.to,

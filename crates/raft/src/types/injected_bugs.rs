@@ -42,6 +42,8 @@ injected_bugs! {
     leases,
     /// A follower that suspects its leader does not wait for the end of the lease.
     suspicion_ends_lease,
+    /// A follower accepts renewals, but promises nothing.
+    renewals,
     /// The lease is not checked again before an acknowledgement is written.
     unconfirmed_acks,
     /// A write with an unknown outcome is reported as rejected by a node that is not the leader.

@@ -32,7 +32,12 @@ pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 pub type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 /// A leader as a log id names it: by its term.
 pub type CommittedLeaderId = openraft::type_config::alias::CommittedLeaderIdOf<TypeConfig>;
-pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
+/// The content of an entry.
+pub type RaftPayload = openraft::type_config::alias::EntryPayloadOf<TypeConfig>;
+/// A change of the voters or the learners.
+pub type MembershipChange = openraft::ChangeMembers<u64, Member>;
+/// A membership with the id of its entry.
+pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 /// The position and the membership of a snapshot.
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 /// The voters and learners of a broker group.

@@ -32,6 +32,8 @@ pub enum InjectedBug {
     EarlyLease,
     /// A follower that suspects its leader votes and stands at once.
     SuspicionEndsLease,
+    /// A follower accepts renewals, but promises nothing.
+    UnpromisedRenewals,
     /// The lease is not checked again before an acknowledgement is written.
     UnconfirmedAck,
     /// A write with an unknown outcome is reported as rejected by a node that is not the leader.
@@ -254,6 +256,7 @@ impl InjectedBug {
             deferred_batches: bug == Some(Self::LostDeferredBatches),
             leases: bug == Some(Self::EarlyLease),
             suspicion_ends_lease: bug == Some(Self::SuspicionEndsLease),
+            renewals: bug == Some(Self::UnpromisedRenewals),
             unconfirmed_acks: bug == Some(Self::UnconfirmedAck),
             false_rejections: bug == Some(Self::FalseRejection),
             unfit_leaders: bug == Some(Self::UnfitLeader),

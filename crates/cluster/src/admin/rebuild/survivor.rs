@@ -6,13 +6,11 @@ use std::time::Duration;
 use duolog_raft::group::RaftGroup;
 use duolog_raft::storage::fork::Fork;
 use duolog_raft::transport::dialer::Address;
-use duolog_raft::types::type_config::{Proposal, RaftEntry, RaftMembership, RaftVote, raft_log_id};
+use duolog_raft::types::type_config::Proposal;
 use duolog_raft::util::blocking::blocking;
 use duolog_state::Command;
 use duolog_types::topology::{BROKER_GROUPS_MAX, Member, ReplicaId};
 use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, NodeId, Term};
-use openraft::EntryPayload;
-use openraft::raft::AppendEntriesRequest;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::rebuild::rules::Survivor;
@@ -90,7 +88,7 @@ fn contacts(shared: &Shared) -> BTreeSet<NodeId> {
     let probes = shared.reports.probed_at.lock().clone();
     let heartbeats = shared.groups().filter_map(|group| {
         let leader = group.current_leadership().leader;
-        leader.zip(*group.leader_heard_at.lock())
+        leader.zip(group.leader_heard_at())
     });
     let all = responses.chain(probes).chain(heartbeats);
     all.filter(|(_, at)| at.elapsed() < CONTACT_AGE_MAX).map(|(node, _)| node).collect()
@@ -99,9 +97,9 @@ fn contacts(shared: &Shared) -> BTreeSet<NodeId> {
 fn describe(group: &RaftGroup) -> Survivor {
     Survivor {
         replica: group.replica_id(),
-        last: group.log().last().max(group.log().purged()),
+        last: group.last_entry(),
         is_leader: group.current_leadership().is_self,
-        leader_silence_ms: group.leader_heard_at.lock().map(|at| at.elapsed().as_millis() as u64),
+        leader_silence_ms: group.leader_heard_at().map(|at| at.elapsed().as_millis() as u64),
         is_guarded: group.guard.is_guarded(group.id()),
         voter_sets: group.voting_replicas(),
     }
@@ -128,9 +126,7 @@ impl Call for StoreCatalog {
     }
 }
 
-/// Makes a replica the only voter of its group. It then elects itself, which commits its whole log.
-///
-/// The replica gets the entries as if a leader of `term` had sent them. So it needs no restart, and openraft keeps its invariants.
+/// Makes a replica the only voter of its group. See [`RaftGroup::force_membership`].
 #[derive(Serialize, Deserialize)]
 pub(in crate::admin) struct ForceMembership {
     pub(super) group: BrokerGroupId,
@@ -151,27 +147,13 @@ impl Call for ForceMembership {
         let Self { group: id, voter, last, term, members } = self;
         let group = service.group(id)?;
         let changed = || AdminError::Unavailable(format!("the replica of broker group {id} has changed"));
-        if group.replica_id() != voter || describe(&group).last != last {
+        if group.replica_id() != voter {
             return Err(changed());
         }
         let command = Command::Rebuild(group.clock().now()).encode(group.feature_level().max(FeatureLevel::SECOND));
-        let membership = RaftMembership::new(vec![[voter.0].into()], members).expect("the voter is a member");
-        // A crash may keep only the first entry. The group then still has no quorum, and is rebuilt again.
-        let payloads = [EntryPayload::Normal(Proposal::command(command)), EntryPayload::Membership(membership)];
-        let next_index = last.map_or(0, |(_, index)| index.0 + 1);
-        let entry = |(payload, index)| RaftEntry { log_id: raft_log_id(term.0, index), payload };
-        // No replica has this id. No client is sent to it either, because it names this node.
-        let sender = ReplicaId::new(voter.node(), !voter.number());
-        let request = AppendEntriesRequest {
-            vote: RaftVote::new_committed(term.0, sender.0),
-            prev_log_id: last.map(|(term, index)| raft_log_id(term.0, index.0)),
-            entries: payloads.into_iter().zip(next_index..).map(entry).collect(),
-            leader_commit: None,
-        };
-        if !matches!(group.raft.append_entries(request).await, Ok(Ok(_))) {
-            return Err(changed());
-        }
-        tracing::warn!(broker_group = %id, %term, log_index = next_index, "rebuilt a broker group from this replica");
-        group.raft.trigger().elect(false).await.map_err(|_| changed())
+        let log_index =
+            group.force_membership(term, last, Proposal::command(command), members).await.ok_or_else(changed)?;
+        tracing::warn!(broker_group = %id, %term, %log_index, "rebuilt a broker group from this replica");
+        Ok(())
     }
 }

@@ -8,13 +8,10 @@ use std::time::Duration;
 use duolog_raft::group::RaftGroup;
 use duolog_raft::local::clock::until_tick;
 use duolog_raft::transport::dialer::Address;
-use duolog_raft::types::type_config::{Member, RaftMembership};
+use duolog_raft::types::type_config::{Member, MembershipChange, RaftMembership};
 use duolog_types::NodeId;
 use duolog_types::topology::{ReplicaId, Topology};
 use futures_util::future::{join, join_all};
-use openraft::ChangeMembers;
-use openraft::async_runtime::WatchReceiver;
-use openraft::raft::Precondition;
 use tokio::time::{sleep, timeout};
 
 use crate::control::Shared;
@@ -51,7 +48,7 @@ pub(crate) async fn update_members(shared: Arc<Shared>) {
         sleep(until_tick(CHECK_INTERVAL)).await;
         let (groups, before): (Vec<_>, _) = (shared.groups().collect(), std::mem::take(&mut seen));
         for group in &groups {
-            let stored = group.raft.server_metrics().borrow_watched().membership_config.clone();
+            let stored = group.membership();
             seen.insert(group.id(), stored.clone());
             let old = before.get(&group.id());
             if old.is_some_and(|old| Arc::ptr_eq(old, &stored)) {
@@ -96,7 +93,7 @@ async fn update_topology(shared: &Shared) {
 }
 
 async fn update(group: &RaftGroup, announced: &BTreeMap<NodeId, Member>) {
-    let stored = group.raft.server_metrics().borrow_watched().membership_config.clone();
+    let stored = group.membership();
     // Any change would complete a joint configuration, without the checks of the mover.
     if stored.membership().get_joint_config().len() > 1 {
         return;
@@ -106,13 +103,10 @@ async fn update(group: &RaftGroup, announced: &BTreeMap<NodeId, Member>) {
         return;
     }
     let nodes = duolog_types::list(moved.keys().map(|id| ReplicaId(*id).node()));
-    // Applied to a later membership, the change would bring back a removed node.
-    let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *stored.log_id() };
-    group.wake_core().await;
-    let change = group.raft.change_membership_if(ChangeMembers::SetNodes(moved), true, [unchanged]);
+    let change = group.change_membership(group.current_leadership().term, &stored, MembershipChange::SetNodes(moved));
     // A wrong address cannot split the group, because every RPC names its target's id and incarnation. The next check
     // repeats a change that has failed.
-    if let Ok(Ok(_)) = timeout(COMMIT_TIMEOUT, change).await {
+    if let Ok(Ok(())) = timeout(COMMIT_TIMEOUT, change).await {
         tracing::info!(broker_group = %group.id(), nodes, "updated the addresses of members");
     }
 }

@@ -8,14 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use duolog_raft::group::error_text;
 use duolog_raft::transport::client;
 use duolog_raft::transport::codec::{level_from_wire, member_from_wire, member_to_wire, proto};
 use duolog_raft::transport::dialer::Address;
 use duolog_types::topology::ReplicaId;
 use duolog_types::{FeatureLevel, NodeId};
 use futures_util::future::join_all;
-use openraft::errors::{InitializeError, RaftError};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Request};
 
@@ -181,12 +179,7 @@ async fn found(shared: &Shared, replies: &Replies) -> Result<(), String> {
     }
     let voters: BTreeMap<_, _> =
         founders.into_iter().map(|(id, member)| (ReplicaId::system(id, &member.incarnation).0, member)).collect();
-    shared.system().raft.initialize(voters).await.map_err(|error| match error {
-        RaftError::APIError(InitializeError::NotAllowed(_)) => "the system group is already initialized".to_owned(),
-        RaftError::APIError(InitializeError::NotInMembers(_)) => "this node is not an initial member".to_owned(),
-        RaftError::APIError(error) => error.to_string(),
-        RaftError::Fatal(error) => error_text::fatal(&error),
-    })?;
+    shared.system().initialize(voters).await.map_err(|error| error.to_string())?;
     tracing::info!(%cluster_id, nodes = shared.options.nodes.len(), "initialized the cluster");
     Ok(())
 }

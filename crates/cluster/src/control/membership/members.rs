@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use duolog_raft::types::type_config::{Member, RaftMembership};
 use duolog_types::topology::{Departure, ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, NodeId};
-use openraft::async_runtime::WatchReceiver;
 
 use crate::control::Shared;
 
@@ -16,7 +15,7 @@ impl Shared {
     /// Every node, with its current data directory.
     pub(crate) fn members(&self) -> BTreeMap<NodeId, Member> {
         let topology = self.topology();
-        let stored = self.system().raft.server_metrics().borrow_watched().membership_config.clone();
+        let stored = self.system().membership();
         let ids = stored.nodes().map(|(id, _)| ReplicaId(*id).node()).chain(topology.nodes.keys().copied());
         let ids: BTreeSet<NodeId> = ids.collect();
         ids.into_iter().filter_map(|id| Some((id, current(&topology, stored.membership(), id)?))).collect()
@@ -24,7 +23,7 @@ impl Shared {
 
     /// One of [`Shared::members`].
     pub(crate) fn known_member(&self, node: NodeId) -> Option<Member> {
-        let stored = self.system().raft.server_metrics().borrow_watched().membership_config.clone();
+        let stored = self.system().membership();
         current(&self.topology(), stored.membership(), node)
     }
 

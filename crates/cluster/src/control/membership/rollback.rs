@@ -9,7 +9,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_raft::group::RaftGroup;
 use duolog_raft::local::generations::History;
 use duolog_raft::storage::log_store::decode_vote;
 use duolog_raft::transport::client;
@@ -17,7 +16,6 @@ use duolog_raft::transport::codec::{generation_from_wire, generation_to_wire, pr
 use duolog_raft::util::blocking::blocking;
 use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::future::join_all;
-use openraft::async_runtime::WatchReceiver;
 use tokio::time::{sleep, timeout};
 
 use crate::control::Shared;
@@ -87,30 +85,12 @@ pub(crate) fn directories(shared: &Shared, receiver: Option<&str>) -> proto::Dir
         incarnation,
         generation: Some(generation_to_wire(generation)),
     });
-    let flushed = shared.groups().flat_map(|group| flushed_by_members(&group));
+    let flushed = shared.groups().flat_map(|group| group.flushed_by_members());
     proto::Directories {
         history: shared.identity.get().history.0.into_iter().map(generation_to_wire).collect(),
         peers: peers.collect(),
         flushed: flushed.filter(|flushed| is_wanted(&flushed.incarnation)).collect(),
     }
-}
-
-/// Empty unless this node leads the group. Omits a member that may get a snapshot: its installation first truncates flushed
-/// entries, and a crash can interrupt it.
-fn flushed_by_members(group: &RaftGroup) -> Vec<proto::PeerFlushed> {
-    let metrics = group.raft.metrics();
-    let metrics = metrics.borrow_watched();
-    let flushed = metrics.membership_config.nodes().filter_map(|(replica, member)| {
-        Some(proto::PeerFlushed {
-            replica: *replica,
-            index: metrics.replication.as_ref()?.get(replica)?.as_ref()?.index,
-            incarnation: member.incarnation.clone(),
-            group: group.id().0,
-            leader_term: metrics.vote.leader_id.term,
-        })
-    });
-    let purgeable = metrics.snapshot.iter().chain(&metrics.purged).map(|id| id.index).max();
-    flushed.filter(|flushed| Some(flushed.index) >= purgeable).collect()
 }
 
 /// Stops this node if the peer remembers more of it. Otherwise remembers the generation of a peer that is a member.

@@ -129,7 +129,7 @@ impl Shared {
             if Instant::now() >= deadline {
                 return Err(ProposeError::Unknown("timed out waiting for a leader".to_owned()));
             }
-            if self.system().leadership.has_changed().is_err() {
+            if self.system().leadership().has_changed().is_err() {
                 return Err(ProposeError::Unknown("this node is shutting down".to_owned()));
             }
             // Wait for another leader, or for this one's first quorum.

@@ -15,16 +15,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_raft::group::RaftGroup;
-use duolog_raft::group::proposals::raft_error;
 use duolog_raft::local::clock::until_tick;
 use duolog_raft::transport::codec::proto;
-use duolog_raft::types::type_config::{CommittedLeaderId, Member, RaftLogId, RaftMembership};
+use duolog_raft::types::type_config::{MembershipChange, RaftMembership, StoredMembership};
 use duolog_types::topology::{Placement, ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, Term, list};
 use futures_util::future::join_all;
-use openraft::ChangeMembers;
-use openraft::async_runtime::WatchReceiver;
-use openraft::raft::Precondition;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::control::Shared;
@@ -66,17 +62,12 @@ fn is_complete(placement: &Placement) -> bool {
 
 fn is_due(topology: &Topology, group: &RaftGroup) -> bool {
     let Some(placement) = topology.groups.get(&group.id()) else { return false };
-    let stored = || group.raft.server_metrics().borrow_watched().membership_config.clone();
     group.current_leadership().is_self
-        && (!is_complete(placement) || learner_change(topology, group.id(), stored().membership()).is_some())
+        && (!is_complete(placement) || learner_change(topology, group.id(), group.membership().membership()).is_some())
 }
 
 /// The learners to add or to remove. Every node is a member of the system group.
-fn learner_change(
-    topology: &Topology,
-    group: BrokerGroupId,
-    membership: &RaftMembership,
-) -> Option<ChangeMembers<u64, Member>> {
+fn learner_change(topology: &Topology, group: BrokerGroupId, membership: &RaftMembership) -> Option<MembershipChange> {
     let mut replicas = topology.groups[&group].target().to_vec();
     if group.is_system() {
         let current =
@@ -87,12 +78,12 @@ fn learner_change(
     let surplus: BTreeSet<u64> =
         membership.non_write_voter_ids().filter(|id| !replicas.contains(&ReplicaId(*id))).collect();
     if !surplus.is_empty() {
-        return Some(ChangeMembers::RemoveNodes(surplus));
+        return Some(MembershipChange::RemoveNodes(surplus));
     }
     let missing = replicas.iter().filter(|replica| membership.get_node(&replica.0).is_none());
     let missing: BTreeMap<_, _> =
         missing.map(|replica| (replica.0, topology.nodes[&replica.node()].member.clone())).collect();
-    (!missing.is_empty()).then_some(ChangeMembers::AddNodes(missing))
+    (!missing.is_empty()).then_some(MembershipChange::AddNodes(missing))
 }
 
 /// Takes the next step of a group that this node leads. `Err` is the reason to wait.
@@ -102,20 +93,15 @@ async fn step(shared: &Shared, group: &RaftGroup) -> Result<(), String> {
         return Ok(());
     }
     let topology = shared.current_topology().await.map_err(|error| error.to_string())?;
-    // The core responds after a change that has timed out in its queue. The metrics may not show it yet.
-    let effective = group.raft.with_raft_state(|state| {
-        let effective = state.membership_state.effective();
-        (*effective.log_id(), effective.membership().clone())
-    });
-    let Ok(Ok((log_id, membership))) = timeout(COMMIT_TIMEOUT, effective).await else {
+    let Ok(Some(membership)) = timeout(COMMIT_TIMEOUT, group.membership_after_queue()).await else {
         return Err("the Raft core does not respond".to_owned());
     };
     let placement = &topology.groups[&group.id()];
-    let step = Step { shared, group, term: leadership.term, placement, log_id, membership };
+    let step = Step { shared, group, term: leadership.term, placement, membership };
     if step.membership.get_joint_config().len() > 1 {
-        return step.change(ChangeMembers::AddVoterIds(BTreeSet::new())).await;
+        return step.change(MembershipChange::AddVoterIds(BTreeSet::new())).await;
     }
-    if let Some(change) = learner_change(&topology, group.id(), &step.membership) {
+    if let Some(change) = learner_change(&topology, group.id(), step.membership.membership()) {
         return step.change(change).await;
     }
     let voters: BTreeSet<ReplicaId> = step.membership.voter_ids().map(ReplicaId).collect();
@@ -128,9 +114,7 @@ struct Step<'a> {
     group: &'a RaftGroup,
     term: Term,
     placement: &'a Placement,
-    /// The entry of `membership`.
-    log_id: Option<RaftLogId>,
-    membership: RaftMembership,
+    membership: Arc<StoredMembership>,
 }
 
 impl Step<'_> {
@@ -149,14 +133,14 @@ impl Step<'_> {
                 self.complete().await?;
             }
             return self
-                .change(ChangeMembers::ReplaceAllVoters(target.iter().map(|replica| replica.0).collect()))
+                .change(MembershipChange::ReplaceAllVoters(target.iter().map(|replica| replica.0).collect()))
                 .await;
         }
         // A leader does not remove itself. It transfers its leadership first, so that producers get no unknown outcomes.
         let mut successors: Vec<_> =
             ready.iter().filter(|replica| voters.contains(replica)).map(|replica| replica.node()).collect();
         if successors.is_empty() {
-            return self.change(ChangeMembers::AddVoterIds(BTreeSet::from([ready[0].0]))).await;
+            return self.change(MembershipChange::AddVoterIds(BTreeSet::from([ready[0].0]))).await;
         }
         let electable = leader_balancer::electable(self.shared, self.group, &self.group.members()).await;
         successors.retain(|node| electable.contains(node));
@@ -183,23 +167,19 @@ impl Step<'_> {
         false
     }
 
-    async fn change(&self, change: ChangeMembers<u64, Member>) -> Result<(), String> {
-        let unchanged = [
-            Precondition::CommittedLeaderId { committed_leader_id: CommittedLeaderId::new(self.term.0) },
-            Precondition::LastMembershipLogId { last_membership_log_id: self.log_id },
-        ];
-        self.group.wake_core().await;
-        // The system group keeps a former voter as a learner.
-        let changed = self.group.raft.change_membership_if(change, self.group.id().is_system(), unchanged);
+    async fn change(&self, change: MembershipChange) -> Result<(), String> {
+        let changed = self.group.change_membership(self.term, &self.membership, change);
         let changed = timeout(COMMIT_TIMEOUT, changed).await.map_err(|_| "the membership is not committed yet")?;
-        changed.map(drop).map_err(|error| raft_error(&error).to_string())
+        changed.map_err(|error| error.to_string())
     }
 
     /// Completes the move if the membership is final. An entry of this term must be committed too, or an uncommitted membership of
     /// an earlier leader could still win.
     async fn confirm(&self) -> Result<(), String> {
         let applied = self.group.applied().borrow().filter(|mark| mark.term == self.term.0);
-        if applied.map(|mark| mark.index) < self.log_id.map(|id| id.index) || !self.group.lease_is_valid(self.term) {
+        if applied.map(|mark| mark.index) < self.membership.log_id().map(|id| id.index)
+            || !self.group.lease_is_valid(self.term)
+        {
             return Err("the membership is not committed yet".to_owned());
         }
         self.complete().await

@@ -6,7 +6,12 @@
 //!  leader suspected          votes, stands
 //!  leader silent                          votes                  stands
 //! ```
+//!
+//! `machine` has the rules. The other modules give it events, and pass to the Raft core what it allows.
 
-pub mod promise;
-pub(crate) mod suspicion;
+mod contact;
+pub(super) mod machine;
 pub(crate) mod timer;
+mod votes;
+
+pub use votes::VoteKind;

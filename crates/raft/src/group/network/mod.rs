@@ -8,6 +8,7 @@
 mod appends;
 mod coalescer;
 pub(crate) mod heartbeats;
+mod incoming;
 pub(crate) mod renewals;
 
 use std::future::Future;

@@ -1,7 +1,7 @@
 //! The leader's side of renewals. A renewal extends the lease of an idle broker group, and passes no Raft core.
 //!
 //! A follower is *settled* when a heartbeat has shown that it has applied the whole log. Renewals replace the heartbeats while all
-//! followers are settled and accept each renewal before the next. The follower's side is [`crate::group::election::promise`].
+//! followers are settled and accept each renewal before the next. The follower's side is [`crate::group::election`].
 //!
 //! openraft's own lease expires meanwhile, and it would reject proposals. See [`RaftGroup::wake_core`].
 
@@ -109,13 +109,13 @@ impl Renewal {
 }
 
 impl RaftGroup {
-    /// Prepares the Raft core for a write. It MUST precede each proposal and each change of the membership.
+    /// Prepares the Raft core for a write.
     ///
     /// After renewals it triggers a heartbeat, to which this node responds for each follower that has recently confirmed it. So
     /// the write waits for no round trip. This extends only openraft's lease, on which no read and no acknowledgement relies.
     ///
     /// While the followers are only slow, it waits for their response. The core would reject the write.
-    pub async fn wake_core(&self) {
+    pub(in crate::group) async fn wake_core(&self) {
         let is_asleep = {
             let mut inner = self.renewals.inner.lock();
             inner.settled.clear();

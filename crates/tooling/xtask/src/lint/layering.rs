@@ -59,7 +59,7 @@ const IMPURE_DEPENDENCIES: [&str; 6] = ["tokio", "libc", "rustix", "rand", "park
 const OWNED: [(&str, &[&str]); 6] = [
     ("rocksdb", &["state-store"]),
     ("librocksdb-sys", &["state-store"]),
-    ("openraft", &["raft", "cluster"]),
+    ("openraft", &["raft"]),
     ("object_store", &["bucket"]),
     ("rdkafka", &["chaos"]),
     ("libfuzzer-sys", &["fuzz"]),
@@ -88,6 +88,8 @@ fn check_crate(package: &Package) -> Vec<String> {
                 "test-broker" => name == "broker" || allowed.contains("broker"),
                 // The source of a link.
                 "kafka" | "frontend" => name == "link",
+                // The tests of the Raft rules need whole nodes.
+                "openraft" => name == "cluster",
                 _ => false,
             };
         // A crate depends on itself to enable `test-util` for its own tests.
@@ -105,7 +107,7 @@ fn check_crate(package: &Package) -> Vec<String> {
             reject("the broker never sees a protocol");
         }
         let owners = OWNED.iter().find(|(owned, _)| *owned == dependency_name).map(|(_, owners)| owners);
-        if owners.is_some_and(|owners| !owners.contains(&name)) {
+        if !is_fixture && owners.is_some_and(|owners| !owners.contains(&name)) {
             reject("it belongs to another crate alone");
         }
     }
@@ -162,7 +164,7 @@ mod tests {
             ("duolog-broker", "rocksdb"),
             ("duolog-raft", "duolog-cluster"),
             ("duolog-raft", "duolog-bucket"),
-            ("duolog-server", "openraft"),
+            ("duolog-cluster", "openraft"),
             ("duolog-server", "duolog-fuzz"),
             ("duolog-kafka", "libfuzzer-sys"),
             ("duolog-unknown", "bytes"),
@@ -180,7 +182,7 @@ mod tests {
             ("duolog-kafka", "kafka-protocol"),
             ("duolog-rocketmq", "duolog-broker"),
             ("duolog-state-store", "rocksdb"),
-            ("duolog-cluster", "openraft"),
+            ("duolog-raft", "openraft"),
         ] {
             assert_eq!(check_crate(&package(from, to)), Vec::<String>::new(), "{from} → {to}");
         }

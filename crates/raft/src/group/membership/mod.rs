@@ -1,14 +1,19 @@
 //! The members of a broker group, as a replica knows them: voters, learners, and those in sync.
 
+mod changes;
+
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use duolog_types::NodeId;
 use duolog_types::topology::ReplicaId;
 use openraft::async_runtime::watch::WatchReceiver;
 
+pub use self::changes::InitializeError;
 use crate::group::{GroupRaft, RaftGroup};
-use crate::types::type_config::Member;
+use crate::transport::codec::proto;
+use crate::types::type_config::{Member, StoredMembership};
 
 /// A member of a broker group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +29,12 @@ pub struct MemberView {
 }
 
 impl RaftGroup {
+    /// The effective membership, as the Raft core has last published it.
+    #[must_use]
+    pub fn membership(&self) -> Arc<StoredMembership> {
+        self.raft.server_metrics().borrow_watched().membership_config.clone()
+    }
+
     /// Members of the effective membership, by node. A node that has lost its disk may have two: the current one comes first.
     #[must_use]
     pub fn members(&self) -> Vec<MemberView> {
@@ -60,7 +71,7 @@ impl RaftGroup {
     /// Whether this replica votes, in either half of a joint configuration.
     #[must_use]
     pub fn is_voter(&self) -> bool {
-        let stored = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let stored = self.membership();
         stored.get_joint_config().iter().any(|voters| voters.contains(&self.replica.0))
     }
 
@@ -80,7 +91,7 @@ impl RaftGroup {
     /// The nodes with a voter, each once, in the order in which the placement prefers them as leader.
     #[must_use]
     pub fn voters_by_preference(&self) -> Vec<NodeId> {
-        let stored = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let stored = self.membership();
         let mut voters: Vec<NodeId> =
             stored.get_joint_config().iter().flatten().map(|id| ReplicaId(*id).node()).collect();
         voters.sort_unstable();
@@ -113,6 +124,27 @@ impl RaftGroup {
     pub fn close_followers(&self) -> Vec<NodeId> {
         let followers = self.in_sync.close_followers(tokio::time::Instant::now());
         followers.into_iter().map(|id| ReplicaId(id).node()).collect()
+    }
+
+    /// What the members have flushed.
+    ///
+    /// Empty unless this node leads the group. Omits a member that may get a snapshot: its installation first truncates flushed
+    /// entries, and a crash can interrupt it.
+    #[must_use]
+    pub fn flushed_by_members(&self) -> Vec<proto::PeerFlushed> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let flushed = metrics.membership_config.nodes().filter_map(|(replica, member)| {
+            Some(proto::PeerFlushed {
+                replica: *replica,
+                index: metrics.replication.as_ref()?.get(replica)?.as_ref()?.index,
+                incarnation: member.incarnation.clone(),
+                group: self.id.0,
+                leader_term: metrics.vote.leader_id.term,
+            })
+        });
+        let purgeable = metrics.snapshot.iter().chain(&metrics.purged).map(|id| id.index).max();
+        flushed.filter(|flushed| Some(flushed.index) >= purgeable).collect()
     }
 
     /// Whether this node is a voter that is not among [`RaftGroup::in_sync_replicas`].
