@@ -9,9 +9,9 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::group::election::FitnessCheck;
 use crate::group::open::GroupOptions;
 use crate::group::{RaftGroup, election, heartbeat, suspension};
-use crate::local::fitness::Fitness;
 use crate::maintenance::scrubber::Scrubber;
 use crate::maintenance::{cleaner, holes};
 
@@ -46,9 +46,9 @@ pub fn start_core(
 }
 
 /// Starts the timers and the maintenance. The replicas of a node share `epoch`, from which they time their heartbeats.
-pub fn start_tasks(group: &Arc<RaftGroup>, epoch: Instant, fitness: Fitness) {
+pub fn start_tasks(group: &Arc<RaftGroup>, epoch: Instant, is_fit: FitnessCheck) {
     group.spawn("heartbeat", heartbeat::run(group.clone(), epoch));
-    group.spawn("election-timer", election::timer::run(group.clone(), fitness));
+    group.spawn("election-timer", election::timer::run(group.clone(), is_fit));
     group.spawn("quorum-check", suspension::run(group.clone()));
     let (tasks, id) = (group.tasks(), Some(group.id()));
     tasks.spawn("log-failure-watcher", id, watch_failure(group.clone()));

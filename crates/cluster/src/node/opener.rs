@@ -110,7 +110,9 @@ impl Opened {
         let Self { group, on_open } = self;
         lifecycle::start_core(&group, shared.watch_topology(), on_open);
         shared.set_group(group.id(), Some(group.clone()));
-        lifecycle::start_tasks(&group, epoch, shared.fitness.clone());
+        let node = shared.clone();
+        let is_fit = move || node.fitness.is_fit() && !node.drain.avoids_leadership();
+        lifecycle::start_tasks(&group, epoch, Box::new(is_fit));
         let (tasks, id) = (group.tasks(), Some(group.id()));
         tasks.spawn_optional("replica-mover", id, mover::run(shared.clone(), group.clone()));
         tasks.spawn("leader-announcer", id, routes::announce(shared.clone(), group.clone()));

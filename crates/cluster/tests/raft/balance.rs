@@ -123,3 +123,12 @@ fn preferred_leader_steps_down_while_disk_hangs() {
     nodes.timing(1).release(DiskOperation::Flush);
     nodes.until_led_by(&[1]);
 }
+
+#[scenario]
+fn drained_node_lets_another_voter_win_an_election() {
+    let mut nodes = Nodes::led_by(1, Settings::default());
+    nodes.write_everywhere("before");
+    admin_request(&nodes, 2, &Drain { on: true }).unwrap();
+    nodes.kill(1);
+    assert_eq!(nodes.leader(), 3);
+}

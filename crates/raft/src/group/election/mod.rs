@@ -14,4 +14,5 @@ pub(super) mod machine;
 pub(crate) mod timer;
 mod votes;
 
+pub use timer::FitnessCheck;
 pub use votes::VoteKind;

@@ -14,13 +14,15 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::VoteKind;
 use super::machine::Candidacy;
 use crate::group::RaftGroup;
-use crate::local::fitness::Fitness;
 use crate::types::raft_times::RaftTimes;
 use crate::types::type_config::{RaftVote, TypeConfig};
 
+/// Whether the node is fit to lead, and not drained. Otherwise its replicas stand only after the others have had their chance.
+pub type FitnessCheck = Box<dyn Fn() -> bool + Send + Sync>;
+
 struct Timer {
     group: Arc<RaftGroup>,
-    fitness: Fitness,
+    is_fit: FitnessCheck,
     started_at: Instant,
     /// The same time in openraft's type, which has no conversion.
     core_started_at: TokioInstant,
@@ -34,7 +36,7 @@ impl RaftGroup {
 }
 
 /// Runs until the Raft core stops.
-pub(crate) async fn run(group: Arc<RaftGroup>, fitness: Fitness) {
+pub(crate) async fn run(group: Arc<RaftGroup>, is_fit: FitnessCheck) {
     let mut leadership = group.leadership();
     let mut election = group.election.subscribe();
     let mut may_stand = group.may_stand.subscribe();
@@ -42,7 +44,7 @@ pub(crate) async fn run(group: Arc<RaftGroup>, fitness: Fitness) {
     // The core confirms its stored vote when it starts, which is no contact with a leader.
     let Ok(()) = group.raft.with_raft_state(|_| ()).await else { return };
     let timer =
-        Timer { group: group.clone(), fitness, core_started_at: TokioInstant::now(), started_at: Instant::now() };
+        Timer { group: group.clone(), is_fit, core_started_at: TokioInstant::now(), started_at: Instant::now() };
     group.update_election(|election| election.start(random_timeout(group.times), timer.started_at));
     loop {
         if leadership.borrow_and_update().is_self {
@@ -80,8 +82,7 @@ impl Timer {
             end_suspected_lease(group, vote).await;
         }
         let is_sole_voter = group.is_voter() && group.voter_count() == 1;
-        let candidacy =
-            Candidacy { vote, voted_at, is_sole_voter, is_fit: self.fitness.is_fit(), rank: rank(group, vote) };
+        let candidacy = Candidacy { vote, voted_at, is_sole_voter, is_fit: (self.is_fit)(), rank: rank(group, vote) };
         let due = group.update_election(|election| election.next_attempt(&candidacy));
         let now = Instant::now();
         if now < due {

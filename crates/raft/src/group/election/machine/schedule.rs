@@ -39,7 +39,7 @@ pub(in crate::group) struct Candidacy {
     /// When the core last changed or confirmed its vote, if it has since its start.
     pub voted_at: Option<Instant>,
     pub is_sole_voter: bool,
-    /// Whether the node is fit to lead.
+    /// Whether the node is fit to lead, and not drained.
     pub is_fit: bool,
     /// Its position by preference among the voters without the leader of `vote`, and their number.
     pub rank: Option<(u32, u32)>,
