@@ -2,16 +2,24 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+use duolog_raft::group::RaftGroup;
 use duolog_raft::local::disk_space::DiskState;
 use duolog_raft::storage::cleaning::CleanerStatus;
+use duolog_raft::util::backoff::Backoff;
 use duolog_types::BrokerGroupId;
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use crate::admin::{AdminError, AdminService};
 use crate::control::Shared;
 use crate::control::calls::{Call, CallResult};
 use crate::control::placement::leader_balancer;
+
+/// How long a drain waits for the election after a transfer, and for the members to learn its result.
+const SUCCESSOR_WAIT: Duration = Duration::from_secs(3);
 
 /// Starts or stops draining. A drained node leads a broker group only if no other node can.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -32,6 +40,7 @@ impl Call for Drain {
             .map_err(|error| AdminError::Rejected(format!("failed to update drain.json: {error}")))?;
         if self.on {
             leader_balancer::transfer_all_leaderships(shared).await;
+            join_all(shared.groups().as_slice().iter().map(|group| wait_for_successor(shared, group))).await;
         }
         let led: Vec<String> = shared
             .groups()
@@ -50,6 +59,20 @@ impl Call for Drain {
             (false, _) => format!("node {node} is no longer drained: it resumes leadership once it has caught up"),
         };
         Ok(vec![line])
+    }
+}
+
+/// Waits until the responding members follow another leader. A transfer ends when its election begins, and a member with a slow disk
+/// names this node until it has stored the new term.
+async fn wait_for_successor(shared: &Shared, group: &RaftGroup) {
+    let mut backoff = Backoff::until(Instant::now() + SUCCESSOR_WAIT);
+    while !group.current_leadership().is_self {
+        let members = group.members();
+        let queries = members.iter().map(|view| shared.query_status(group.id(), view.node_id, &view.member));
+        let votes = Vec::from_iter(join_all(queries).await.into_iter().filter_map(|status| status?.vote));
+        if votes.iter().all(|vote| vote.committed && vote.node_id != group.replica_id().0) || !backoff.wait().await {
+            return;
+        }
     }
 }
 

@@ -132,3 +132,22 @@ fn drained_node_lets_another_voter_win_an_election() {
     nodes.kill(1);
     assert_eq!(nodes.leader(), 3);
 }
+
+#[scenario]
+fn drain_ends_when_all_members_know_the_successor() {
+    let nodes = Nodes::led_by(1, Settings::default());
+    nodes.write_everywhere("before");
+    let slow_disk = nodes.timing(3).clone();
+    slow_disk.hold(DiskOperation::Flush);
+    {
+        let _runtime = nodes.runtime.enter();
+        tokio::spawn(async move {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            slow_disk.release(DiskOperation::Flush);
+        });
+    }
+    admin_request(&nodes, 1, &Drain { on: true }).unwrap();
+    for id in 1..=3 {
+        assert_eq!(nodes.group(id).current_leadership().leader, Some(NodeId(2)), "node {id}");
+    }
+}

@@ -43,6 +43,12 @@ fn led_by(cluster: &Cluster, node: u64) -> Option<usize> {
     Some(groups.iter().filter(|group| group["leader"].as_u64() == Some(node)).count())
 }
 
+fn has_preferred_leaders(cluster: &Cluster) -> bool {
+    let Some(status) = cluster.node(0).cluster_status() else { return false };
+    let mut placements = balance(cluster).placements.into_iter().enumerate();
+    placements.all(|(id, placement)| status["groups"][id]["leader"].as_u64() == placement.nodes.first().copied())
+}
+
 fn balance(cluster: &Cluster) -> Balance {
     wait_for_some("the balancer responds", || cluster.balance())
 }
@@ -183,7 +189,8 @@ fn a_spare_node_serves_the_admin_api_and_replaces_the_lost_node_of_its_rack() {
 fn a_drained_node_leads_nothing_and_clients_do_not_notice() {
     let mut cluster = Cluster::start(LAYOUT);
     cluster.node(0).client().create_topic(TOPIC, &[]);
-    wait_for("preferred leaders", || led_by(&cluster, 1) == Some(1));
+    // No transfer to node 1 is then in flight.
+    wait_for("preferred leaders", || has_preferred_leaders(&cluster));
     is_rejected(&cluster, &["drain", "--id", "7"], "node 7 is not a member");
     wait_for("it is drained", || {
         let (done, text) = command(&cluster, &["drain", "--id", "1"]);
