@@ -94,6 +94,8 @@ pub struct Recovery {
     pub has_bucket: bool,
     /// The changes of topics that the rebuilt catalog lacked, one sentence each. Empty in a dry run.
     pub repaired_topics: Vec<String>,
+    /// Whether one of those changes could not be repeated.
+    pub has_unrepaired_topics: bool,
     /// The broker groups without a quorum.
     pub broker_groups: Vec<LostQuorum>,
 }

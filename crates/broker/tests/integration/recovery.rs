@@ -163,7 +163,7 @@ fn catalog_takes_the_topics_that_only_a_data_group_knows() {
     pass(Duration::from_millis(100));
 
     let survivors = lose_two(nodes);
-    let mut notes = recover(&survivors[0]).unwrap().topics;
+    let mut notes = Vec::from_iter(recover(&survivors[0]).unwrap().topics.iter().map(ToString::to_string));
     notes.sort();
     let expected = [
         ("deleted", "repeated its deletion"),
@@ -171,7 +171,7 @@ fn catalog_takes_the_topics_that_only_a_data_group_knows() {
         ("t", "repeated a change of its configs"),
         ("t", "repeated the addition of partitions"),
     ];
-    assert_eq!(notes, expected.map(|(topic, change)| (topic.to_owned(), change.to_owned())));
+    assert_eq!(notes, expected.map(|(topic, change)| format!("topic {topic}: {change}")));
     release(&survivors[0]);
     until("the records are served", || {
         has_first_record(&survivors, "t", 1) && has_first_record(&survivors, &recovered, 1)

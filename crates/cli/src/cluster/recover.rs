@@ -87,14 +87,20 @@ async fn rebuild(RecoverCommand { common, lost, accept_loss, yes, .. }: RecoverC
         confirm(prompt, "stopped")?;
     }
     let done: Recovery = api.post("/cluster/recovery", &RecoverCluster { accept_loss, ..request }).await?;
-    // The rebuilt catalog may name further groups, which the operator has not seen.
-    let rest: Recovery = api.post("/cluster/recovery", &RecoverCluster::default()).await?;
-    anyhow::ensure!(!rest.is_needed, "further broker groups have no quorum: run `duolog cluster recover` again");
     let summary = match done.broker_groups.as_slice() {
         [] => "done: completed the recovery.".to_owned(),
         groups => format!("done: rebuilt broker groups {}.", list(groups.iter().map(|group| group.broker_group))),
     };
-    output.print(&done, &[&[summary], done.repaired_topics.as_slice(), &[NEXT_STEPS.to_owned()]].concat().join("\n"))
+    output
+        .print(&done, &[&[summary], done.repaired_topics.as_slice(), &[NEXT_STEPS.to_owned()]].concat().join("\n"))?;
+    // The rebuilt catalog may name further groups, which the operator has not seen.
+    let rest: Recovery = api.post("/cluster/recovery", &RecoverCluster::default()).await?;
+    anyhow::ensure!(!rest.is_needed, "further broker groups have no quorum: run `duolog cluster recover` again");
+    anyhow::ensure!(
+        !done.has_unrepaired_topics,
+        "the cluster serves again, but the catalog lacks a change of a topic that is named above: check that topic before you resume expiry"
+    );
+    Ok(())
 }
 
 fn describe(plan: &Recovery) -> String {
@@ -114,7 +120,7 @@ fn describe(plan: &Recovery) -> String {
         (
             plan.broker_groups.iter().any(|group| group.broker_group == 0),
             "The catalog has no quorum, so the groups may have further partitions. A node that is not named above has not \
-             been asked: start it first.",
+             been asked: start it first. Changes of topics that only a data group has will be repeated, including deletions.",
         ),
         (
             plan.broker_groups.iter().any(|group| group.broker_group != 0),

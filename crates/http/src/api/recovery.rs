@@ -34,7 +34,8 @@ async fn recover_cluster(
             list(plan.groups.keys())
         ));
     }
-    topics.retain(|(name, _)| caller.sees(name));
+    let has_unrepaired_topics = topics.iter().any(|repair| repair.rejection.is_some());
+    topics.retain(|repair| caller.sees(&repair.topic));
     Ok(Json(Recovery {
         is_needed: plan.is_needed,
         surviving_nodes: plan.surviving.keys().map(|id| id.0).collect(),
@@ -43,7 +44,8 @@ async fn recover_cluster(
         lost_addresses: plan.lost.iter().map(|(id, member)| (id.0, member.to_string())).collect(),
         set_aside_nodes: plan.set_aside.iter().map(|id| id.0).collect(),
         has_bucket: node.broker.replication().bucket().is_some(),
-        repaired_topics: topics.into_iter().map(|(name, change)| format!("topic {name}: {change}")).collect(),
+        repaired_topics: topics.iter().map(ToString::to_string).collect(),
+        has_unrepaired_topics,
         broker_groups: plan.groups.into_iter().map(|(group, lost)| describe(group, lost, &caller)).collect(),
     }))
 }

@@ -76,7 +76,8 @@ impl<'a> Rebuilder<'a> {
 impl Rebuild {
     fn check(&self, shared: &Shared, plan: &RebuildPlan) -> Result<(), String> {
         if let Some(node) = self.lost.iter().find(|node| plan.surviving.contains_key(node)) {
-            return Err(format!("node {node} responds with its data, so it is not lost: remove it from --lost"));
+            let remedy = if plan.is_needed { "remove it from --lost" } else { "there is nothing to recover" };
+            return Err(format!("node {node} responds with its data, so it is not lost: {remedy}"));
         }
         if !self.accept_loss || !plan.is_needed {
             return Ok(());

@@ -28,7 +28,7 @@ pub async fn find_coordinator(calls: &Calls) -> Result<(NodeId, Member), AdminEr
 
 pub(super) fn no_data(node: NodeId) -> AdminError {
     AdminError::Rejected(format!(
-        "node {node} has no data of the cluster: pass the address of a surviving node with -b"
+        "node {node} has no data of the cluster: pass the address of a surviving node with -b. If there is none, use `duolog backup restore`"
     ))
 }
 

@@ -20,6 +20,7 @@ use duolog_types::BrokerGroupId;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
+use self::topics::TopicRepair;
 use crate::clock::deadline;
 use crate::error::{BrokerError, ItemResult};
 use crate::node::Broker;
@@ -34,8 +35,8 @@ const STEP_LIMIT: Duration = Duration::from_secs(15);
 pub struct Recovery {
     /// What the survivors had.
     pub plan: RebuildPlan,
-    /// The topics whose last changes only a data group had. Each comes with a sentence on what was done.
-    pub topics: Vec<(String, String)>,
+    /// The changes of topics that only a data group had.
+    pub topics: Vec<TopicRepair>,
 }
 
 impl Broker {
@@ -91,7 +92,7 @@ impl Call for Recover {
     }
 }
 
-async fn run(broker: &Broker, rebuilder: &Rebuilder<'_>) -> Result<Vec<(String, String)>, AdminError> {
+async fn run(broker: &Broker, rebuilder: &Rebuilder<'_>) -> Result<Vec<TopicRepair>, AdminError> {
     let failed =
         |step: &'static str| move |error: BrokerError| AdminError::Unavailable(format!("failed to {step}: {error}"));
     let groups = rebuilder.rebuild_catalog().await?;

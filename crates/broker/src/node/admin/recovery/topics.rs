@@ -3,6 +3,7 @@
 //! A data group does not store names. So a topic whose creation is lost gets a name from its id.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use duolog_state::command::{CatalogCommand, Response};
 use duolog_state::reader;
@@ -19,6 +20,26 @@ use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::replica::disk_read;
 
 const NAME_PREFIX: &str = "recovered-";
+
+/// A change of a topic that the rebuilt catalog lacked.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct TopicRepair {
+    /// The name of the topic.
+    pub topic: String,
+    change: String,
+    /// Why the catalog has rejected the change; `None` if it was repeated.
+    pub rejection: Option<String>,
+}
+
+impl fmt::Display for TopicRepair {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { topic, change, rejection } = self;
+        match rejection {
+            None => write!(f, "topic {topic}: repeated {change}"),
+            Some(reason) => write!(f, "topic {topic}: could NOT repeat {change}: {reason}"),
+        }
+    }
+}
 
 /// What the data groups together know of a topic.
 #[derive(Default)]
@@ -68,8 +89,8 @@ impl HostedTopic {
     }
 }
 
-/// Repeats the lost changes in the catalog. Returns the name of each changed topic, with what was done.
-pub(super) async fn repair(broker: &Broker) -> ItemResult<Vec<(String, String)>> {
+/// Repeats the lost changes in the catalog.
+pub(super) async fn repair(broker: &Broker) -> ItemResult<Vec<TopicRepair>> {
     await_catalog(broker).await?;
     let replicas = &broker.0.replicas;
     let recovery = reader::recovery(&*replicas.system().tables())?;
@@ -82,15 +103,15 @@ pub(super) async fn repair(broker: &Broker) -> ItemResult<Vec<(String, String)>>
     }
     let mut notes = Vec::new();
     for (id, hosted) in topics {
-        for (topic, change) in repair_topic(broker, id, &hosted).await? {
-            tracing::warn!(topic, change, "the rebuilt catalog lacked a change of a topic");
-            notes.push((topic, change));
+        for repair in repair_topic(broker, id, &hosted).await? {
+            tracing::warn!(%repair, "the rebuilt catalog lacked a change of a topic");
+            notes.push(repair);
         }
     }
     Ok(notes)
 }
 
-async fn repair_topic(broker: &Broker, id: TopicId, hosted: &HostedTopic) -> ItemResult<Vec<(String, String)>> {
+async fn repair_topic(broker: &Broker, id: TopicId, hosted: &HostedTopic) -> ItemResult<Vec<TopicRepair>> {
     let system = broker.0.replicas.system();
     let recovered_name = format!("{NAME_PREFIX}{id}");
     let mut notes = Vec::new();
@@ -112,13 +133,12 @@ async fn repair_topic(broker: &Broker, id: TopicId, hosted: &HostedTopic) -> Ite
         };
         let Some((command, description)) = change else { return Ok(notes) };
         let name = stored.map_or_else(|| recovered_name.clone(), |stored| stored.name);
+        let repair = TopicRepair { topic: name, change: description.to_owned(), rejection: None };
         match broker.controller().propose(command, deadline(STEP_LIMIT)).await? {
-            Response::TopicCreated { .. } | Response::TopicChanged { .. } => {
-                notes.push((name, format!("repeated {description}")))
-            }
+            Response::TopicCreated { .. } | Response::TopicChanged { .. } => notes.push(repair),
             // The data groups keep what they have, and the other topics must not wait.
             Response::Invalid(reason) => {
-                notes.push((name, format!("could NOT repeat {description}: {reason}")));
+                notes.push(TopicRepair { rejection: Some(reason.to_string()), ..repair });
                 return Ok(notes);
             }
             other => return Err(unexpected(&other)),
