@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::World;
 use crate::cluster::PAUSE;
-use crate::node::{Crash, MembershipStatus, node_id};
+use crate::node::{Crash, MembershipStatus, NODES, node_id};
 use crate::observer::Observer;
 use crate::operator::{self, Command, Status};
 use crate::store;
@@ -83,7 +83,11 @@ impl World {
 
     /// Runs until the moment of the loss, and returns the nodes to lose.
     fn fall_behind(&mut self, before: &RefCell<Before>) -> duolog_simulator::Result<Vec<u32>> {
-        let lag = [Lag::None, Lag::Cut, Lag::Down, Lag::Replaced][self.random.below(4) as usize];
+        let founders = self.present();
+        // The stale survivor then knows none of the other survivors.
+        let loses_founders = founders.len() == NODES as usize && self.random.one_in(2);
+        let lags = [Lag::None, Lag::Cut, Lag::Down, Lag::Replaced];
+        let lag = if loses_founders { Lag::Replaced } else { lags[self.random.below(4) as usize] };
         self.log_fault(&format!("the lag of the survivors: {lag:?}"));
         let stale = self.some_node();
         if matches!(lag, Lag::Down | Lag::Replaced) {
@@ -103,7 +107,11 @@ impl World {
         let time_ms_max = if self.random.one_in(2) { 300 } else { 3_000 };
         let time = self.random.ms(0..time_ms_max);
         self.for_time(time)?;
-        let lost = self.choose_majority();
+        let lost = if loses_founders {
+            founders.into_iter().filter(|node| *node != stale).collect()
+        } else {
+            self.choose_majority()
+        };
         for survivor in self.others(&lost) {
             self.set_links(&lost, &[survivor], false);
             let time = self.random.ms(0..1_500);
