@@ -36,14 +36,23 @@ impl Payload {
     ///
     /// # Errors
     /// The text is not valid in its encoding.
-    pub fn into_bytes(self) -> Result<Vec<u8>, String> {
+    pub fn into_bytes(self) -> Result<Vec<u8>, PayloadError> {
         match self {
             Self::Text(text) => Ok(text.into_bytes()),
-            Self::Hex { hex } => hex::decode(hex).map_err(|error| format!("invalid hex: {error}")),
-            Self::Base64 { base64 } => STANDARD.decode(base64).map_err(|error| format!("invalid base64: {error}")),
+            Self::Hex { hex } => hex::decode(hex).map_err(PayloadError::Hex),
+            Self::Base64 { base64 } => STANDARD.decode(base64).map_err(PayloadError::Base64),
             Self::Json { json } => Ok(json.to_string().into_bytes()),
         }
     }
+}
+
+/// A [`Payload`] whose text is not valid in its encoding.
+#[derive(Debug, thiserror::Error)]
+pub enum PayloadError {
+    #[error("invalid hex: {0}")]
+    Hex(hex::FromHexError),
+    #[error("invalid base64: {0}")]
+    Base64(base64::DecodeError),
 }
 
 /// A header of a record. Names may repeat.

@@ -182,7 +182,7 @@ pub async fn send_snapshot(from: &Cluster, group: BrokerGroupId, to: NodeId) -> 
         disk_monitor: shared.disk_monitor.clone(),
         pacer: None,
     };
-    snapshot::send(transfer).await.map(drop)
+    snapshot::send(transfer).await.map(drop).map_err(|error| error.to_string())
 }
 
 /// Sends an election RPC to `to` with the identity and last log id of `from`. Returns Raft's decision.

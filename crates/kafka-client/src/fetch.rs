@@ -168,11 +168,27 @@ fn classify(batches: Vec<RecordBatch>, aborted: &[AbortedTransaction]) -> Vec<Fe
     batches.into_iter().map(classify).collect()
 }
 
+/// Why a fetched batch cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum UnreadableBatch {
+    /// Its format or its CRC is wrong.
+    #[error(transparent)]
+    Corrupt(#[from] duolog_record::BatchError),
+    /// Its offsets are out of range.
+    #[error("invalid base offset {base} or last offset delta {delta}")]
+    Offsets {
+        /// The base offset.
+        base: i64,
+        /// The last offset delta.
+        delta: i32,
+    },
+}
+
 /// Splits fetched bytes into batches, up to one that is truncated or unreadable. The next fetch starts with that one.
 ///
 /// # Errors
 /// Why the first batch is unreadable.
-pub fn complete_batches(mut records: Bytes) -> Result<Vec<RecordBatch>, String> {
+pub fn complete_batches(mut records: Bytes) -> Result<Vec<RecordBatch>, UnreadableBatch> {
     let mut batches = Vec::new();
     while let Some(length) = records.get(8..12) {
         let length = i32::from_be_bytes(length.try_into().expect("four bytes"));
@@ -190,12 +206,12 @@ pub fn complete_batches(mut records: Bytes) -> Result<Vec<RecordBatch>, String> 
     Ok(batches)
 }
 
-fn parse(bytes: Bytes) -> Result<RecordBatch, String> {
-    let batch = RecordBatch::parse(bytes).map_err(|error| error.to_string())?;
-    batch.check_crc().map_err(|error| error.to_string())?;
+fn parse(bytes: Bytes) -> Result<RecordBatch, UnreadableBatch> {
+    let batch = RecordBatch::parse(bytes)?;
+    batch.check_crc()?;
     let (base, delta) = (batch.view().base_offset().0, batch.view().last_offset_delta());
     if !(0..OFFSET_MAX).contains(&base) || delta < 0 {
-        return Err(format!("invalid base offset {base} or last offset delta {delta}"));
+        return Err(UnreadableBatch::Offsets { base, delta });
     }
     Ok(batch)
 }

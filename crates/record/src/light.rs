@@ -8,7 +8,7 @@ use duolog_types::{BrokerGroupId, Offset, TopicId, TopicPartition, fnv1a};
 use serde::{Deserialize, Serialize};
 
 use crate::entry::Slot;
-use crate::{Record, RecordBatch};
+use crate::{BatchError, Record, RecordBatch};
 
 /// Header with the name of the record's lite topic.
 pub const LITE_TOPIC_HEADER: &str = "duolog.lite-topic";
@@ -78,31 +78,50 @@ pub fn invalid_lite_topic(name: &str) -> String {
     format!("invalid lite topic {:?}: use 1 to {LITE_TOPIC_BYTES_MAX} letters, digits, - and _", excerpt(name))
 }
 
+/// Why a batch cannot be added to its light queues. The text is for the producer.
+#[derive(Debug, thiserror::Error)]
+pub enum LightQueueError {
+    /// Its records cannot be read.
+    #[error(transparent)]
+    Unreadable(#[from] BatchError),
+    /// A lite topic has this invalid name.
+    #[error("{}", invalid_lite_topic(.0))]
+    InvalidLiteTopic(String),
+    /// A light message queue has this invalid name.
+    #[error("invalid light message queue {:?}: use at most {LIGHT_QUEUE_BYTES_MAX} bytes and no control characters", excerpt(.0))]
+    InvalidQueue(String),
+    /// It exceeds the limit of one batch.
+    #[error("a batch adds at most {ROWS_MAX} messages to lite topics and light message queues: send smaller batches")]
+    TooManyMessages,
+}
+
 /// The offset and the light queues of each record of a batch. `flags` are those of its [`Slot`], and select the headers.
 ///
 /// # Errors
-/// A message for the producer, if a name is invalid or the batch exceeds a limit.
+/// A name is invalid, or the batch exceeds a limit.
 pub fn queues_of_batch(
     batch: &RecordBatch,
     partition: TopicPartition,
     flags: u8,
-) -> Result<Vec<(Offset, BTreeSet<LightQueue>)>, String> {
+) -> Result<Vec<(Offset, BTreeSet<LightQueue>)>, LightQueueError> {
     let (mut all, mut rows) = (Vec::new(), 0);
-    for record in batch.records(BATCH_BYTES_MAX).map_err(|error| error.to_string())? {
-        let record = record.map_err(|error| error.to_string())?;
+    for record in batch.records(BATCH_BYTES_MAX)? {
+        let record = record?;
         let queues = queues_of_record(&record, partition, flags)?;
         rows += queues.len().max(1);
         if rows > ROWS_MAX {
-            return Err(format!(
-                "a batch adds at most {ROWS_MAX} messages to lite topics and light message queues: send smaller batches"
-            ));
+            return Err(LightQueueError::TooManyMessages);
         }
         all.push((record.offset, queues));
     }
     Ok(all)
 }
 
-fn queues_of_record(record: &Record, partition: TopicPartition, flags: u8) -> Result<BTreeSet<LightQueue>, String> {
+fn queues_of_record(
+    record: &Record,
+    partition: TopicPartition,
+    flags: u8,
+) -> Result<BTreeSet<LightQueue>, LightQueueError> {
     let text = |flag: u8, name: &str| {
         let header = record.headers.iter().rfind(|header| flags & flag != 0 && header.key == name.as_bytes())?;
         Some(String::from_utf8_lossy(header.value.as_deref().unwrap_or_default()))
@@ -110,17 +129,14 @@ fn queues_of_record(record: &Record, partition: TopicPartition, flags: u8) -> Re
     let mut queues = BTreeSet::new();
     if let Some(name) = text(Slot::LITE_TOPICS, LITE_TOPIC_HEADER) {
         if !is_lite_topic_name(&name) {
-            return Err(invalid_lite_topic(&name));
+            return Err(LightQueueError::InvalidLiteTopic(name.into_owned()));
         }
         queues.insert(LightQueue::lite(partition, &name));
     }
     let names = text(Slot::LIGHT_MESSAGE_QUEUES, LIGHT_QUEUES_HEADER).unwrap_or_default();
     for name in names.split(',').filter(|name| name.starts_with(LIGHT_QUEUE_PREFIX)) {
         if !is_light_queue_name(name) {
-            return Err(format!(
-                "invalid light message queue {:?}: use at most {LIGHT_QUEUE_BYTES_MAX} bytes and no control characters",
-                excerpt(name)
-            ));
+            return Err(LightQueueError::InvalidQueue(name.to_owned()));
         }
         queues.insert(LightQueue { parent: None, name: name.to_owned() });
     }
@@ -138,7 +154,7 @@ mod tests {
     use super::*;
     use crate::{BatchBuilder, Compression, RecordHeader};
 
-    fn names(flags: u8, lite_topic: &str, queues: &str) -> Result<Vec<String>, String> {
+    fn names(flags: u8, lite_topic: &str, queues: &str) -> Result<Vec<String>, LightQueueError> {
         let headers =
             [RecordHeader::text(LITE_TOPIC_HEADER, lite_topic), RecordHeader::text(LIGHT_QUEUES_HEADER, queues)];
         let mut builder = BatchBuilder::new().compression(Compression::Lz4);

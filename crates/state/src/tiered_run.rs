@@ -12,11 +12,12 @@ use bytes::Bytes;
 use duolog_checksum::crc32c;
 use duolog_record::TagFilter;
 use duolog_types::bucket::ObjectRef;
-use duolog_types::{FeatureLevel, TimestampMs, TopicPartition};
+use duolog_types::{FeatureLevel, Offset, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 
+use crate::StateError;
 use crate::codec::{self, versioned};
-use crate::reader::{Batch, StoredBatch};
+use crate::reader::{Batch, CorruptBatch, StoredBatch};
 use crate::rows::{BatchRow, TieredRunRow};
 
 /// Smaller batches are copied together. Each would cost a write, and would keep the larger buffer that it was read in.
@@ -147,14 +148,30 @@ impl ObjectBuilder {
     }
 }
 
+/// Why some bytes are not a run. `start` is a byte position in the object, which the caller names.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)]
+pub enum CorruptRun {
+    #[error("the run at byte {start} has {found} bytes, expected {expected}")]
+    Size { start: u64, found: usize, expected: u64 },
+    #[error("the index at byte {start} has the checksum {found:08x}, expected {expected:08x}")]
+    Checksum { start: u64, found: u32, expected: u32 },
+    #[error(transparent)]
+    Index(StateError),
+    #[error("the run at byte {start} ends at offset {found}, expected {expected}")]
+    End { start: u64, found: Offset, expected: Offset },
+    #[error("the batch at byte {start}: {error}")]
+    Batch { start: u64, error: CorruptBatch },
+}
+
 /// Verifies the [`TieredRunRow::byte_range`] of a run. Returns all its batches, as slices of `bytes`.
 ///
 /// # Errors
-/// A description of the corruption. The caller names the object.
-pub fn decode(partition: TopicPartition, run: &TieredRunRow, bytes: &Bytes) -> Result<Vec<TieredBatch>, String> {
+/// See [`CorruptRun`].
+pub fn decode(partition: TopicPartition, run: &TieredRunRow, bytes: &Bytes) -> Result<Vec<TieredBatch>, CorruptRun> {
     let expected_bytes = run.index_bytes + run.batch_bytes;
     if bytes.len() as u64 != expected_bytes {
-        return Err(format!("the run at byte {} has {} bytes, expected {expected_bytes}", run.start, bytes.len()));
+        return Err(CorruptRun::Size { start: run.start, found: bytes.len(), expected: expected_bytes });
     }
     let (mut batches, mut start) = (Vec::with_capacity(run.batch_count as usize), run.index_bytes as usize);
     for (batch, checks) in decode_index(run, bytes)? {
@@ -162,7 +179,7 @@ pub fn decode(partition: TopicPartition, run: &TieredRunRow, bytes: &Bytes) -> R
         let (base_offset, leader_epoch) = (batch.base_offset, Some(batch.row.term.leader_epoch()));
         let verified = StoredBatch { base_offset, leader_epoch, ..StoredBatch::of_row(partition, &batch) }
             .verify(bytes.slice(start..end))
-            .map_err(|error| format!("the batch at byte {}: {error}", run.start + start as u64))?;
+            .map_err(|error| CorruptRun::Batch { start: run.start + start as u64, error })?;
         batches.push(TieredBatch { batch, checks, bytes: verified.into_bytes() });
         start = end;
     }
@@ -173,17 +190,17 @@ pub fn decode(partition: TopicPartition, run: &TieredRunRow, bytes: &Bytes) -> R
 ///
 /// # Errors
 /// As [`decode`].
-pub fn decode_rows(run: &TieredRunRow, bytes: &[u8]) -> Result<Vec<Batch>, String> {
+pub fn decode_rows(run: &TieredRunRow, bytes: &[u8]) -> Result<Vec<Batch>, CorruptRun> {
     Ok(decode_index(run, bytes)?.into_iter().map(|(batch, _)| batch).collect())
 }
 
-fn decode_index(run: &TieredRunRow, bytes: &[u8]) -> Result<Vec<(Batch, u32)>, String> {
+fn decode_index(run: &TieredRunRow, bytes: &[u8]) -> Result<Vec<(Batch, u32)>, CorruptRun> {
     let bytes = bytes.get(..run.index_bytes as usize).unwrap_or(bytes);
     let (found, expected) = (crc32c(bytes), run.index_checksum);
     if found != expected {
-        return Err(format!("the index at byte {} has the checksum {found:08x}, expected {expected:08x}", run.start));
+        return Err(CorruptRun::Checksum { start: run.start, found, expected });
     }
-    let RunIndex(index) = codec::decode(bytes).map_err(|error| error.to_string())?;
+    let RunIndex(index) = codec::decode(bytes).map_err(CorruptRun::Index)?;
     let (mut rows, mut next) = (Vec::with_capacity(index.len()), run.base_offset);
     for (row, checks) in index {
         let batch = Batch { base_offset: next, row };
@@ -191,7 +208,7 @@ fn decode_index(run: &TieredRunRow, bytes: &[u8]) -> Result<Vec<(Batch, u32)>, S
         rows.push((batch, checks));
     }
     if next < run.end_offset {
-        return Err(format!("the run at byte {} ends at offset {next}, expected {}", run.start, run.end_offset));
+        return Err(CorruptRun::End { start: run.start, found: next, expected: run.end_offset });
     }
     Ok(rows)
 }

@@ -61,8 +61,8 @@ impl QuotaKind {
     /// The stored rate for Kafka's value.
     ///
     /// # Errors
-    /// A message for the client, if the value is out of range.
-    pub fn rate_of(self, value: f64) -> Result<u64, String> {
+    /// The value is out of range.
+    pub fn rate_of(self, value: f64) -> Result<u64, InvalidRate> {
         let is_whole = (1.0..=i64::MAX as f64).contains(&value) && value.fract() == 0.0;
         let expected = match self {
             Self::Produce | Self::Consume if is_whole => return Ok(value as u64),
@@ -72,7 +72,7 @@ impl QuotaKind {
             }
             Self::Request | Self::Mutation => "a finite number, at least 0.000001",
         };
-        Err(format!("invalid value {value} for {}: expected {expected}", self.key()))
+        Err(InvalidRate { kind: self, value, expected })
     }
 
     /// The inverse of [`QuotaKind::key`].
@@ -80,6 +80,15 @@ impl QuotaKind {
     pub fn from_key(key: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.key() == key)
     }
+}
+
+/// A quota value that is out of range.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("invalid value {value} for {}: expected {expected}", kind.key())]
+pub struct InvalidRate {
+    kind: QuotaKind,
+    value: f64,
+    expected: &'static str,
 }
 
 /// The user or the client id of an entity.

@@ -14,7 +14,8 @@ pub(super) fn of_kafka_batch(location: &PartitionLocation, batch: &RecordBatch) 
     if flags == 0 {
         return Ok(0);
     }
-    let queues = queues_of_batch(batch, location.partition, flags).map_err(BrokerError::InvalidRecord)?;
+    let queues = queues_of_batch(batch, location.partition, flags)
+        .map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
     match queues.iter().position(|(_, of_record)| of_record.is_empty()) {
         None => Ok(flags),
         Some(position) => Err(BrokerError::InvalidRecord(format!(
@@ -28,7 +29,8 @@ pub(super) fn of_kafka_batch(location: &PartitionLocation, batch: &RecordBatch) 
 pub(crate) fn of_message(location: &PartitionLocation, batch: &RecordBatch, has_light_queues: bool) -> ItemResult<u8> {
     let flags = of_topic(location) | if has_light_queues { Slot::LIGHT_MESSAGE_QUEUES } else { 0 };
     if flags != 0 {
-        queues_of_batch(batch, location.partition, flags).map_err(BrokerError::InvalidRecord)?;
+        queues_of_batch(batch, location.partition, flags)
+            .map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
     }
     Ok(flags)
 }

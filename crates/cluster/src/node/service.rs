@@ -327,6 +327,7 @@ impl proto::cluster_server::Cluster for ClusterService {
             self.0
                 .identity
                 .adopt(&request.cluster_id)
+                .map_err(|error| error.to_string())
                 .and_then(|()| self.0.accept_level(level))
                 .err()
                 .unwrap_or_default()

@@ -19,6 +19,20 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for the target to take over.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Why leadership was not transferred.
+#[derive(Debug, thiserror::Error)]
+pub enum TransferError {
+    /// The target does not vote.
+    #[error("node {0} has no voting replica of the broker group")]
+    NoVoter(NodeId),
+    /// The target did not catch up in time.
+    #[error("node {0} has not caught up with the log yet")]
+    Behind(NodeId),
+    /// The Raft core has stopped, for this reason.
+    #[error("{0}")]
+    Stopped(String),
+}
+
 impl RaftGroup {
     /// Transfers leadership to another voter if this node is the leader. Waits for the transfer, with a timeout.
     ///
@@ -27,17 +41,16 @@ impl RaftGroup {
     ///
     /// # Errors
     /// The target does not vote or did not catch up in time, so this node stays the leader. Or the Raft core has stopped.
-    pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), String> {
+    pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), TransferError> {
         let _transfer = self.transfer.lock().await;
         if !self.leadership.borrow().is_self {
             return Ok(());
         }
         let voter = self.member(to).filter(|view| view.voter);
-        let replica = voter.ok_or_else(|| format!("node {to} has no voting replica of the broker group"))?.replica;
-        let behind = || format!("node {to} has not caught up with the log yet");
+        let replica = voter.ok_or(TransferError::NoVoter(to))?.replica;
         // Let the target catch up before pausing producers.
         if !self.wait_replicated(replica).await {
-            return Err(behind());
+            return Err(TransferError::Behind(to));
         }
         let _handing_over = TransferGuard::begin(&self.transferring_leadership);
         // Let in-flight proposals reach the log. In an idle group they first wait for the core.
@@ -59,11 +72,11 @@ impl RaftGroup {
             return Ok(());
         }
         if !has_copy {
-            return Err(behind());
+            return Err(TransferError::Behind(to));
         }
         self.lease.begin_transfer(self.leadership.borrow().term.0);
         let triggered = self.raft.trigger().transfer_leader(replica.0).await;
-        triggered.map_err(|fatal| super::error_text::fatal(&fatal))?;
+        triggered.map_err(|fatal| TransferError::Stopped(super::error_text::fatal(&fatal)))?;
         let mut leadership = self.leadership.clone();
         // The transfer cannot be cancelled now: the core rejects proposals until any other node is the leader.
         let _ = tokio::time::timeout(TRANSFER_TIMEOUT, leadership.wait_for(|now| !now.is_self)).await;

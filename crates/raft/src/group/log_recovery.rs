@@ -87,7 +87,8 @@ async fn query_resume(gap: &ChainGap, options: &GroupOptions, node: NodeId, memb
     // The remaining entries may be discarded once the peer has applied every committed one among them: it is past their end, or it
     // has applied an entry of a term that this replica has never seen.
     let end = gap.entries.map_or(gap.first_index.0, |(_, (_, last))| last.0 + 1);
-    let own_term = gap.vote.as_deref().map(decode_vote).transpose()?.map(|vote| vote.leader_id.term);
+    let own_vote = gap.vote.as_deref().map(decode_vote).transpose().map_err(|error| error.to_string())?;
+    let own_term = own_vote.map(|vote| vote.leader_id.term);
     if applied.index + 1 >= end || own_term.is_some_and(|term| applied.term > term) {
         return Ok(Resume::Discard((Term(applied.term), LogIndex(applied.index))));
     }

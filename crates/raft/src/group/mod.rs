@@ -4,7 +4,7 @@ pub mod election;
 mod error_text;
 pub(crate) mod followers;
 pub(crate) mod heartbeat;
-pub(crate) mod leader_transfer;
+pub mod leader_transfer;
 pub(crate) mod log_recovery;
 pub mod membership;
 pub(crate) mod network;

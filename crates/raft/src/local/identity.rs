@@ -110,6 +110,9 @@ pub enum IdentityError {
         /// Node id of the config.
         expected: NodeId,
     },
+    /// The stored cluster id, and the one that a peer has sent.
+    #[error("this node belongs to cluster {0}, not to {1}")]
+    OtherClusterId(String, String),
     /// It belongs to another cluster.
     #[error("{path} belongs to cluster {found:?}, but this is cluster {expected:?}; check cluster_name and data_dir")]
     OtherCluster {
@@ -243,15 +246,15 @@ impl Identity {
     ///
     /// # Errors
     /// Another cluster id is known already, or the file cannot be written.
-    pub fn adopt(&self, cluster_id: &str) -> Result<(), String> {
+    pub fn adopt(&self, cluster_id: &str) -> Result<(), IdentityError> {
         let _writing = self.writing.lock();
         let mut file = self.get();
         match &file.cluster_id {
             Some(known) if known == cluster_id => Ok(()),
-            Some(known) => Err(format!("this node belongs to cluster {known}, not to {cluster_id}")),
+            Some(known) => Err(IdentityError::OtherClusterId(known.clone(), cluster_id.to_owned())),
             None => {
                 file.cluster_id = Some(cluster_id.to_owned());
-                self.save(file).map_err(|error| error.to_string())
+                Ok(self.save(file)?)
             }
         }
     }

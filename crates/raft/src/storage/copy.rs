@@ -310,7 +310,11 @@ fn page_length(rows: &[StoredBatch]) -> usize {
 }
 
 fn verified(state: &dyn StateFiles, batch: &StoredBatch, bytes: Bytes) -> Result<Bytes, String> {
-    if bytes.is_empty() { Ok(bytes) } else { state.verify(batch, &bytes).map(|()| bytes) }
+    if bytes.is_empty() {
+        Ok(bytes)
+    } else {
+        state.verify(batch, &bytes).map(|()| bytes).map_err(|error| error.to_string())
+    }
 }
 
 fn describe(StoredBatch { location, .. }: &StoredBatch, cause: &str) -> String {

@@ -178,8 +178,9 @@ pub fn encode_vote(vote: &RaftVote) -> Bytes {
 }
 
 /// Decodes the vote that a commit log stores.
-pub fn decode_vote(bytes: &[u8]) -> Result<RaftVote, String> {
-    let fixed: &[u8; 17] = bytes.try_into().map_err(|_| format!("a vote has 17 bytes, found {}", bytes.len()))?;
+pub fn decode_vote(bytes: &[u8]) -> io::Result<RaftVote> {
+    let fixed: &[u8; 17] =
+        bytes.try_into().map_err(|_| io::Error::other(format!("a vote has 17 bytes, found {}", bytes.len())))?;
     let (term, rest) = fixed.split_at(8);
     let (node, committed) = rest.split_at(8);
     let number = |b: &[u8]| u64::from_le_bytes(b.try_into().expect("eight bytes"));
@@ -309,7 +310,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {
-        self.log.vote().map(|bytes| decode_vote(&bytes).map_err(io::Error::other)).transpose()
+        self.log.vote().map(|bytes| decode_vote(&bytes)).transpose()
     }
 }
 

@@ -120,7 +120,7 @@ impl Drop for Scratch {
 }
 
 /// Sends a snapshot and waits until it is installed. Returns the receiver's vote.
-pub async fn send(transfer: Transfer) -> Result<RaftVote, String> {
+pub async fn send(transfer: Transfer) -> io::Result<RaftVote> {
     let Transfer {
         mut client,
         group,
@@ -133,15 +133,15 @@ pub async fn send(transfer: Transfer) -> Result<RaftVote, String> {
         disk_monitor,
         pacer,
     } = transfer;
-    let message = |status: Status| status.message().to_owned();
+    let message = |status: Status| io::Error::other(status.message().to_owned());
     let mut request = Request::new(proto::SnapshotOffer { group, replica: target.0 });
     identity.sign(&mut request, target.node(), &target_incarnation);
-    let needs = timeout(STALL_LIMIT, client.offer_snapshot(request)).await.map_err(|_| stalled().to_string())?;
+    let needs = timeout(STALL_LIMIT, client.offer_snapshot(request)).await.map_err(|_| stalled())?;
     let proto::SnapshotNeeds { applied_next, entries, room_bytes, kept } = needs.map_err(message)?.into_inner();
     let entries: Vec<_> = entries.iter().map(|range| LogIndex(range.first)..LogIndex(range.end)).collect();
 
     let prepared = prepare(source.clone(), &sources, &entries, None, room_bytes, kept).await;
-    let Prepared { scratch, point, state_bytes, kept } = prepared.map_err(|error| error.to_string())?;
+    let Prepared { scratch, point, state_bytes, kept } = prepared?;
     tracing::info!(broker_group = group, to = %target.node(), log_index = point.last.index, "sending a snapshot");
 
     let (sender, receiver) = mpsc::channel(4);
@@ -167,7 +167,7 @@ pub async fn send(transfer: Transfer) -> Result<RaftVote, String> {
     };
     tokio::select! {
         biased;
-        error = failure => Err(error.to_string()),
+        error = failure => Err(error),
         reply = client.install_snapshot(request) => {
             codec::vote_from_wire(reply.map_err(message)?.into_inner().vote.as_ref()).map_err(message)
         }

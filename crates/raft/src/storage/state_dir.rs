@@ -130,8 +130,8 @@ pub trait StateFiles: Send + Sync {
     ///
     /// # Errors
     /// A description of the corruption.
-    fn verify(&self, batch: &StoredBatch, bytes: &Bytes) -> Result<(), String> {
-        batch.verify(bytes.clone()).map(drop)
+    fn verify(&self, batch: &StoredBatch, bytes: &Bytes) -> io::Result<()> {
+        batch.verify(bytes.clone()).map(drop).map_err(io::Error::other)
     }
 }
 

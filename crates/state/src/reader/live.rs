@@ -55,21 +55,33 @@ impl StoredBatch {
     /// Verifies bytes that were read from the location. The batch's own CRC covers neither its base offset nor its leader epoch.
     ///
     /// # Errors
-    /// A description of the corruption.
-    pub fn verify(&self, bytes: Bytes) -> Result<RecordBatch, String> {
-        let batch = RecordBatch::parse(bytes).map_err(|error| error.to_string())?;
-        batch.check_crc().map_err(|error| error.to_string())?;
+    /// See [`CorruptBatch`].
+    pub fn verify(&self, bytes: Bytes) -> Result<RecordBatch, CorruptBatch> {
+        let batch = RecordBatch::parse(bytes)?;
+        batch.check_crc()?;
         let (base_offset, leader_epoch) = (batch.view().base_offset(), batch.view().leader_epoch());
         if base_offset != self.base_offset {
-            return Err(format!("expected the batch at offset {}, found {base_offset}", self.base_offset));
+            return Err(CorruptBatch::BaseOffset(self.base_offset, base_offset));
         }
         match self.leader_epoch.filter(|expected| *expected != leader_epoch) {
-            Some(expected) => {
-                Err(format!("expected the batch with leader epoch {}, found {}", expected.0, leader_epoch.0))
-            }
+            Some(expected) => Err(CorruptBatch::LeaderEpoch(expected.0, leader_epoch.0)),
             None => Ok(batch),
         }
     }
+}
+
+/// Why some bytes are not a [`StoredBatch`].
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CorruptBatch {
+    /// The format or the CRC is wrong.
+    #[error(transparent)]
+    Unreadable(#[from] duolog_record::BatchError),
+    /// The expected and the found base offset.
+    #[error("expected the batch at offset {0}, found {1}")]
+    BaseOffset(Offset, Offset),
+    /// The expected and the found leader epoch.
+    #[error("expected the batch with leader epoch {0}, found {1}")]
+    LeaderEpoch(i32, i32),
 }
 
 /// A live batch.

@@ -42,7 +42,8 @@ pub use light::{
 };
 pub use links::{hosted_mirror, links, mirror_row, promotions};
 pub use live::{
-    Cursors, DeletionVersion, Deletions, LiveBatch, LiveQuery, StoredBatch, deletions, live_batches, search_live,
+    CorruptBatch, Cursors, DeletionVersion, Deletions, LiveBatch, LiveQuery, StoredBatch, deletions, live_batches,
+    search_live,
 };
 pub use locks::{queue_lock, queue_locks};
 pub(crate) use partitions::batch_before;

@@ -110,7 +110,7 @@ fn find_batch(pack: &[(BatchLocation, Bytes)], stored: &StoredBatch) -> Result<R
         return Err("every replica had lost it".to_owned());
     }
     // A slice would keep the whole pack in memory.
-    stored.verify(Bytes::copy_from_slice(&pack[at].1))
+    stored.verify(Bytes::copy_from_slice(&pack[at].1)).map_err(|error| error.to_string())
 }
 
 /// Repeats a read during an outage of the store.

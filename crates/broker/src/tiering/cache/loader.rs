@@ -85,7 +85,7 @@ async fn read(objects: Option<Objects>, request: &Request) -> Result<Vec<ItemRes
     blocking(verify).await.map_err(|error| format!("object {id}: {error}"))
 }
 
-fn decode(Wanted { partition, run, part }: &Wanted, bytes: &Bytes) -> Result<Vec<TieredBatch>, String> {
+fn decode(Wanted { partition, run, part }: &Wanted, bytes: &Bytes) -> Result<Vec<TieredBatch>, tiered_run::CorruptRun> {
     let without_bytes = |batch| TieredBatch { batch, checks: 0, bytes: Bytes::new() };
     match part {
         Part::Index => Ok(tiered_run::decode_rows(run, bytes)?.into_iter().map(without_bytes).collect()),

@@ -132,7 +132,7 @@ async fn step(shared: &Shared, replies: &Replies, attempt: usize, started: Optio
 
 /// Asks a member to admit this node.
 async fn join(shared: &Shared, address: &Address, peer: &proto::ProbeReply) -> Result<(), String> {
-    shared.identity.adopt(&peer.cluster_id)?;
+    shared.identity.adopt(&peer.cluster_id).map_err(|error| error.to_string())?;
     shared.accept_level(level_from_wire(peer.stored_level))?;
     let mut client = shared.dialer.connect_to(address.clone());
     if !member_cache::exists(&shared.options.data_dir) {
@@ -171,7 +171,7 @@ async fn found(shared: &Shared, replies: &Replies) -> Result<(), String> {
         cluster_id = cluster_id.or_else(|| Some(reply.cluster_id.clone()).filter(|id| !id.is_empty()));
     }
     let cluster_id = cluster_id.unwrap_or_else(new_cluster_id);
-    shared.identity.adopt(&cluster_id)?;
+    shared.identity.adopt(&cluster_id).map_err(|error| error.to_string())?;
     // An interrupted attempt may have stored a level. The first leader takes the level of its own directory.
     shared.accept_level(supported.max(stored))?;
     for node in others {

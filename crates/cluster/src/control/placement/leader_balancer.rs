@@ -99,7 +99,7 @@ pub(crate) async fn transfer_to_preferred(shared: &Shared, group: &RaftGroup) ->
             group.id()
         ));
     }
-    group.transfer_leadership(preferred).await
+    group.transfer_leadership(preferred).await.map_err(|error| error.to_string())
 }
 
 /// Returns the preferred leader if it is ready to take over from this node. If this node is drained, returns

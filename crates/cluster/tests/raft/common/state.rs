@@ -270,9 +270,9 @@ impl StateFiles for State {
         Ok(live.into_iter().take(limit).map(|location| LiveBatch { stored: stored(location), offset: None }).collect())
     }
 
-    fn verify(&self, batch: &StoredBatch, bytes: &Bytes) -> Result<(), String> {
+    fn verify(&self, batch: &StoredBatch, bytes: &Bytes) -> io::Result<()> {
         let is_intact = self.with(|file| file.seen[batch.location.index.0 as usize].is_body(bytes));
-        if is_intact { Ok(()) } else { Err("the hash differs".to_owned()) }
+        if is_intact { Ok(()) } else { Err(io::Error::other("the hash differs")) }
     }
 }
 

@@ -117,5 +117,5 @@ fn change(operation: &OpData) -> Result<QuotaChange, String> {
         let keys = QuotaKind::ALL.map(QuotaKind::key).join(", ");
         return Err(format!("quota {key:?} is not supported: expected one of {keys}"));
     };
-    Ok((kind, if operation.remove { None } else { Some(kind.rate_of(value)?) }))
+    Ok((kind, if operation.remove { None } else { Some(kind.rate_of(value).map_err(|error| error.to_string())?) }))
 }

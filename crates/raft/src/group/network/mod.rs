@@ -386,7 +386,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let sending = AbortOnDropHandle::new(dialer.runtime.spawn(snapshot::send(transfer)));
         let sent = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
-            sent = sending => sent.unwrap_or_else(|error| Err(error.to_string())),
+            sent = sending => sent.unwrap_or_else(|error| Err(error.into())),
         };
         sent.map(SnapshotResponse::new).map_err(|error| StreamingError::Unreachable(Unreachable::from_string(error)))
     }

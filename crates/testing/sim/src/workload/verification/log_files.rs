@@ -71,7 +71,8 @@ fn read(log: &CommitLog, live: &[StoredBatch]) -> Result<Batches, String> {
         let unreadable = |cause: String| format!("{} is unreadable: {cause}", describe(&batch.location));
         let bytes = read.map_err(|error| unreadable(error.to_string()))?;
         let bytes = bytes.ok_or_else(|| unreadable("no file holds it".to_owned()))?;
-        batches.push((batch.location, batch.verify(bytes).map_err(unreadable)?.into_bytes()));
+        batches
+            .push((batch.location, batch.verify(bytes).map_err(|error| unreadable(error.to_string()))?.into_bytes()));
     }
     Ok(batches)
 }
