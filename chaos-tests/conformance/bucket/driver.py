@@ -268,7 +268,10 @@ NAMES = ["missing_bucket", "wrong_credentials", "tiered_reads", "outage", "verif
 def main():
     tests, has_passed = Tests(), True
     for name in NAMES[:NAMES.index(options.test or NAMES[-1]) + 1]:
-        if not has_passed or name.endswith("credentials") and not store.credentials:
+        if not has_passed:
+            record(f"SKIP {name}\n# it depends on a test that has failed")
+            continue
+        if name.endswith("credentials") and not store.credentials:
             record(f"SKIP {name}")
             continue
         has_passed = False

@@ -32,8 +32,7 @@ def run(name):
 
 for name, variable in VARIABLES.items():
     if options.test in (None, name) and not os.environ.get(variable):
-        print(f"skipping {name}: set {variable} to its absolute path")
-        record(f"SKIP {name}")
+        record(f"SKIP {name}\n# the part cannot install this tool; set {variable} to its absolute path")
         del TESTS[name]
 duolog = brokers.Duolog(3)
 run_tests(TESTS, run)

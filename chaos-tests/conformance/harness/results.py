@@ -1,8 +1,8 @@
-"""The results of a part: the lines "PASS TEST", "FAIL TEST" and "SKIP TEST" in its file `results`. A line "# REASON" follows each FAIL."""
+"""The results of a part: the lines "PASS TEST", "FAIL TEST" and "SKIP TEST" in its file `results`. A line "# REASON" follows each FAIL, and may follow a SKIP."""
 import re
 import subprocess
 import traceback
-from collections import Counter
+from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from fnmatch import fnmatchcase
@@ -46,24 +46,41 @@ def run_suite(*command):
         subprocess.run([*command, options.test] if options.test else command, stdin=subprocess.DEVNULL, stdout=results, check=True)
 
 
-def expected_failures():
-    broker, lines = "peer" if options.peer else "duolog", (ROOT / "expected-failures.txt").read_text()
-    return re.findall(rf"^{broker} +{options.part}/(\S+)", lines, re.M)
+def listed(file):
+    """Returns the reason for each pattern that a file lists for this broker and part."""
+    broker = "peer" if options.peer else "duolog"
+    return dict(re.findall(rf"^(?:{broker}|both) +{options.part}/(\S+) +(.+)", (ROOT / file).read_text(), re.M))
+
+
+def listed_reason(patterns, name):
+    return next((reason for pattern, reason in patterns.items() if fnmatchcase(name, pattern)), None)
 
 
 def report(exit_code, elapsed_s):
-    """Prints the unexpected results and a summary. Returns whether all are as expected. `exit_code` is None after a timeout."""
+    """Prints the skipped tests, the unexpected results and a summary. Returns whether all are as expected. `exit_code` is None after a timeout."""
     (path := options.directory / "results").touch()
     results = re.findall(r"^(PASS|FAIL|SKIP) (.*)(?:\n# (.*))?", path.read_text(errors="replace"), re.M)
-    patterns, counts, problems = expected_failures(), Counter(), []
+    patterns = listed("expected-failures.txt")
+    skip_patterns = listed("expected-skips.txt")
+    counts = Counter()
+    skipped_by_reason = defaultdict(list)
+    problems = []
     for verdict, name, reason in results:
-        is_listed = any(fnmatchcase(name, pattern) for pattern in patterns)
+        is_listed = listed_reason(patterns, name) is not None
+        skip_reason = listed_reason(skip_patterns, name)
         if verdict == "FAIL" and not is_listed:
             problems.append(f"{options.part}/{name} FAILS: {reason[:400]}")
         elif verdict == "PASS" and is_listed:
             problems.append(f"{options.part}/{name} passes: remove it from expected-failures.txt")
+        elif verdict == "SKIP" and not skip_reason:
+            problems.append(f"{options.part}/{name} is skipped, but not listed in expected-skips.txt: {reason or 'it gives no reason'}")
         else:
             counts[verdict] += 1
+            if verdict == "SKIP":
+                skipped_by_reason[reason or skip_reason].append(name)
+    # `cargo xtask soak` copies these lines into its table.
+    for reason, names in skipped_by_reason.items():
+        print(f"SKIPPED {', '.join(names)}: {reason}")
     if exit_code != 0:
         problems.append("the part timed out" if exit_code is None else f"the part exited with code {exit_code}")
     if counts["SKIP"] == len(results):

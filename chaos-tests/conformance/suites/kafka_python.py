@@ -41,8 +41,10 @@ class Results:
         if report.failed:
             errors = [line for line in report.longreprtext.splitlines() if line.startswith("E ")]
             self.lines[name] = f"FAIL {name}\n# {errors[0][1:].strip() if errors else 'see the log'}"
-        elif report.skipped or report.when == "call":
-            self.lines[name] = f"{'SKIP' if report.skipped else 'PASS'} {name}"
+        elif report.skipped:
+            self.lines[name] = f"SKIP {name}\n# {report.longrepr[-1].removeprefix('Skipped: ')}"
+        elif report.when == "call":
+            self.lines[name] = f"PASS {name}"
 
 
 source, address, *only = sys.argv[1:]
