@@ -4,6 +4,7 @@
 Exit codes: 0 if all results are as expected, 1 if any is not, 2 if the tests could not start.
 """
 import argparse
+import json
 import multiprocessing
 import os
 import runpy
@@ -82,6 +83,7 @@ def positive(text):
 def new_parser():
     parser = argparse.ArgumentParser("cargo xtask conformance", description=__doc__, epilog="parts: " + ", ".join(PARTS), allow_abbrev=False)
     parser.add_argument("selections", nargs="*", metavar="PART[/TEST]", help="default: all parts")
+    parser.add_argument("--list", action="store_true", help="print the parts and the programs that they need as JSON, and run nothing")
     target = parser.add_mutually_exclusive_group()
     target.add_argument("--binary", type=os.path.abspath, help="the Duolog binary; xtask builds one by default")
     target.add_argument("--peer", action="store_true", help="test Apache Kafka and Apache RocketMQ instead of Duolog")
@@ -155,6 +157,9 @@ def run_part(selection):
 def main():
     parser = new_parser()
     parser.parse_intermixed_args(namespace=options)
+    if options.list:
+        print(json.dumps([{"name": name, "programs": part.programs} for name, part in PARTS.items()]))
+        return 0
     options.selections = options.selections or [name for name, part in PARTS.items() if not (options.peer and part.needs_duolog)]
     for error in option_errors():
         parser.error(error)

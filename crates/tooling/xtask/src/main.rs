@@ -52,12 +52,14 @@ enum Command {
     ConsoleTest(console::TestOptions),
     /// Check formatting, clippy, dependencies, layering and the project's rules.
     Lint,
+    /// Check the dependencies against RustSec's advisories. It needs an internet connection.
+    Advisories,
     /// Inject faults into real nodes under load, then check the client history.
     Chaos(chaos::Options),
     /// Simulate clusters with faults in virtual time. Each seed is one deterministic run.
     Sim(sim::Options),
-    /// Run the long checks: all known seeds and 300 new ones, five minutes of chaos, five minutes of fuzzing.
-    Soak,
+    /// Run every check, which takes hours, and print one table. A repeated command continues after an interruption.
+    Soak(soak::Options),
     /// Fuzz the parsers and log recovery.
     Fuzz(fuzz::Options),
     /// Benchmark against Apache Kafka, NATS and Apache RocketMQ on this machine.
@@ -105,10 +107,11 @@ fn run(command: Command) -> Result<()> {
         Command::Release(options) => release::run(&options),
         Command::Publish(options) => publish::run(&options),
         Command::DeployCheck(options) => deploy_check::run(&options),
-        Command::Soak => soak::run(),
+        Command::Soak(options) => soak::run(&options),
         Command::Test(options) => test::run(&options),
         Command::ConsoleTest(options) => console::test(&options),
         Command::Lint => lint::run(),
+        Command::Advisories => lint::deny::check(&["advisories"]),
         Command::Chaos(options) => chaos::run(&options),
         Command::Sim(options) => sim::run(&options),
         Command::Fuzz(options) => fuzz::run(&options),

@@ -162,6 +162,14 @@ pub fn binary(name: &str, profile: Profile) -> Result<PathBuf> {
     compile(name, profile)
 }
 
+/// The absolute path of `prebuilt`, or else the result of [`binary`].
+pub fn prebuilt_or_binary(prebuilt: Option<&Path>, name: &str, profile: Profile) -> Result<PathBuf> {
+    match prebuilt {
+        Some(path) => Ok(std::path::absolute(path)?),
+        None => binary(name, profile),
+    }
+}
+
 /// The last step of [`binary`].
 pub fn compile(name: &str, profile: Profile) -> Result<PathBuf> {
     let (profile_name, packages): (_, &[&str]) = match profile {

@@ -37,6 +37,24 @@ pub const NPM: Tool = Tool { name: "npm", packages: ["npm"; 3], is_installed: ||
 pub const PATCHELF: Tool =
     Tool { name: "patchelf", packages: ["patchelf"; 3], is_installed: || is_on_path("patchelf") };
 
+/// What the conformance tests need on the PATH, by the name of the program.
+const PROGRAMS: [Tool; 10] = [
+    Tool { name: "curl", packages: ["curl"; 3], is_installed: || is_on_path("curl") },
+    Tool { name: "go", packages: ["golang-go", "golang", "go"], is_installed: || is_on_path("go") },
+    Tool {
+        name: "javac",
+        packages: ["default-jdk-headless", "java-devel", "jdk-openjdk"],
+        is_installed: || is_on_path("javac"),
+    },
+    Tool { name: "jq", packages: ["jq"; 3], is_installed: || is_on_path("jq") },
+    Tool { name: "kcat", packages: ["kcat"; 3], is_installed: || is_on_path("kcat") },
+    Tool { name: "mvn", packages: ["maven"; 3], is_installed: || is_on_path("mvn") },
+    Tool { name: "openssl", packages: ["openssl"; 3], is_installed: || is_on_path("openssl") },
+    Tool { name: "python3", packages: ["python3-venv", "python3", "python"], is_installed: || is_on_path("python3") },
+    Tool { name: "node", ..NODE },
+    NPM,
+];
+
 /// The program of the conda-forge package `name` in this version, or else the one on the PATH.
 pub fn program(name: &str, version: &str) -> Result<PathBuf> {
     let prefix = super::cache_dir()?.join(format!("{name}-{version}"));
@@ -97,6 +115,12 @@ pub fn ensure(tools: &[Tool]) -> Result<()> {
     }
     ensure!(missing().is_empty(), "{}", instructions(&missing()));
     Ok(())
+}
+
+/// Like [`ensure`], for programs of the conformance tests. It ignores those without a system package, such as micromamba.
+pub fn ensure_programs(names: &[&str]) -> Result<()> {
+    let tools: Vec<Tool> = PROGRAMS.into_iter().filter(|tool| names.contains(&tool.name)).collect();
+    ensure(&tools)
 }
 
 fn install(tools: &[&Tool]) -> Result<()> {

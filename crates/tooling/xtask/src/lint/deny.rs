@@ -1,4 +1,4 @@
-//! cargo-deny, which checks the licences and the sources of all dependencies against `deny.toml`.
+//! cargo-deny, which checks all dependencies against `deny.toml`.
 
 use std::process::Command;
 
@@ -9,9 +9,9 @@ use crate::build::{self, tools};
 const PROGRAM: &str = "cargo-deny";
 const VERSION: &str = "0.19.0";
 
-pub fn check() -> Result<()> {
+/// Runs these checks of cargo-deny. Only `advisories` needs an internet connection.
+pub fn check(checks: &[&str]) -> Result<()> {
     let mut command = Command::new(tools::program(PROGRAM, VERSION)?);
-    // The advisories need a database from the network.
-    command.args(["check", "bans", "licenses", "sources"]).current_dir(build::root());
+    command.arg("check").args(checks).current_dir(build::root());
     build::run(&mut command)
 }

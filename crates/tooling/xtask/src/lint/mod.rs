@@ -1,7 +1,7 @@
 //! `lint`: the usual tools, and the project's own rules as code.
 
 mod cycles;
-mod deny;
+pub mod deny;
 mod features;
 mod folders;
 mod imports;
@@ -23,7 +23,7 @@ pub fn run() -> Result<()> {
     let modules = imports::Modules::parse(&sources);
     step("folders", || report(folders::check(&modules)))?;
     step("import cycles", || report(cycles::check(&modules)))?;
-    step("dependencies", deny::check)?;
+    step("dependencies", || deny::check(&["bans", "licenses", "sources"]))?;
     step("features", || report(features::check()?))?;
     step("source files", || report(sources::check(&sources)))?;
     step("tests that the docs name", || {

@@ -6,10 +6,10 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 
-use crate::build::{self, Profile};
+use crate::build::{self, Profile, tools};
 
 /// They differ in conditional writes, listings and deletions.
-const SERVERS: [&str; 2] = ["seaweedfs", "garage"];
+pub const SERVERS: [&str; 2] = ["seaweedfs", "garage"];
 
 #[derive(Args)]
 pub struct Options {
@@ -23,11 +23,15 @@ pub struct Options {
 
 pub fn run(options: &Options) -> Result<()> {
     // Install first, so that a missing dependency fails before the build.
+    tools::ensure_programs(&["curl", "javac", "mvn"])?;
     for server in &options.servers {
         ensure!(succeeds(script(server).arg("install"))?, "cannot install {server}");
     }
     let binary = match &options.binary {
-        Some(path) => path.canonicalize().with_context(|| format!("there is no binary at {}", path.display()))?,
+        Some(path) => {
+            println!("SKIPPED the unit tests of the cloud back ends: --binary compiles nothing");
+            path.canonicalize().with_context(|| format!("there is no binary at {}", path.display()))?
+        }
         None => {
             build::prepare()?;
             build::cargo(&["test", "--package=duolog-bucket", "--features=cloud"])?;

@@ -1,5 +1,6 @@
 //! `chaos`: builds the server and the chaos runner, and runs it.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
@@ -14,6 +15,12 @@ const ATTEMPTS_MAX: u32 = 3;
 pub struct Options {
     #[command(flatten)]
     build: ProfileArgs,
+    /// The server to test. Default: build it.
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// The `duolog-chaos` to run. Default: build it.
+    #[arg(long, value_name = "FILE")]
+    chaos_runner: Option<PathBuf>,
     /// The duration of load and faults: `60s`, `10m`.
     #[arg(long, default_value = "60s")]
     duration: String,
@@ -42,11 +49,12 @@ pub struct Options {
 
 pub fn run(options: &Options) -> Result<()> {
     let profile = options.build.profile();
-    let (server, runner) = (build::binary(build::SERVER, profile)?, build::compile(build::CHAOS_RUNNER, profile)?);
+    let server = build::prebuilt_or_binary(options.binary.as_deref(), build::SERVER, profile)?;
+    let runner = build::prebuilt_or_binary(options.chaos_runner.as_deref(), build::CHAOS_RUNNER, profile)?;
     let mut command = Command::new(&runner);
     if options.upgrade {
         command.arg("--upgrade-from").arg(server);
-        command.args(["--rehearsal-level", "--binary"]).arg(build::compile(build::SERVER, Profile::Quick)?);
+        command.args(["--rehearsal-level", "--binary"]).arg(build::binary(build::SERVER, Profile::Quick)?);
     } else {
         command.arg("--binary").arg(server);
     }

@@ -26,10 +26,9 @@ pub fn run(options: &Options) -> Result<()> {
     let script = build::root().join("deploy/check/run.sh");
     let mut command = Command::new(&script);
     if options.parts.is_empty() || options.parts.iter().any(|part| part != "files" && part != "monitoring") {
-        let program =
-            |given: Option<PathBuf>, name: &str| given.map_or_else(|| build::binary(name, Profile::Quick), Ok);
-        command.arg("--binary").arg(program(options.binary.clone(), build::SERVER)?);
-        command.arg("--chaos-runner").arg(program(options.chaos_runner.clone(), build::CHAOS_RUNNER)?);
+        let server = build::prebuilt_or_binary(options.binary.as_deref(), build::SERVER, Profile::Quick)?;
+        let runner = build::prebuilt_or_binary(options.chaos_runner.as_deref(), build::CHAOS_RUNNER, Profile::Quick)?;
+        command.arg("--binary").arg(server).arg("--chaos-runner").arg(runner);
     }
     Err(command.args(&options.parts).exec()).with_context(|| format!("cannot run {}", script.display()))
 }

@@ -55,7 +55,8 @@ pub enum Target {
 }
 
 impl Target {
-    fn name(self) -> &'static str {
+    /// The value of `--target`.
+    pub fn name(self) -> &'static str {
         match self {
             Self::Frame => "frame",
             Self::Login => "login",

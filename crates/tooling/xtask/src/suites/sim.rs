@@ -1,5 +1,7 @@
 //! `sim`: builds the simulation and runs seeds.
 
+use std::fs;
+use std::path::{self, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
@@ -8,6 +10,7 @@ use clap::Args;
 use crate::build::{self, ProfileArgs};
 
 const SIM: &str = "duolog-sim";
+const INJECTED_BUGS_FILE: &str = "crates/testing/sim/src/injected_bug.rs";
 /// Many unoptimized seeds take longer than the optimization. A separate profile would compile the macros and build scripts again.
 const OPTIMIZED: [&str; 2] = ["--config=profile.dev.opt-level=1", "--config=profile.dev.debug-assertions=false"];
 
@@ -27,20 +30,19 @@ pub struct Options {
     quick: bool,
     #[command(flatten)]
     build: ProfileArgs,
+    /// Run this `duolog-sim`, and build nothing.
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
     /// More options of the simulation, after `--`; see `cargo xtask sim -- --help`.
     #[arg(last = true)]
     rest: Vec<String>,
 }
 
 pub fn run(options: &Options) -> Result<()> {
-    let profile: &[&str] = match (options.build.release, options.quick) {
-        (true, _) => &["--release"],
-        (false, true) => &[],
-        (false, false) => &OPTIMIZED,
+    let runner = match &options.binary {
+        Some(binary) => path::absolute(binary)?,
+        None => compile(options)?,
     };
-    build::prepare()?;
-    build::cargo(&[&["build", "--workspace", "--bin", SIM], profile].concat())?;
-    let runner = options.build.profile().dir().join(SIM);
     let mut command = Command::new(&runner);
     command.args(options.seeds.map(|seeds| format!("--seeds={seeds}")));
     command.args(options.known.then_some("--known"));
@@ -50,5 +52,55 @@ pub fn run(options: &Options) -> Result<()> {
         Some(0) => Ok(()),
         Some(1) => bail!("sim: a seed violated a guarantee"),
         _ => bail!("sim: failed to run the seeds ({status})"),
+    }
+}
+
+fn compile(options: &Options) -> Result<PathBuf> {
+    let profile: &[&str] = match (options.build.release, options.quick) {
+        (true, _) => &["--release"],
+        (false, true) => &[],
+        (false, false) => &OPTIMIZED,
+    };
+    build::prepare()?;
+    build::cargo(&[&["build", "--workspace", "--bin", SIM], profile].concat())?;
+    Ok(options.build.profile().dir().join(SIM))
+}
+
+/// The values of the simulation's `--inject`. They are read from its source, so that listing them needs no build.
+pub fn injected_bugs() -> Result<Vec<String>> {
+    let path = build::root().join(INJECTED_BUGS_FILE);
+    let text = fs::read_to_string(path).with_context(|| format!("cannot read {INJECTED_BUGS_FILE}"))?;
+    let file = syn::parse_file(&text).with_context(|| format!("cannot parse {INJECTED_BUGS_FILE}"))?;
+    for item in &file.items {
+        if let syn::Item::Enum(bugs) = item
+            && bugs.ident == "InjectedBug"
+        {
+            return Ok(bugs.variants.iter().map(|bug| kebab_case(&bug.ident.to_string())).collect());
+        }
+    }
+    bail!("{INJECTED_BUGS_FILE} has no enum InjectedBug")
+}
+
+fn kebab_case(variant: &str) -> String {
+    let mut name = String::new();
+    for letter in variant.chars() {
+        if letter.is_ascii_uppercase() && !name.is_empty() {
+            name.push('-');
+        }
+        name.push(letter.to_ascii_lowercase());
+    }
+    name
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn injected_bugs_have_the_names_of_the_command_line() {
+        let bugs = injected_bugs().unwrap();
+        for name in ["lying-disk", "fork-without-files"] {
+            assert!(bugs.iter().any(|bug| bug == name), "{name} is not in {bugs:?}");
+        }
     }
 }
