@@ -3,22 +3,43 @@ on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+  workflow_call:
 permissions:
   contents: read
 jobs:
   soak:
+    name: soak (${{ matrix.name }})
+    strategy:
+      fail-fast: false
+      matrix:
+        # One job could exceed GitHub's limit of six hours.
+        include:
+          - { name: conformance, steps: conformance bucket }
+          - { name: bugs, steps: bugs }
+          - { name: seeds, steps: seeds determinism }
+          - { name: deploy, steps: deploy, prefix: 'sudo -E env "PATH=$PATH"' }
+          - { name: others, steps: "--except conformance,bucket,bugs,seeds,determinism,deploy" }
     runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@v5
         with: { persist-credentials: false }
       - uses: ./.github/actions/setup
-      - run: cargo xtask soak
-  docs:
+      # Its own limit leaves time to upload the results.
+      - run: ${{ matrix.prefix }} cargo xtask soak --strict ${{ matrix.steps }}
+        timeout-minutes: 340
+      - uses: actions/upload-artifact@v6
+        if: ${{ !cancelled() }}
+        with: { name: "soak-${{ matrix.name }}", path: target/soak, overwrite: true }
+  table:
+    needs: soak
+    if: ${{ !cancelled() }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 20
     steps:
       - uses: actions/checkout@v5
         with: { persist-credentials: false }
       - uses: ./.github/actions/setup
-      - run: cargo xtask conformance docs
+      - uses: actions/download-artifact@v7
+        with: { pattern: soak-*, merge-multiple: true, path: target/soak }
+      - run: cargo xtask soak --report

@@ -7,6 +7,8 @@ permissions:
 jobs:
   ci:
     uses: ./.github/workflows/ci.yml
+  soak:
+    uses: ./.github/workflows/nightly.yml
   build:
     strategy:
       matrix:
@@ -30,7 +32,7 @@ jobs:
             dist/*.tgz*
           if-no-files-found: error
   publish:
-    needs: [ci, build]
+    needs: [ci, soak, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
@@ -43,6 +45,6 @@ jobs:
         with: { persist-credentials: false }
       - uses: ./.github/actions/setup
       - uses: actions/download-artifact@v7
-        with: { path: dist }
+        with: { pattern: "{x86_64,aarch64}", path: dist }
       - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
       - run: cargo xtask publish --repository "$GITHUB_REPOSITORY" --tag "$GITHUB_REF_NAME"
