@@ -163,8 +163,8 @@ def rocketmq(*properties, proxy="local"):
     return Peer(endpoint=options.rocketmq or address(ROCKETMQ), name_servers=name_server)
 
 
-def for_rocketmq_clients(node_count=None):
-    """Starts the broker under test, and sets the variables that provision.py and the test programs read."""
+def for_rocketmq_clients(node_count=None, **settings):
+    """Starts the broker under test, and sets the variables that provision.py and the test programs read. `settings` are those of `Duolog`."""
     os.environ["PROVISION"] = str(ROOT / "harness/provision.py")
     if options.peer:
         # They hold users and ACLs, which are not enforced.
@@ -178,7 +178,7 @@ def for_rocketmq_clients(node_count=None):
         return (listener("relay", "rocketmq", address(20, node), advertise_client_address=True)
                 + listener("proxy", "rocketmq", address(21, node), advertise_client_address=True, proxy_protocol=True))
 
-    duolog = Duolog(node_count, relay_listeners, auth_secrets_key="0123456789abcdef" * 2)
+    duolog = Duolog(node_count, relay_listeners, auth_secrets_key="0123456789abcdef" * 2, **settings)
     os.environ.update(PROVISION_BINARY=options.binary, PROVISION_BOOTSTRAP=duolog.bootstrap, HTTP_API=duolog.nodes[0]["url"] + "/api/v1",
                       RELAY_ENDPOINT=address(20), PROXY_PROTOCOL_ENDPOINT=address(21))
     return duolog

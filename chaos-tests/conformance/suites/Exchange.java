@@ -3,11 +3,11 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.*;
+import java.util.concurrent.Callable;
 import java.util.concurrent.LinkedBlockingQueue;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
-import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.*;
 import org.apache.rocketmq.client.apis.ClientConfiguration;
 import org.apache.rocketmq.client.apis.ClientServiceProvider;
@@ -29,6 +29,8 @@ public class Exchange {
     static final ClientServiceProvider GRPC = ClientServiceProvider.loadService();
     /** The user properties that are compared. Clients and brokers add others. */
     static final Set<String> PROPERTIES = Set.of("name", "text");
+    /** Only a stall takes this long, also on a busy machine. */
+    static final int TIMEOUT_MS = 30_000;
 
     static String nameServer, kafka;
     static ClientConfiguration grpc;
@@ -83,7 +85,8 @@ public class Exchange {
     static List<Seen> sendClassic(List<Content> contents) throws Exception {
         var producer = new DefaultMQProducer(TOPIC + "-producer");
         producer.setNamesrvAddr(nameServer);
-        producer.setSendMsgTimeout(10_000);
+        producer.setSendMsgTimeout(TIMEOUT_MS);
+        producer.setMqClientApiTimeout(TIMEOUT_MS);
         producer.start();
         List<Seen> sent = new ArrayList<>();
         for (Content content : contents) {
@@ -97,6 +100,7 @@ public class Exchange {
     static Receiver classicReceiver() throws Exception {
         var consumer = new DefaultLitePullConsumer(TOPIC + "-classic");
         consumer.setNamesrvAddr(nameServer);
+        consumer.setMqClientApiTimeout(TIMEOUT_MS);
         consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
         consumer.subscribe(TOPIC, "*");
         consumer.start();
@@ -105,8 +109,20 @@ public class Exchange {
                 .toList();
     }
 
+    /** A gRPC client's start has a fixed time-out of 3 s, which a cold JVM can exceed. So it is tried three times. */
+    static <T> T start(Callable<T> build) throws Exception {
+        for (int attempt = 1; ; attempt++) {
+            try {
+                return build.call();
+            } catch (Exception error) {
+                if (attempt == 3) throw error;
+                error.printStackTrace();
+            }
+        }
+    }
+
     static List<Seen> sendGrpc(List<Content> contents) throws Exception {
-        var producer = GRPC.newProducerBuilder().setClientConfiguration(grpc).setTopics(TOPIC).build();
+        var producer = start(() -> GRPC.newProducerBuilder().setClientConfiguration(grpc).setTopics(TOPIC).build());
         List<Seen> sent = new ArrayList<>();
         for (Content content : contents) {
             var message = GRPC.newMessageBuilder().setTopic(TOPIC).setBody(bytes(content.body)).setKeys(content.keys.toArray(String[]::new));
@@ -118,17 +134,21 @@ public class Exchange {
     }
 
     static Receiver grpcReceiver() throws Exception {
-        var consumer = GRPC.newSimpleConsumerBuilder()
+        var consumer = start(() -> GRPC.newSimpleConsumerBuilder()
                 .setClientConfiguration(grpc)
                 .setConsumerGroup(TOPIC + "-grpc")
                 .setSubscriptionExpressions(Map.of(TOPIC, FilterExpression.SUB_ALL))
                 .setAwaitDuration(Duration.ofSeconds(5))
-                .build();
-        return () -> consumer.receive(32, Duration.ofMinutes(5)).stream()
-                .map(m -> new Seen(
-                        new Content(m.getBody(), Set.copyOf(m.getKeys()), m.getTag().orElse(null), m.getProperties()),
-                        m.getMessageId().toString()))
-                .toList();
+                .build());
+        return () -> {
+            List<Seen> seen = new ArrayList<>();
+            for (var m : consumer.receive(32, Duration.ofMinutes(5))) {
+                var content = new Content(m.getBody(), Set.copyOf(m.getKeys()), m.getTag().orElse(null), m.getProperties());
+                seen.add(new Seen(content, m.getMessageId().toString()));
+                consumer.ack(m);
+            }
+            return seen;
+        };
     }
 
     /** A single key is only the record's key. The batches have a codec that RocketMQ's clients lack. */
@@ -146,9 +166,9 @@ public class Exchange {
     }
 
     static Receiver kafkaReceiver() {
-        Map<String, Object> config = Map.of("bootstrap.servers", kafka, "auto.offset.reset", "earliest");
+        Map<String, Object> config = Map.of("bootstrap.servers", kafka, "group.id", TOPIC + "-kafka", "auto.offset.reset", "earliest");
         var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new ByteArrayDeserializer());
-        consumer.assign(consumer.partitionsFor(TOPIC).stream().map(p -> new TopicPartition(TOPIC, p.partition())).toList());
+        consumer.subscribe(List.of(TOPIC));
         return () -> {
             List<Seen> seen = new ArrayList<>();
             for (var record : consumer.poll(Duration.ofMillis(500))) {
@@ -158,6 +178,7 @@ public class Exchange {
                 check(keys.isEmpty() || record.key() != null && keys.contains(record.key()), "the key " + record.key() + " is not in " + keys);
                 seen.add(new Seen(new Content(ByteBuffer.wrap(record.value()), keys, headers.get("TAGS"), headers), headers.get("UNIQ_KEY")));
             }
+            if (!seen.isEmpty()) consumer.commitSync();
             return seen;
         };
     }
@@ -189,7 +210,7 @@ public class Exchange {
     static void resendToGrpc() throws Exception {
         String group = TOPIC + "-push";
         var received = new LinkedBlockingQueue<String>();
-        GRPC.newPushConsumerBuilder()
+        start(() -> GRPC.newPushConsumerBuilder()
                 .setClientConfiguration(grpc)
                 .setConsumerGroup(group)
                 .setSubscriptionExpressions(Map.of(TOPIC, new FilterExpression("unused")))
@@ -197,21 +218,21 @@ public class Exchange {
                     received.add(message.getMessageId().toString());
                     return ConsumeResult.SUCCESS;
                 })
-                .build();
+                .build());
         var classic = new DefaultMQProducer(TOPIC + "-admin");
         classic.setNamesrvAddr(nameServer);
         classic.start();
         var instance = classic.getDefaultMQProducerImpl().getMqClientFactory();
         var admin = instance.getMQClientAPIImpl();
-        SendResult sent = classic.send(new Message(TOPIC, "other", new byte[1]), 10_000);
+        SendResult sent = classic.send(new Message(TOPIC, "other", new byte[1]), TIMEOUT_MS);
         String broker = instance.findBrokerAddressInPublish(sent.getMessageQueue().getBrokerName());
-        ConsumerConnection members = admin.getConsumerConnectionList(broker, group, 10_000);
+        ConsumerConnection members = admin.getConsumerConnectionList(broker, group, TIMEOUT_MS);
         check(members.getConnectionSet().size() == 1, "members: " + members.toJson());
         check(members.getSubscriptionTable().get(TOPIC).getSubString().equals("unused"), "members: " + members.toJson());
         String client = members.getConnectionSet().iterator().next().getClientId();
-        ConsumerRunningInfo info = admin.getConsumerRunningInfo(broker, group, client, false, 10_000);
+        ConsumerRunningInfo info = admin.getConsumerRunningInfo(broker, group, client, false, TIMEOUT_MS);
         check(ConsumerRunningInfo.isPushType(info), info.formatString());
-        CMResult result = admin.consumeMessageDirectly(broker, group, client, TOPIC, sent.getOffsetMsgId(), 20_000).getConsumeResult();
+        CMResult result = admin.consumeMessageDirectly(broker, group, client, TOPIC, sent.getOffsetMsgId(), TIMEOUT_MS).getConsumeResult();
         check(result == CMResult.CR_SUCCESS && sent.getMsgId().equals(received.poll()), "result: " + result);
     }
 
@@ -228,7 +249,7 @@ public class Exchange {
 
     static void run(String[] args) throws Exception {
         nameServer = args[0];
-        grpc = ClientConfiguration.newBuilder().setEndpoints(args[1]).enableSsl(false).setRequestTimeout(Duration.ofSeconds(10)).build();
+        grpc = ClientConfiguration.newBuilder().setEndpoints(args[1]).enableSsl(false).setRequestTimeout(Duration.ofMillis(TIMEOUT_MS)).build();
         kafka = args[2];
         String[] provision = {
             System.getenv("PROVISION"), "topic " + TOPIC + " NORMAL 3", "group " + TOPIC + "-classic", "group " + TOPIC + "-grpc"

@@ -93,5 +93,7 @@ match options.part:
         run_suite(*java, "-Drocketmq.home.dir=.", "Migration", ROOT.parents[1] / "docs/operations/migration-rocketmq.md",
                   old.name_servers, old.nodes[0]["rocketmq"], new.name_servers, new.nodes[0]["rocketmq"])
     case "exchange":
-        java, broker = install.java("clients,classic", "suites/Exchange.java", heap_mib=512), brokers.for_rocketmq_clients(3)
+        java = install.java("clients,classic", "suites/Exchange.java", heap_mib=512)
+        # `.ci/run` runs this part on the quick build. A busy machine must not cause an election.
+        broker = brokers.for_rocketmq_clients(3, raft_election_timeout_min_ms=2000, raft_election_timeout_max_ms=3000)
         run_suite(*java, "Exchange", broker.name_servers, broker.nodes[0]["rocketmq"], broker.bootstrap)
