@@ -1,6 +1,6 @@
 //! Bugs that the simulation injects to prove that it detects them.
 //!
-//! They need the cargo feature `injected-bugs`, which only `crates/testing/sim` enables. Without it, [`InjectedBugs`] has no
+//! They need the cargo feature `injected-bugs`, which a release of the server lacks. Without it, [`InjectedBugs`] has no
 //! fields and every accessor is a constant `false`.
 
 use duolog_types::BrokerGroupId;
