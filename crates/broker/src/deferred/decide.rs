@@ -18,8 +18,8 @@ use crate::deferred::end_transaction::Resolution;
 use crate::error::{BrokerError, ItemResult};
 use crate::message::DeferredHandle;
 use crate::metadata::image::Writer;
+use crate::partition::batch_parts::Part;
 use crate::partition::produce::{Acks, submit_batch, wait};
-use crate::partition::split::Part;
 use crate::partition::steps;
 use crate::replica::outcome_unknown;
 

@@ -11,8 +11,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::clock::deadline;
 use crate::error::ItemResult;
 use crate::metadata::image::{PartitionLocation, Writer};
+use crate::partition::batch_parts::Part;
 use crate::partition::produce::{Acks, submit_batch, validate_batch, wait};
-use crate::partition::split::Part;
 use crate::partition::{PartitionService, light_flags};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,6 +1,7 @@
 //! The partition service: produce, fetch, pull, search, offset lookups, retention and compaction.
 
 pub(crate) mod append;
+pub(crate) mod batch_parts;
 pub(crate) mod codecs;
 pub(crate) mod compaction;
 pub(crate) mod delete_records;
@@ -11,7 +12,6 @@ pub(crate) mod produce;
 pub(crate) mod producer_expiry;
 pub(crate) mod read;
 pub(crate) mod retention;
-pub(crate) mod split;
 pub(crate) mod steps;
 pub(crate) mod validator;
 

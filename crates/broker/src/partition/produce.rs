@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use crate::error::{BrokerError, ItemResult, StorageError};
 use crate::metadata::image::{PartitionLocation, Topic, TopicRef, Writer};
 use crate::monitoring::activity::Volume;
-use crate::partition::split::{Part, split};
+use crate::partition::batch_parts::{Part, split};
 use crate::partition::validator::{batch_error, kafka_rules};
 use crate::partition::{PartitionService, codecs, light_flags};
 use crate::replica::{AckLease, Replica, Sequenced, outcome_unknown};
