@@ -1,24 +1,20 @@
-//! The queue between the clients' threads and a broker group's sequencer. It implements group commit.
+//! The queue between the clients' threads and a broker group's sequencer.
 //!
-//! The sequencer takes requests in *rounds*. The entries of a round share one append, one write and one flush. While
-//! requests wait for an ack point, the sequencer *holds* that point: further requests for it queue up for the next round,
-//! and do not wake the sequencer. A request for any other point starts a round at once.
-//!
-//! A round costs as much CPU as ten small batches. So while the cores are *contended*, the sequencer *lingers* after a
-//! round of many senders, until they have sent again (ADR 0084). With spare cores, that would only add latency.
+//! [`super::round_policy`] decides when the sequencer takes the queued items.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use duolog_leader::sequencer::{Item, WaiterId};
-use duolog_types::{AckPoint, limits};
+use duolog_types::AckPoint;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::error::ItemResult;
 use crate::replica::Sequenced;
+use crate::replica::round_policy::{AckPoints, RoundTrigger};
 
 /// Byte limit of the queued items. Front ends have a smaller limit for in-flight requests, so this bounds the abandoned
 /// batches of a group without a quorum. Each holds at most about twice its size: see
@@ -26,28 +22,6 @@ use crate::replica::Sequenced;
 const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// Minimum size charged per item, for its queue slot.
 const ITEM_BYTES_MIN: usize = 256;
-/// This many queued bytes start a round even if they are held. They fill an entry, so a longer wait would save nothing.
-const ROUND_BYTES: usize = limits::ENTRY_BYTES_TARGET;
-/// A round that begins this long after it became due has waited for a core. An idle core wakes up sooner.
-const LATE_AFTER: Duration = Duration::from_micros(300);
-/// The cores are contended if this many of the last 64 wake-ups were late.
-const LATE_WAKE_UPS_MIN: u32 = 3;
-/// Fewer senders gain less from a common round than they lose by the wait.
-const LINGER_SENDERS_MIN: u32 = 4;
-const LINGER_PER_SENDER: Duration = Duration::from_micros(500);
-
-/// A flag per ack point.
-pub(super) type AckPoints = [bool; 4];
-
-/// The position of an ack point in [`AckPoints`].
-pub(super) fn position(point: AckPoint) -> usize {
-    match point {
-        AckPoint::Appended => 0,
-        AckPoint::Flushed => 1,
-        AckPoint::Received => 2,
-        AckPoint::Committed => 3,
-    }
-}
 
 /// An item to sequence.
 pub(super) struct QueuedItem {
@@ -62,28 +36,11 @@ pub(super) struct QueuedItem {
 #[derive(Default)]
 struct Queue {
     items: VecDeque<QueuedItem>,
-    bytes: usize,
-    /// The points that queued requests may wait for.
-    requested: AckPoints,
-    held: AckPoints,
-    /// This many queued items start a round even if they are held.
-    items_expected: Option<usize>,
-    /// When an item made the next round due.
-    due_at: Option<Instant>,
-    /// A bit per recent wake-up, which is set if it was late.
-    late_wake_ups: u64,
+    trigger: RoundTrigger,
     /// Set when an item is rejected, until half of the queue is free. Otherwise a later, smaller batch could succeed,
     /// and its producer would assume that all earlier ones did.
     is_full: bool,
     is_closed: bool,
-}
-
-impl Queue {
-    fn is_due(&self) -> bool {
-        self.bytes >= ROUND_BYTES
-            || self.items_expected.is_some_and(|count| self.items.len() >= count)
-            || self.requested.iter().zip(self.held).any(|(is_requested, is_held)| *is_requested && !is_held)
-    }
 }
 
 /// The sequencer's queue.
@@ -115,17 +72,13 @@ impl Inbox {
         let bytes = size_bytes.clamp(ITEM_BYTES_MIN, QUEUED_BYTES_MAX);
         let (reply, response) = oneshot::channel();
         let mut queue = self.queue.lock();
-        queue.is_full = queue.is_full && queue.bytes > QUEUED_BYTES_MAX / 2 || queue.bytes + bytes > QUEUED_BYTES_MAX;
+        let queued_bytes = queue.trigger.queued_bytes();
+        queue.is_full = queue.is_full && queued_bytes > QUEUED_BYTES_MAX / 2 || queued_bytes + bytes > QUEUED_BYTES_MAX;
         if queue.is_full || queue.is_closed {
             return None;
         }
-        let was_due = queue.is_due();
-        queue.bytes += bytes;
-        queue.requested[position(ack_point)] = true;
         queue.items.push_back(QueuedItem { item, ack_point, reply, bytes, sender: tokio::task::try_id() });
-        let is_news = !was_due && queue.is_due();
-        if is_news {
-            queue.due_at = Some(Instant::now());
+        if queue.trigger.add(ack_point, bytes, Instant::now) {
             drop(queue);
             self.changed.notify_one();
         }
@@ -137,56 +90,27 @@ impl Inbox {
         self.changed.notified().await;
     }
 
-    /// Holds these points from now on. Returns whether a round is due.
+    /// See [`RoundTrigger::hold`].
     pub(super) fn hold(&self, points: AckPoints) -> bool {
-        let mut queue = self.queue.lock();
-        queue.held = points;
-        if let Some(due_at) = queue.due_at.take() {
-            queue.late_wake_ups = queue.late_wake_ups << 1 | u64::from(due_at.elapsed() >= LATE_AFTER);
-        }
-        queue.is_due()
+        self.queue.lock().trigger.hold(points, Instant::now)
     }
 
-    /// Makes the next round due once `count` further items are queued, even if they are held. `count` must be positive.
+    /// See [`RoundTrigger::expect`].
     pub(super) fn expect(&self, count: usize) {
-        let mut queue = self.queue.lock();
-        queue.items_expected = Some(queue.items.len() + count);
+        self.queue.lock().trigger.expect(count);
     }
 
-    /// Starts a round, which ends the expectation of [`Inbox::expect`]. Returns the longest time to linger after it.
+    /// See [`RoundTrigger::begin_round`].
     pub(super) fn begin_round(&self, linger_max: Duration) -> Duration {
-        let mut queue = self.queue.lock();
-        let items_expected = queue.items_expected.take();
-        if queue.late_wake_ups.count_ones() < LATE_WAKE_UPS_MIN {
-            return Duration::ZERO;
-        }
-        // A linger that expires has no wake-up to measure. It counts as timely, so that the contention can end.
-        if items_expected.is_some_and(|count| queue.items.len() < count) {
-            queue.late_wake_ups <<= 1;
-        }
-        // The senders of one ack point must not make a lone sender of another one wait.
-        if queue.requested.iter().filter(|is_requested| **is_requested).count() > 1 {
-            return Duration::ZERO;
-        }
-        let (mut senders, mut linger) = (HashSet::new(), Duration::ZERO);
-        let linger_min = LINGER_PER_SENDER * LINGER_SENDERS_MIN;
-        for _ in queue.items.iter().filter(|item| senders.insert(item.sender)) {
-            linger += LINGER_PER_SENDER;
-            if linger >= linger_max.max(linger_min) {
-                return linger_max;
-            }
-        }
-        if linger >= linger_min { linger } else { Duration::ZERO }
+        let Queue { items, trigger, .. } = &mut *self.queue.lock();
+        trigger.begin_round(items.iter().map(|item| item.sender), linger_max)
     }
 
     /// Takes the oldest item.
     pub(super) fn take_item(&self) -> Option<QueuedItem> {
         let mut queue = self.queue.lock();
         let item = queue.items.pop_front()?;
-        queue.bytes -= item.bytes;
-        if queue.items.is_empty() {
-            queue.requested = AckPoints::default();
-        }
+        queue.trigger.remove(item.bytes);
         Some(item)
     }
 
@@ -210,6 +134,9 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
+    use crate::replica::round_policy::{
+        LATE_AFTER, LATE_WAKE_UPS_MIN, LINGER_PER_SENDER, LINGER_SENDERS_MIN, ROUND_BYTES, position,
+    };
 
     const LINGER_MAX: Duration = Duration::from_millis(5);
 

@@ -17,8 +17,8 @@ use duolog_types::{
     AckPoint, Durability, LogIndex, Offset, Term, TimestampMs, TopicId, TopicPartition, VisibilityPoint,
 };
 
-use crate::replica::inbox::{AckPoints, position};
 use crate::replica::open_transactions::OpenTransactions;
+use crate::replica::round_policy::{AckPoints, position};
 
 /// Batches per partition whose entry is remembered. A consumer that lags further is treated as a cold reader.
 const RECENT_MAX: usize = 256;

@@ -14,6 +14,7 @@ pub(crate) mod open_transactions;
 pub(crate) mod purgatory;
 pub(crate) mod read;
 pub(crate) mod read_failures;
+mod round_policy;
 pub(crate) mod scrubber;
 pub(crate) mod sequencer;
 pub(crate) mod store;

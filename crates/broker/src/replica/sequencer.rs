@@ -29,8 +29,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use crate::error::{BrokerError, ItemResult};
-use crate::replica::inbox::{AckPoints, QueuedItem, position};
+use crate::replica::inbox::QueuedItem;
 use crate::replica::leader_log::LeaderLog;
+use crate::replica::round_policy::{AckPoints, RoundPolicy, position};
 use crate::replica::term::StartTasks;
 use crate::replica::{AckLease, Replica, Sequenced, Waiter, outcome_unknown};
 
@@ -38,16 +39,6 @@ use crate::replica::{AckLease, Replica, Sequenced, Waiter, outcome_unknown};
 const REOPEN_AFTER: Duration = Duration::from_millis(5);
 /// Poll interval of a leader without a lease.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Longest time after a round in which further requests are held. On a slow disk or link, rounds overlap. Without a
-/// quorum, Raft rejects them.
-const HOLD_MAX: Duration = Duration::from_millis(20);
-/// After a round of several requests that took at least this long, the next round waits for their producers to send
-/// again, for at most half of that time. Otherwise producers with one request in flight split into two halves, and each
-/// waits for the other's round. The timer is too coarse for faster rounds.
-const SLOW_ROUND: Duration = Duration::from_millis(2);
-/// A round that mostly waits for the network holds requests only until the local flush. That is checked this often per
-/// round trip, which limits the rounds in flight. It applies to round trips above [`SLOW_ROUND`].
-const ROUNDS_PER_ROUND_TRIP: u32 = 4;
 
 /// Events from the log and the state.
 #[derive(Debug)]
@@ -88,26 +79,8 @@ struct Task {
     reopen_at: Option<Instant>,
     /// When to check the lease again, while it is not valid.
     lease_check_at: Option<Instant>,
-    /// The last round, while it holds further requests.
-    round: Option<Round>,
+    rounds: RoundPolicy,
     linger_max: Duration,
-}
-
-struct Round {
-    started_at: Instant,
-    hold_until: Instant,
-    /// See [`Inbox::begin_round`](super::inbox::Inbox::begin_round).
-    linger: Duration,
-    /// The points at which it is acknowledged, if the next round waits for its producers.
-    awaits_producers: Option<AckPoints>,
-    /// When to check whether the next round may overlap this one. See [`ROUNDS_PER_ROUND_TRIP`].
-    overlap_check_at: Option<Instant>,
-}
-
-impl Round {
-    fn deadline(&self) -> Instant {
-        self.overlap_check_at.map_or(self.hold_until, |at| at.min(self.hold_until))
-    }
 }
 
 /// Runs until the broker group stops. `events` is bounded by what is in flight.
@@ -133,7 +106,7 @@ pub(crate) async fn run(
         outcomes: FuturesUnordered::new(),
         reopen_at: None,
         lease_check_at: None,
-        round: None,
+        rounds: RoundPolicy::default(),
         linger_max,
     };
     let mut timer = std::pin::pin!(sleep_until(Instant::now()));
@@ -149,7 +122,7 @@ pub(crate) async fn run(
         // During a leadership transfer, items wait. They are then rejected with a definite failure.
         let is_paused = *transferring_leadership.borrow_and_update();
         let is_holding = task.run_rounds(is_paused).await;
-        let hold_until = task.round.as_ref().filter(|_| is_holding).map(Round::deadline);
+        let hold_until = task.rounds.deadline().filter(|_| is_holding);
         let deadlines = [task.reopen_at, task.lease_check_at, hold_until];
         let deadline = deadlines.into_iter().flatten().min();
         if let Some(deadline) = deadline.filter(|deadline| *deadline != timer.deadline()) {
@@ -194,7 +167,7 @@ impl Task {
             } else if !is_paused {
                 self.propose().await;
             }
-            let held = self.held();
+            let held = self.rounds.held(|| self.awaited());
             if !self.replica.inbox().hold(held) {
                 return held.contains(&true);
             }
@@ -209,70 +182,21 @@ impl Task {
             if is_empty {
                 return false;
             }
-            let started_at = Instant::now();
-            self.round = Some(Round {
-                started_at,
-                hold_until: started_at + HOLD_MAX,
-                linger,
-                awaits_producers: None,
-                overlap_check_at: self.next_overlap_check(started_at, started_at, linger),
-            });
+            self.rounds.on_round(Instant::now(), linger, self.replica.group().quorum_round_trip());
         }
     }
 
     /// The ack points for which earlier requests still wait.
-    fn held(&self) -> AckPoints {
-        let Some(round) = &self.round else { return AckPoints::default() };
-        let awaited = self.replica.leader().lock().as_ref().map(LeaderLog::awaited).unwrap_or_default();
-        let released = round.awaits_producers.unwrap_or_default();
-        std::array::from_fn(|point| awaited[point] || released[point] || self.in_flight[point] > 0)
-    }
-
-    /// Notes that `count` batches are about to be acknowledged, several of them at each of `points`.
-    fn await_producers(&mut self, count: usize, points: AckPoints) {
-        let Some(round) =
-            self.round.as_mut().filter(|round| points.contains(&true) && round.awaits_producers.is_none())
-        else {
-            return;
-        };
-        let took = round.started_at.elapsed();
-        let is_slow = took >= SLOW_ROUND && points[position(AckPoint::Committed)];
-        let linger = if is_slow { round.linger.max(took / 2) } else { round.linger };
-        if !linger.is_zero() {
-            round.awaits_producers = Some(points);
-            round.hold_until = round.hold_until.min(Instant::now() + linger);
-            self.replica.inbox().expect(count);
-        }
-    }
-
-    /// `None` if the quorum is near, or if the local flush or `linger` takes about as long as the round trip.
-    fn next_overlap_check(&self, started_at: Instant, now: Instant, linger: Duration) -> Option<Instant> {
-        let round_trip = self.replica.group().quorum_round_trip();
-        // Contended cores cannot afford more rounds than one per linger time.
-        let at = (now + round_trip / ROUNDS_PER_ROUND_TRIP).max(started_at + linger);
-        (round_trip > SLOW_ROUND && at < started_at + round_trip).then_some(at)
-    }
-
-    /// Whether held requests wait for a flush that this node has not completed.
-    fn awaits_local_flush(&self) -> bool {
-        let (held, group) = (self.held(), self.replica.group());
-        (held[position(AckPoint::Flushed)] || held[position(AckPoint::Committed)])
-            && group.log().last() != group.log().flushed()
-    }
-
-    /// Ends the hold of a round that waits only for the network.
-    fn check_overlap(&mut self, now: Instant) {
-        let Some(round) = &self.round else { return };
-        if round.overlap_check_at.is_some_and(|at| at <= now) {
-            let overlap_check_at = self.next_overlap_check(round.started_at, now, round.linger);
-            self.round = self.awaits_local_flush().then_some(Round { overlap_check_at, ..*round });
-        }
+    fn awaited(&self) -> AckPoints {
+        let appended = self.replica.leader().lock().as_ref().map(LeaderLog::awaited).unwrap_or_default();
+        std::array::from_fn(|point| appended[point] || self.in_flight[point] > 0)
     }
 
     async fn on_timer(&mut self) {
         let now = Instant::now();
-        self.round.take_if(|round| round.hold_until <= now);
-        self.check_overlap(now);
+        let group = self.replica.group();
+        let is_flushed = group.log().last() == group.log().flushed();
+        self.rounds.on_timer(now, group.quorum_round_trip(), self.awaited(), is_flushed);
         if self.reopen_at.take_if(|at| *at <= now).is_some() {
             let output = self.sequencer.reopen();
             self.execute(output).await;
@@ -286,7 +210,9 @@ impl Task {
         let marks = if leased { marks } else { without_lease(marks) };
         let released = self.replica.leader().lock().as_mut().map(|log| log.advance(marks));
         if let Some(released) = released {
-            self.await_producers(released.waiters.len(), released.shared_points);
+            if self.rounds.on_acks(Instant::now(), released.shared_points) {
+                self.replica.inbox().expect(released.waiters.len());
+            }
             acknowledge_all(released.waiters);
             self.replica.purgatory().wake(&released.visible);
         }
