@@ -155,7 +155,15 @@ impl PartitionService {
         let mut reads: Vec<Option<PartitionRead>> = readers.iter().map(|_| None).collect();
         let mut memory = ReadMemory::new(&fetch.client);
         loop {
-            read_missing(self, origin, &fetch, &readers, &mut reads, &mut memory).await;
+            let pass = Pass {
+                service: self,
+                origin,
+                fetch: &fetch,
+                memory: &mut memory,
+                parked_until: Instant::now() + PARK_MAX,
+                lacks_memory: false,
+            };
+            pass.read_missing(&readers, &mut reads).await;
             let has_error = reads.iter().flatten().any(|read| read.response.is_err() && read.miss.is_none());
             let ready_bytes: usize = reads.iter().flatten().map(|read| read.ready_bytes).sum();
             let misses: Vec<Miss> = reads.iter().flatten().filter_map(|read| read.miss.clone()).collect();
@@ -203,82 +211,124 @@ fn is_final(response: &ItemResult<Fetched>) -> bool {
     }
 }
 
-/// Reads the partitions that have no result, in request order. They share the bytes that the other results leave.
-async fn read_missing(
-    service: &PartitionService,
-    origin: Origin<'_>,
-    fetch: &Fetch,
-    readers: &[ItemResult<PartitionReader>],
-    reads: &mut [Option<PartitionRead>],
-    memory: &mut ReadMemory,
-) {
-    // One deadline for all partitions, so that their waits do not add up.
-    let parked_until = Instant::now() + PARK_MAX;
-    let mut total_bytes: usize = reads.iter().flatten().map(|read| read.volume.bytes as usize).sum();
-    memory.hold(total_bytes);
-    // After one wait for memory has timed out, only records that are in memory are read.
-    let mut has_timed_out = false;
-    for ((request, reader), slot) in fetch.partitions.iter().zip(readers).zip(reads) {
-        if slot.is_some() {
-            continue;
+/// One pass of a fetch over its partitions.
+struct Pass<'a> {
+    service: &'a PartitionService,
+    origin: Origin<'a>,
+    fetch: &'a Fetch,
+    /// It holds the records of all results so far.
+    memory: &'a mut ReadMemory,
+    /// One deadline for all partitions, so that their waits do not add up.
+    parked_until: Instant,
+    /// Whether a wait for memory has timed out. No later partition waits again.
+    lacks_memory: bool,
+}
+
+/// What the read of one partition may use.
+struct Admission {
+    limits: ReadLimits,
+    /// Whether the records may be on the disk.
+    is_cold: bool,
+    /// Whether memory has lowered the byte limit of the request.
+    is_reduced: bool,
+}
+
+impl Pass<'_> {
+    /// Reads the partitions that have no result, in request order. They share the bytes that the other results leave.
+    async fn read_missing(mut self, readers: &[ItemResult<PartitionReader>], reads: &mut [Option<PartitionRead>]) {
+        self.memory.hold(reads.iter().flatten().map(|read| read.volume.bytes as usize).sum());
+        for ((request, reader), slot) in self.fetch.partitions.iter().zip(readers).zip(reads) {
+            if slot.is_some() {
+                continue;
+            }
+            let read = match reader {
+                Ok(reader) => self.read(reader, request).await,
+                Err(error) => Err(error.clone()),
+            };
+            let read = read.unwrap_or_else(|error| PartitionRead::without_records(Err(error)));
+            self.memory.hold(self.memory.held_bytes() + read.volume.bytes as usize);
+            *slot = Some(read);
         }
-        let remaining_bytes = usize::try_from(fetch.bytes_max).unwrap_or(0).saturating_sub(total_bytes);
-        let bytes_max = remaining_bytes.min(usize::try_from(request.bytes_max).unwrap_or(0));
-        // The first batch of the response is always returned, so that a consumer never gets stuck.
-        let mut at_least_one = total_bytes == 0;
-        let (mut may_recover, mut allowed_bytes) = (false, bytes_max);
-        let read = async {
-            let reader = reader.as_ref().map_err(BrokerError::clone)?;
-            let offsets = reader.check_replica(request.epoch, parked_until).await.map_err(|error| match error {
-                // A new or removed replica does not know the leader.
-                BrokerError::NotLeader { .. } => service.metadata.not_leader_of(reader.partition, reader.replica.id()),
-                error => error,
-            })?;
-            let has_records = request.fetch_offset < offsets.readable_end(fetch.isolation);
-            let is_cold = has_records && !reader.is_in_memory(request.fetch_offset);
-            if is_cold && at_least_one {
-                has_timed_out = has_timed_out || !memory.wait().await;
-                at_least_one = !has_timed_out;
-            }
-            if has_records {
-                allowed_bytes = memory.allow(bytes_max);
-            }
-            let limits = ReadLimits {
-                bytes_max: allowed_bytes,
-                batches_max: BATCHES_MAX,
-                needed_end: offsets.high_watermark,
-                at_least_one,
-                applied_only: offsets.is_follower,
-                access: if origin == Origin::Operator { Access::Lookup } else { Access::Sequential },
-            };
-            let read = || read_partition(origin, reader, request, fetch.isolation, offsets, limits);
-            let is_short = total_bytes + allowed_bytes <= WARM_BYTES_MAX;
-            let (read, kept_worker) = match (is_cold, is_short) {
-                (false, _) => (read(), true),
-                (true, true) => disk_read::warm(read).await,
-                (true, false) => (disk_read::cold(read).await, false),
-            };
-            let fetched = read.as_ref().ok().and_then(|read| read.response.as_ref().ok());
-            if offsets.is_follower && fetched.is_none_or(|fetched| fetched.diverging.is_some()) {
-                // The leader would name this follower again, so it first waits for the offset or for a repair.
-                may_recover = request.fetch_offset > offsets.log_end
-                    || matches!(read, Err(BrokerError::Storage(_)) | Ok(PartitionRead { miss: Some(_), .. }));
-                return Err(service.replicas.not_leader(reader.replica.id()));
-            }
-            if kept_worker && fetched.is_some_and(|fetched| fetched.records.len() > FIRST_ROWS) {
+    }
+
+    async fn read(&mut self, reader: &PartitionReader, request: &FetchPartition) -> ItemResult<PartitionRead> {
+        let offsets = reader.check_replica(request.epoch, self.parked_until).await.map_err(|error| match error {
+            // A new or removed replica does not know the leader.
+            BrokerError::NotLeader { .. } => self.service.metadata.not_leader_of(reader.partition, reader.replica.id()),
+            error => error,
+        })?;
+        let Admission { limits, is_cold, is_reduced } = self.admit(reader, request, offsets).await;
+
+        let read = || read_partition(self.origin, reader, request, self.fetch.isolation, offsets, limits);
+        let (read, kept_worker) = if !is_cold {
+            (read(), true)
+        } else if self.memory.held_bytes() + limits.bytes_max <= WARM_BYTES_MAX {
+            disk_read::warm(read).await
+        } else {
+            (disk_read::cold(read).await, false)
+        };
+
+        if offsets.is_follower
+            && let Some(redirect) = self.back_to_leader(reader, request, offsets, &read)
+        {
+            return Ok(redirect);
+        }
+        let mut read = read?;
+        if let Ok(fetched) = &read.response {
+            // A response that memory has cut short cannot reach `bytes_min`.
+            read.is_final |= is_reduced && read.ready_bytes >= limits.bytes_max;
+            if kept_worker && fetched.records.len() > FIRST_ROWS {
                 // Many small batches are slow to read. After a miss, another thread already runs the other tasks.
                 // A yield would then cost two thread switches per partition.
                 tokio::task::yield_now().await;
             }
-            read
+        }
+        Ok(read)
+    }
+
+    /// Reserves the memory of a read.
+    async fn admit(&mut self, reader: &PartitionReader, request: &FetchPartition, offsets: EndOffsets) -> Admission {
+        let held_bytes = self.memory.held_bytes();
+        let remaining_bytes = usize::try_from(self.fetch.bytes_max).unwrap_or(0).saturating_sub(held_bytes);
+        let requested_bytes = remaining_bytes.min(usize::try_from(request.bytes_max).unwrap_or(0));
+        let mut limits = ReadLimits {
+            bytes_max: requested_bytes,
+            batches_max: BATCHES_MAX,
+            needed_end: offsets.high_watermark,
+            // The first batch of the response is always returned, so that a consumer never gets stuck.
+            at_least_one: held_bytes == 0,
+            applied_only: offsets.is_follower,
+            access: if self.origin == Origin::Operator { Access::Lookup } else { Access::Sequential },
         };
-        let mut read = read.await.unwrap_or_else(|error| PartitionRead::without_records(Err(error)));
-        read.is_final &= !may_recover;
-        // A response that memory has cut short cannot reach `bytes_min`.
-        read.is_final |= allowed_bytes < bytes_max && read.ready_bytes >= allowed_bytes && read.response.is_ok();
-        total_bytes += read.volume.bytes as usize;
-        memory.hold(total_bytes);
-        *slot = Some(read);
+        if request.fetch_offset >= offsets.readable_end(self.fetch.isolation) {
+            return Admission { limits, is_cold: false, is_reduced: false };
+        }
+        let is_cold = !reader.is_in_memory(request.fetch_offset);
+        if is_cold && limits.at_least_one {
+            self.lacks_memory = self.lacks_memory || !self.memory.wait().await;
+            limits.at_least_one = !self.lacks_memory;
+        }
+        limits.bytes_max = self.memory.allow(requested_bytes);
+        Admission { limits, is_cold, is_reduced: limits.bytes_max < requested_bytes }
+    }
+
+    /// The result that replaces a follower's error or divergence. `None` if the follower may return its read.
+    fn back_to_leader(
+        &self,
+        reader: &PartitionReader,
+        request: &FetchPartition,
+        offsets: EndOffsets,
+        read: &ItemResult<PartitionRead>,
+    ) -> Option<PartitionRead> {
+        if let Ok(PartitionRead { response: Ok(Fetched { diverging: None, .. }), .. }) = read {
+            return None;
+        }
+        // The leader would name this follower again, so it first waits for the offset or for a repair.
+        let may_recover = request.fetch_offset > offsets.log_end
+            || matches!(read, Err(BrokerError::Storage(_)) | Ok(PartitionRead { miss: Some(_), .. }));
+        let mut redirect = PartitionRead::without_records(Err(self.service.replicas.not_leader(reader.replica.id())));
+        redirect.is_final &= !may_recover;
+        Some(redirect)
     }
 }
 
