@@ -137,7 +137,7 @@ async fn check_or_park(
     // The partition varies between attempts, so that one stuck partition or consumer does not keep a record in doubt.
     let spread = duolog_checksum::crc32c_append(due.handle.slot ^ due.handle.index.0 as u32, &now.0.to_be_bytes());
     let partition = TopicPartition { topic: target.id, partition: spread % target.row.partitions.len() as u32 };
-    target.check_write(partition.partition, Writer::RocketMq)?;
+    target.check_writer(partition.partition, Writer::RocketMq)?;
     let batch = disk_read::cold(|| due.build_check(&record(replica, due.handle, &due.row)?, now)).await?;
     timeout(TIMEOUT, append(&service.partitions, partition, batch)).await.map_err(|_| outcome_unknown())??;
     Ok(CheckOutcome::Sent)

@@ -50,7 +50,7 @@ async fn decide(service: &DeferredService, handle: DeferredHandle, resolution: R
     else {
         return service.end_transaction(handle, resolution).await;
     };
-    location.topic.check_write(location.partition.partition, Writer::Broker)?;
+    let location = location.check_write(Writer::Broker)?;
     let verdict = match resolution {
         Resolution::Commit => Verdict::Commit,
         Resolution::Rollback => Verdict::Rollback,

@@ -128,7 +128,7 @@ async fn send_one(
     let started_at = Instant::now();
     let deadline = started_at + timeout.max(Duration::from_millis(1));
     let location = service.metadata.locate(&message.topic, message.partition)?;
-    location.topic.check_write(location.partition.partition, writer)?;
+    let location = location.check_write(writer)?;
     let replica = service.replicas.get(location.group)?;
     let now = replica.clock().estimate();
     let deferred = deferred(message.delivery, now)?;

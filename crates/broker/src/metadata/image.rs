@@ -4,6 +4,7 @@
 //! they are read, so a row may be newer than the image's version. The next image reads that row again.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use duolog_record::group::GroupId;
@@ -73,6 +74,23 @@ pub(crate) struct Topic {
     pub(crate) write_partitions: Option<Arc<[u32]>>,
 }
 
+/// A partition that accepts a writer's records. Only [`PartitionLocation::check_write`] creates one.
+pub(crate) struct WritablePartition(PartitionLocation);
+
+impl WritablePartition {
+    pub(crate) fn into_topic(self) -> Arc<Topic> {
+        self.0.topic
+    }
+}
+
+impl Deref for WritablePartition {
+    type Target = PartitionLocation;
+
+    fn deref(&self) -> &PartitionLocation {
+        &self.0
+    }
+}
+
 /// The source of a write.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Writer {
@@ -115,7 +133,7 @@ impl Topic {
     }
 
     /// Checks that a partition accepts a writer's records. Only a link writes without this check.
-    pub(crate) fn check_write(&self, partition: u32, writer: Writer) -> Result<(), BrokerError> {
+    pub(crate) fn check_writer(&self, partition: u32, writer: Writer) -> Result<(), BrokerError> {
         let access = self.access(partition);
         let is_forbidden = match writer {
             Writer::Kafka => !access.kafka.may_write && self.mirror.is_none(),
@@ -482,6 +500,12 @@ pub(crate) struct PartitionLocation {
 }
 
 impl PartitionLocation {
+    /// Returns what a write to the sequencer requires. It fails as [`Topic::check_writer`].
+    pub(crate) fn check_write(self, writer: Writer) -> Result<WritablePartition, BrokerError> {
+        self.topic.check_writer(self.partition.partition, writer)?;
+        Ok(WritablePartition(self))
+    }
+
     /// The durability mode and flush policy for a batch. Returns the strictest until the configs are current, because a
     /// weaker config may have been replaced by an acknowledged change.
     pub(crate) fn durability(&self) -> (Durability, FlushPolicy) {

@@ -65,7 +65,7 @@ pub(crate) async fn append_locally(
 ) -> ItemResult<Offset> {
     // An unsettled location has the strictest durability.
     let location = PartitionLocation { is_settled: false, ..service.metadata.locate_by_id(partition)? };
-    location.topic.check_write(location.partition.partition, Writer::Broker)?;
+    let location = location.check_write(Writer::Broker)?;
     let replica = service.replicas.get(location.group)?;
     let batch = validate_batch(service, &replica, batch, &ValidationRules::default())?;
     // A light message queue belongs to no topic, so its consumers would get the messages twice.

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::error::{BrokerError, ItemResult, StorageError};
-use crate::metadata::image::{PartitionLocation, Topic, TopicRef, Writer};
+use crate::metadata::image::{PartitionLocation, Topic, TopicRef, WritablePartition, Writer};
 use crate::monitoring::activity::Volume;
 use crate::partition::batch_parts::{Part, split};
 use crate::partition::validator::{batch_error, kafka_rules};
@@ -160,7 +160,7 @@ pub(crate) struct PendingBatch {
 
 /// A partition's batch that this node can accept.
 pub(crate) struct ValidBatch {
-    pub(crate) location: PartitionLocation,
+    pub(crate) location: WritablePartition,
     pub(crate) replica: Arc<Replica>,
     pub(crate) batch: RecordBatch,
     /// Its records, if any of them is delayed, a prepare or a verdict.
@@ -171,7 +171,7 @@ pub(crate) struct ValidBatch {
 impl ValidBatch {
     pub(crate) fn new(service: &PartitionService, request: ProducePartition) -> ItemResult<Self> {
         let location = service.metadata.locate(&request.topic, request.partition)?;
-        location.topic.check_write(location.partition.partition, Writer::Kafka)?;
+        let location = location.check_write(Writer::Kafka)?;
         let (replica, config) = (service.replicas.get(location.group)?, &location.topic.produce_config);
         let now = replica.clock().estimate();
         let rules = kafka_rules(&location.topic.row.name, config, now);
@@ -230,7 +230,7 @@ impl ValidBatch {
             log_start,
             extra_replicas,
             timeout,
-            topic: location.topic,
+            topic: location.into_topic(),
             volume,
             durability,
         })
@@ -349,9 +349,9 @@ pub(crate) fn check_writable(service: &PartitionService, replica: &Replica) -> I
     Ok(())
 }
 
-/// Submits a validated batch to the sequencer. The caller has passed [`Topic::check_write`].
+/// Submits a validated batch to the sequencer.
 pub(crate) fn submit_batch(
-    location: &PartitionLocation,
+    location: &WritablePartition,
     replica: &Replica,
     part: Part,
     acks: Acks,

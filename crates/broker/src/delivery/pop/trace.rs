@@ -129,7 +129,7 @@ async fn write(service: &PopService, group: BrokerGroupId, events: &[(String, Ev
     }
     // After a split, the queue may have another leader.
     if target.group != group {
-        target.topic.check_write(target.partition.partition, Writer::RocketMq)?;
+        target.topic.check_writer(target.partition.partition, Writer::RocketMq)?;
         for batch in batches {
             append(&service.partitions, target.partition, batch.records).await?;
         }
