@@ -27,6 +27,7 @@ pub use crate::partition::produce::{Acks, ProducePartition, Produced};
 pub use crate::partition::read::fetch::{EpochEnd, Fetch, FetchPartition, Fetched};
 pub use crate::partition::read::list_offsets::{FoundOffset, OffsetQuery};
 pub use crate::partition::read::reader::EpochCheck;
+pub use crate::partition::unconfirmed::Unconfirmed;
 pub use crate::replica::AckLease;
 pub use crate::transaction::TransactionalProducer;
 pub use crate::transaction::admin::TransactionView;

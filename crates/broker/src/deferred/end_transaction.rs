@@ -15,7 +15,8 @@ use crate::error::{BrokerError, ItemResult};
 use crate::message::DeferredHandle;
 use crate::metadata::image::PartitionLocation;
 use crate::partition::produce::{PendingResponse, submit, wait};
-use crate::replica::{PARK_MAX, Replica, outcome_unknown};
+use crate::partition::unconfirmed::Unconfirmed;
+use crate::replica::{PARK_MAX, Replica};
 
 /// Timeout for the acknowledgement.
 pub(super) const END_TIMEOUT: Duration = Duration::from_secs(5);
@@ -102,10 +103,7 @@ pub(super) async fn end_deferred(
     if matches!(sequenced, Err(BrokerError::InvalidReceipt(_))) {
         replica.check_not_moved(handle.partition)?;
     }
-    match sequenced?.lease {
-        Some(lease) if !replica.group().can_replicate(lease.term) => Err(outcome_unknown()),
-        Some(_) | None => Ok(()),
-    }
+    service.partitions.confirm(Unconfirmed::new((), sequenced?.lease))
 }
 
 /// Looks up the handle's partition in the catalog.

@@ -21,9 +21,10 @@ use crate::monitoring::activity::Volume;
 use crate::partition::append::{read_bytes, write_bytes};
 use crate::partition::batch_parts::{Part, delayed};
 use crate::partition::produce::{Acks, ExtraReplicas, effective_durability, submit_batch, validate_batch, wait};
+use crate::partition::unconfirmed::Unconfirmed;
 use crate::partition::validator::rocketmq_rules;
 use crate::partition::{PartitionService, codecs, light_flags};
-use crate::replica::{AckLease, Sequenced, outcome_unknown};
+use crate::replica::Sequenced;
 
 /// A message to store.
 #[derive(Debug, Clone)]
@@ -63,13 +64,15 @@ pub struct Sent {
     pub offset: Option<Offset>,
     /// Identifies a deferred message.
     pub handle: Option<DeferredHandle>,
-    /// See [`crate::PartitionService::confirm`].
-    pub lease: Option<AckLease>,
 }
 
 impl DeferredService {
     /// Stores messages; each is acknowledged at its topic's ack point. Results in order.
-    pub async fn send_messages(&self, messages: Vec<SendMessage>, timeout: Duration) -> Vec<ItemResult<Sent>> {
+    pub async fn send_messages(
+        &self,
+        messages: Vec<SendMessage>,
+        timeout: Duration,
+    ) -> Vec<ItemResult<Unconfirmed<Sent>>> {
         let send = |message| send_one(&self.partitions, message, Writer::RocketMq, timeout);
         join_all(messages.into_iter().map(send)).await
     }
@@ -80,11 +83,11 @@ pub(crate) async fn send_copy(service: &PartitionService, message: SendMessage) 
     let location = service.metadata.locate(&message.topic, message.partition)?;
     let (partition, broker) = (location.partition, location.topic.broker_of(location.partition.partition));
     if service.metadata.hosts_of(broker).len() == 1 {
-        return send_one(service, message, Writer::Broker, TIMEOUT).await;
+        return service.confirm(send_one(service, message, Writer::Broker, TIMEOUT).await?);
     }
     let call = SendCopy { partition, batch: message.batch, delivery: message.delivery };
     let (offset, handle) = service.call_host(partition, call).await?;
-    Ok(Sent { partition, offset, handle, lease: None })
+    Ok(Sent { partition, offset, handle })
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -107,14 +110,11 @@ impl Call for SendCopy {
     async fn serve(self, service: &PartitionService) -> CallResult<Self> {
         let Self { partition, batch, delivery } = self;
         // The caller may have just created the queue.
-        let reader = service.reader_by_id(partition).map_err(|_| BrokerError::LeaderNotAvailable)?;
+        service.reader_by_id(partition).map_err(|_| BrokerError::LeaderNotAvailable)?;
         let (topic, partition) = (TopicRef::Id(partition.topic), partition.partition.cast_signed());
         let message = SendMessage { topic, partition, batch, delivery, has_light_queues: false };
-        let sent = send_one(service, message, Writer::Broker, TIMEOUT).await?;
-        match sent.lease {
-            Some(lease) if !reader.replica.group().can_replicate(lease.term) => Err(outcome_unknown()),
-            Some(_) | None => Ok((sent.offset, sent.handle)),
-        }
+        let sent = service.confirm(send_one(service, message, Writer::Broker, TIMEOUT).await?)?;
+        Ok((sent.offset, sent.handle))
     }
 }
 
@@ -124,7 +124,7 @@ async fn send_one(
     message: SendMessage,
     writer: Writer,
     timeout: Duration,
-) -> ItemResult<Sent> {
+) -> ItemResult<Unconfirmed<Sent>> {
     let started_at = Instant::now();
     let deadline = started_at + timeout.max(Duration::from_millis(1));
     let location = service.metadata.locate(&message.topic, message.partition)?;
@@ -174,7 +174,7 @@ async fn send_one(
     let partition = location.partition;
     let handle = entry.zip(deferred_slot).map(|((term, index), slot)| DeferredHandle { partition, index, term, slot });
     let offset = handle.is_none().then_some(base_offset);
-    Ok(Sent { partition, offset, handle, lease })
+    Ok(Unconfirmed::new(Sent { partition, offset, handle }, lease))
 }
 
 /// The deferral of a message; `None` if it is already due.

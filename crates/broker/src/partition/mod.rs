@@ -13,6 +13,7 @@ pub(crate) mod producer_expiry;
 pub(crate) mod read;
 pub(crate) mod retention;
 pub(crate) mod steps;
+pub(crate) mod unconfirmed;
 pub(crate) mod validator;
 
 use std::sync::Arc;

@@ -22,9 +22,10 @@ use crate::error::{BrokerError, ItemResult, StorageError};
 use crate::metadata::image::{PartitionLocation, Topic, TopicRef, WritablePartition, Writer};
 use crate::monitoring::activity::Volume;
 use crate::partition::batch_parts::{Part, split};
+use crate::partition::unconfirmed::Unconfirmed;
 use crate::partition::validator::{batch_error, kafka_rules};
 use crate::partition::{PartitionService, codecs, light_flags};
-use crate::replica::{AckLease, Replica, Sequenced, outcome_unknown};
+use crate::replica::{Replica, Sequenced, outcome_unknown};
 
 /// Maximum flush delay for half messages in topics with asynchronous flush.
 const HALF_FLUSH_MS: u32 = 2;
@@ -67,8 +68,6 @@ pub struct Produced {
     pub log_append_time: Option<TimestampMs>,
     /// First retained offset.
     pub log_start_offset: Offset,
-    /// Set if the acknowledgement does not require a quorum; see [`crate::PartitionService::confirm`].
-    pub lease: Option<AckLease>,
 }
 
 /// The reservations of a produce request. Each is released as early as possible.
@@ -98,7 +97,7 @@ impl PartitionService {
         partitions: Vec<ProducePartition>,
         acks: Acks,
         memory: ProduceMemory,
-    ) -> Vec<ItemResult<Produced>> {
+    ) -> Vec<ItemResult<Unconfirmed<Produced>>> {
         let started_at = Instant::now();
         let submit = |request| ValidBatch::new(self, request)?.submit(acks, None);
         let partitions = match <[ProducePartition; 1]>::try_from(partitions) {
@@ -124,23 +123,10 @@ impl PartitionService {
         pending: Vec<ItemResult<PendingBatch>>,
         started_at: Instant,
         memory: Option<Reservation>,
-    ) -> Vec<ItemResult<Produced>> {
+    ) -> Vec<ItemResult<Unconfirmed<Produced>>> {
         let shared = std::iter::repeat_n(Arc::new(memory), pending.len());
         let all = pending.into_iter().zip(shared);
         join_all(all.map(|(pending, memory)| async move { pending?.finish(self, started_at, memory).await })).await
-    }
-
-    /// Revalidates a result of [`Self::produce`]. Call it just before writing the response: while the response was
-    /// queued or the process was paused, a node without the records may have become leader.
-    ///
-    /// # Errors
-    /// `RequestTimedOut`: the records may or may not be kept.
-    pub fn confirm(&self, produced: Produced) -> ItemResult<Produced> {
-        let Some(lease) = produced.lease else { return Ok(produced) };
-        // A replica that has moved away may have passed the records on, so `NotLeader` would be wrong.
-        let replica = self.replicas.local(lease.broker_group).ok_or_else(outcome_unknown)?;
-        let is_valid = replica.group().can_replicate(lease.term) || replica.group().injected_bugs().unconfirmed_acks();
-        if is_valid { Ok(produced) } else { Err(outcome_unknown()) }
     }
 }
 
@@ -244,26 +230,32 @@ fn has_steps(split: Option<&[Part]>) -> bool {
 impl PendingBatch {
     /// Waits for the ack point. `started_at` is the start of the request's timeout. It drops `memory` before it waits for
     /// further replicas, so that a topic without them delays no other.
-    async fn finish(self, service: &PartitionService, started_at: Instant, memory: impl Send) -> ItemResult<Produced> {
+    async fn finish(
+        self,
+        service: &PartitionService,
+        started_at: Instant,
+        memory: impl Send,
+    ) -> ItemResult<Unconfirmed<Produced>> {
         let deadline = started_at + self.timeout;
         // Records with different delivery times have no common offset. Clients count up from the base offset (only
         // Java's understands −1), so it is low enough that all results stay negative.
         let no_offset = Offset(-i64::try_from(self.responses.len()).unwrap_or(i64::MAX));
         let mut kept: Option<Produced> = None;
         let mut last_entry = None;
+        let mut last_lease = None;
         for response in self.responses {
             let Sequenced { base_offset, log_append_time, lease, entry, .. } =
                 wait(&self.replica, response, deadline).await?;
             last_entry = last_entry.max(entry);
             let base_offset = if self.is_split { no_offset } else { base_offset };
-            let lease = lease.or(kept.and_then(|produced| produced.lease));
-            kept = Some(Produced { base_offset, log_append_time, log_start_offset: self.log_start, lease });
+            last_lease = lease.or(last_lease);
+            kept = Some(Produced { base_offset, log_append_time, log_start_offset: self.log_start });
         }
         drop(memory);
         self.extra_replicas.wait(&self.replica, last_entry, deadline).await?;
         let (counters, took) = (&self.topic.counters, started_at.elapsed());
         service.counters.count_produced(counters, self.replica.id(), self.volume, self.durability, took);
-        Ok(kept.expect("a valid batch has a record"))
+        Ok(Unconfirmed::new(kept.expect("a valid batch has a record"), last_lease))
     }
 }
 

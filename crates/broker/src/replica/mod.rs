@@ -68,7 +68,7 @@ pub(crate) struct Sequenced {
     pub(crate) base_offset: Offset,
     /// The time that the leader stamped, if it did.
     pub(crate) log_append_time: Option<TimestampMs>,
-    /// See [`crate::partition::produce::Produced::lease`].
+    /// Set if the ack point does not require a quorum.
     pub(crate) lease: Option<AckLease>,
     /// The entry that carries it; `None` when it was applied before.
     pub(crate) entry: Option<(Term, LogIndex)>,

@@ -18,6 +18,7 @@ use crate::group;
 use crate::group::offset_commit::{OffsetCommits, PartitionOffset};
 use crate::partition::codecs;
 use crate::partition::produce::{Acks, ProduceMemory, ProducePartition, Produced, ValidBatch};
+use crate::partition::unconfirmed::Unconfirmed;
 use crate::transaction::TransactionalProducer;
 
 /// Keeps the pipelined requests of each transactional id in order while one of them waits for the coordinator.
@@ -63,7 +64,7 @@ impl TransactionService {
         partitions: Vec<ProducePartition>,
         acks: Acks,
         memory: ProduceMemory,
-    ) -> Vec<ItemResult<Produced>> {
+    ) -> Vec<ItemResult<Unconfirmed<Produced>>> {
         // The codecs are released before any wait for the coordinator.
         let validate = |partition| ValidBatch::new(&self.partitions, partition);
         let batches: Vec<_> = codecs::run(memory.codecs, || partitions.into_iter().map(validate).collect());

@@ -45,7 +45,7 @@ fn produce(node: &Node, records: Bytes) -> Result<i64, BrokerError> {
         .runtime
         .block_on(node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()))
         .remove(0);
-    produced.map(|produced| produced.base_offset.0)
+    produced.and_then(|result| node.broker.partitions().confirm(result)).map(|produced| produced.base_offset.0)
 }
 
 fn batches(node: &Node, from: i64) -> Result<Vec<RecordBatch>, BrokerError> {

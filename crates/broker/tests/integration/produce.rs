@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use duolog_broker::api::{Acks, EpochCheck, ItemResult, OffsetQuery, ProducePartition, Produced, TopicRef};
+use duolog_broker::api::{
+    Acks, EpochCheck, ItemResult, OffsetQuery, ProducePartition, Produced, TopicRef, Unconfirmed,
+};
 use duolog_broker::{Broker, BrokerError};
 use duolog_record::patch::set_timestamp;
 use duolog_record::{BatchBuilder, Compression, RecordBatch, TimestampKind};
@@ -23,6 +25,10 @@ fn batch(mut builder: BatchBuilder, timestamps: &[i64], value_bytes: usize) -> R
 }
 
 fn produce(node: &Node, topic: &str, batch: RecordBatch, acks: Acks) -> ItemResult<Produced> {
+    node.broker.partitions().confirm(submit(node, topic, batch, acks)?)
+}
+
+fn submit(node: &Node, topic: &str, batch: RecordBatch, acks: Acks) -> ItemResult<Unconfirmed<Produced>> {
     let request =
         ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition: 0, records: batch.into_bytes() };
     node.runtime.block_on(node.broker.partitions().produce(vec![request], acks, Default::default())).swap_remove(0)
@@ -110,7 +116,7 @@ fn acks_selects_replication_only_with_min_insync_replicas_1() {
     node.create_topic("async", &[("duolog.replication", "async")]);
     // An acknowledgement without a quorum relies on the leader's lease.
     let is_early =
-        |topic, acks| produce(&node, topic, batch(BatchBuilder::new(), &[1], 1), acks).unwrap().lease.is_some();
+        |topic, acks| submit(&node, topic, batch(BatchBuilder::new(), &[1], 1), acks).unwrap().depends_on_lease();
     let found = ["default", "one", "async"].map(|topic| [is_early(topic, Acks::Leader), is_early(topic, ALL)]);
     assert_eq!(found, [[false, false], [true, false], [true, true]]);
 }

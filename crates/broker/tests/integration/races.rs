@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::api::messages::{Filter, Pull};
-use duolog_broker::api::{AckLease, Acks, Fetch, ProducePartition, Produced, TopicRef};
+use duolog_broker::api::{AckLease, Acks, Fetch, ProducePartition, TopicRef, Unconfirmed};
 use duolog_broker::{Broker, BrokerError, Settings, StateReader, StateStore, StoredTables};
 use duolog_bucket::Bucket;
 use duolog_cluster::testing::Hooks;
@@ -220,7 +220,7 @@ fn early_ack_is_not_confirmed_without_writable_quorum() {
     let term = |node: usize| groups[node].leadership().borrow().term;
     let confirm = |node: usize| {
         let lease = Some(AckLease { broker_group: DATA_GROUP, term: term(node) });
-        let produced = Produced { base_offset: Offset(0), log_append_time: None, log_start_offset: Offset(0), lease };
+        let produced = Unconfirmed::new((), lease);
         nodes[node].broker.partitions().confirm(produced)
     };
     until("a leader confirms", || confirm(0).is_ok() || confirm(1).is_ok());

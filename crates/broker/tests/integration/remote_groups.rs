@@ -4,7 +4,7 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::messages::Receive;
 use duolog_broker::api::{
     AckLease, Acks, ConfigEdit, LEAVE_EPOCH, MemberId, NewPartitions, NewTopic, OffsetCommits, PartitionOffset,
-    ProducePartition, Produced, ShareHeartbeatRequest, TransactionPhase,
+    ProducePartition, ShareHeartbeatRequest, TransactionPhase, Unconfirmed,
 };
 use duolog_cluster::admin::TopologyChange;
 use duolog_record::BatchBuilder;
@@ -205,7 +205,7 @@ fn node_without_data_groups_administers_topics() {
     nodes[0].produce("t", 0, batch("a"));
     assert_eq!(node.run(node.ranges(None, true)).get("t", 0).map(|range| range.end), Some(1));
     let lease = Some(AckLease { broker_group: DATA_GROUP, term: node.replication().route(DATA_GROUP).term });
-    let produced = Produced { base_offset: Offset(0), log_append_time: None, log_start_offset: Offset(0), lease };
+    let produced = Unconfirmed::new((), lease);
     assert!(matches!(node.partitions().confirm(produced), Err(BrokerError::RequestTimedOut(_))), "an unknown outcome");
     assert_eq!(node.topic_durability(Some("t"))[0].replicas, 3);
     assert!(matches!(node.run(node.pop().receive(request())), Err(BrokerError::NotLeader { leader: Some(_), .. })));

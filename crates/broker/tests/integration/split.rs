@@ -24,7 +24,7 @@ async fn produce(nodes: &[TestNode], sequence: i32) -> Offset {
         sleep(Duration::from_millis(1)).await;
         for node in nodes {
             match node.partitions().produce(vec![request.clone()], Acks::Leader, Default::default()).await.remove(0) {
-                Ok(produced) => return produced.base_offset,
+                Ok(produced) => return node.partitions().confirm(produced).unwrap().base_offset,
                 Err(BrokerError::NotLeader { .. } | BrokerError::LeaderNotAvailable) => {}
                 Err(error) => panic!("sequence {sequence}: {error}"),
             }
@@ -106,6 +106,7 @@ fn half_message_never_looks_absent_during_a_split() {
     let delivery = Delivery::OnCommit { check_at: TimestampMs(node.clock().now().0 + 60_000) };
     let message = SendMessage { topic: topic(), partition: 0, batch: batch("half"), delivery, has_light_queues: false };
     let sent = node.run(node.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
+    let sent = node.partitions().confirm(sent).unwrap();
     let is_absent = || matches!(node.deferred().transaction(sent.handle.unwrap()), Ok(None));
     until("the message is applied", || !is_absent());
     let lookups = async {

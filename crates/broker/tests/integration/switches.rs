@@ -39,7 +39,7 @@ fn produce(node: &Node, partition: i32) -> ItemResult<i64> {
         Acks::All { timeout: TIMEOUT },
         Default::default(),
     ));
-    results.remove(0).map(|produced| produced.base_offset.0)
+    results.remove(0).and_then(|result| node.broker.partitions().confirm(result)).map(|produced| produced.base_offset.0)
 }
 
 fn has_first_record(node: &Node, partition: i32) -> ItemResult<bool> {

@@ -58,7 +58,9 @@ impl Producer {
                 Default::default(),
             )
         };
-        retry(|| node.runtime.block_on(produce()).remove(0)).map(|produced| produced.base_offset.0)
+        retry(|| node.runtime.block_on(produce()).remove(0))
+            .and_then(|result| node.broker.partitions().confirm(result))
+            .map(|produced| produced.base_offset.0)
     }
 
     /// Writes the value to both partitions, and commits `offset` for group "g".
@@ -251,7 +253,7 @@ fn transactional_batch_waits_for_a_quorum_in_an_async_topic() {
     let produce_plain = || {
         node.runtime.block_on(node.broker.partitions().produce(vec![plain.clone()], ACKS, Default::default())).remove(0)
     };
-    until("the topic's own mode applies", || produce_plain().is_ok_and(|produced| produced.lease.is_some()));
+    until("the topic's own mode applies", || produce_plain().is_ok_and(|produced| produced.depends_on_lease()));
     let producer = Producer::new(&node, "p", V2, 60_000);
     let produce = node.broker.transactions().produce_in_txn(
         producer.of.id.clone(),
@@ -260,7 +262,7 @@ fn transactional_batch_waits_for_a_quorum_in_an_async_topic() {
         ACKS,
         Default::default(),
     );
-    assert_eq!(node.runtime.block_on(produce).remove(0).unwrap().lease, None);
+    assert!(!node.runtime.block_on(produce).remove(0).unwrap().depends_on_lease());
 }
 
 #[scenario]
@@ -278,7 +280,11 @@ fn pipelined_batches_wait_for_the_join_in_order() {
     };
     let results = node.runtime.block_on(join_all((0..5).map(produce)));
     assert_eq!(
-        results.into_iter().flatten().map(|produced| produced.unwrap().base_offset.0).collect::<Vec<_>>(),
+        results
+            .into_iter()
+            .flatten()
+            .map(|produced| node.broker.partitions().confirm(produced.unwrap()).unwrap().base_offset.0)
+            .collect::<Vec<_>>(),
         [0, 1, 2, 3, 4]
     );
 }

@@ -1,9 +1,7 @@
 //! The rules of a send that both protocols share.
 
-use duolog_broker::Broker;
-use duolog_broker::api::messages::{Delivery, Sent};
-use duolog_broker::api::{ItemResult, Produced};
-use duolog_types::{Offset, TimestampMs};
+use duolog_broker::api::messages::Delivery;
+use duolog_types::TimestampMs;
 
 /// Default delay before a half message's first transaction check.
 const CHECK_AFTER_MS: u64 = 10_000;
@@ -22,15 +20,4 @@ pub(crate) fn on_commit(requested_ms: Option<u64>, immunity: Option<&str>, now: 
     let requested_ms = requested_ms.or_else(|| Some(immunity?.parse::<u64>().ok()?.saturating_mul(1_000)));
     let after_ms = i64::try_from(requested_ms.filter(|ms| *ms > 0).unwrap_or(CHECK_AFTER_MS)).unwrap_or(i64::MAX);
     Delivery::OnCommit { check_at: TimestampMs(now.0.saturating_add(after_ms)) }
-}
-
-/// Checks that a message may still be acknowledged. No await may come between this call and the response.
-pub(crate) fn confirm_lease(broker: &Broker, sent: &Sent) -> ItemResult<()> {
-    if sent.lease.is_none() {
-        return Ok(());
-    }
-    let base_offset = sent.offset.unwrap_or_default();
-    let produced =
-        Produced { base_offset, log_append_time: None, log_start_offset: Offset::default(), lease: sent.lease };
-    broker.partitions().confirm(produced).map(drop)
 }

@@ -31,6 +31,7 @@ pub fn produce(node: &Node, records: &Bytes) -> ItemResult<Produced> {
     node.runtime
         .block_on(node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()))
         .swap_remove(0)
+        .and_then(|result| node.broker.partitions().confirm(result))
 }
 
 pub fn values(node: &Node, count: usize) -> Vec<String> {

@@ -77,12 +77,19 @@ impl Node {
             has_light_queues: false,
         };
         let sent = self.broker.deferred().send_messages(messages.into_iter().map(message).collect(), TIMEOUT);
-        self.runtime.block_on(sent).into_iter().map(Result::unwrap).collect()
+        self.runtime
+            .block_on(sent)
+            .into_iter()
+            .map(|sent| self.broker.partitions().confirm(sent.unwrap()).unwrap())
+            .collect()
     }
 
     pub fn send_batch(&self, batch: Bytes, delivery: Delivery) -> ItemResult<Sent> {
         let message = SendMessage { topic: topic(), partition: 0, batch, delivery, has_light_queues: false };
-        self.runtime.block_on(self.broker.deferred().send_messages(vec![message], TIMEOUT)).swap_remove(0)
+        self.runtime
+            .block_on(self.broker.deferred().send_messages(vec![message], TIMEOUT))
+            .swap_remove(0)
+            .and_then(|result| self.broker.partitions().confirm(result))
     }
 
     /// Sends a deferred message.

@@ -181,7 +181,8 @@ fn changing_the_binding_loses_no_message() {
 fn dispatch(node: &Node, value: &str, queues: &str, delivery: Delivery) -> Sent {
     let batch = batch(LIGHT_QUEUES_HEADER, [(value, queues)]);
     let message = SendMessage { topic: topic(), partition: 0, batch, delivery, has_light_queues: true };
-    node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap()
+    let sent = node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0);
+    node.broker.partitions().confirm(sent.unwrap()).unwrap()
 }
 
 #[scenario]

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use duolog_broker::api::{Acks, ItemResult, ProducePartition, Produced, TopicRef};
+use duolog_broker::api::{Acks, ItemResult, ProducePartition, Produced, TopicRef, Unconfirmed};
 use duolog_broker::resources::PoolKind;
 use duolog_broker::{BrokerError, ProduceMemory};
 use duolog_record::{BatchView, Compression};
@@ -142,7 +142,7 @@ impl Handler for ProduceRequest {
         if acks != ACKS_NONE && results.iter().any(lacks_leader) {
             Box::pin(follow_split(&server, header.version, &topics, &mut results)).await;
         }
-        let depends_on_lease = results.iter().flatten().any(|produced| produced.lease.is_some());
+        let depends_on_lease = results.iter().flatten().any(Unconfirmed::depends_on_lease);
         if !depends_on_lease || acks == ACKS_NONE {
             return Encoded(reply(&server, context.listener(), header, acks, topics, results, throttle_ms));
         }
@@ -163,7 +163,7 @@ impl Handler for ProduceRequest {
     }
 }
 
-fn lacks_leader(result: &ItemResult<Produced>) -> bool {
+fn lacks_leader(result: &ItemResult<Unconfirmed<Produced>>) -> bool {
     matches!(result, Err(BrokerError::NotLeader { .. } | BrokerError::LeaderNotAvailable))
 }
 
@@ -172,7 +172,7 @@ async fn follow_split(
     server: &ServerState,
     version: i16,
     topics: &RequestedTopics,
-    results: &mut [ItemResult<Produced>],
+    results: &mut [ItemResult<Unconfirmed<Produced>>],
 ) {
     let (held_since, mut results) = (tokio::time::Instant::now(), results.iter_mut());
     for (name, id, indexes) in topics {
@@ -206,7 +206,7 @@ fn reply(
     header: RequestHeader,
     acks: i16,
     topics: RequestedTopics,
-    results: Vec<ItemResult<Produced>>,
+    results: Vec<ItemResult<Unconfirmed<Produced>>>,
     throttle_ms: i32,
 ) -> Result<Response, CloseReason> {
     let confirm = |produced| server.broker.partitions().confirm(produced);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use duolog_broker::api::Unconfirmed;
 use duolog_broker::api::lite::LIGHT_QUEUES_HEADER;
 use duolog_broker::api::messages::{Delivery, SendMessage, Sent};
 use duolog_broker::api::properties::CHECK_IMMUNITY;
@@ -11,7 +12,7 @@ use duolog_types::limits::DELAY_MS_MAX;
 use duolog_types::{NodeId, PlaceBy, TimestampMs, TimestampType, TopicPartition};
 use tokio::time::Instant;
 
-use crate::common::sending::{confirm_lease, on_commit};
+use crate::common::sending::on_commit;
 use crate::grpc::protocol::convert::{Stamp, to_batch};
 use crate::grpc::protocol::error_codes::{RequestError, ok, overall};
 use crate::grpc::protocol::normalize::normalize;
@@ -38,7 +39,7 @@ struct Ready {
 
 /// Result of a stored message.
 enum Stored {
-    Local(Sent),
+    Local(Unconfirmed<Sent>),
     /// The remote leader's result.
     Remote(SendResultEntry),
 }
@@ -235,10 +236,9 @@ fn confirm(
     message_id: &str,
 ) -> Result<SendResultEntry, RequestError> {
     let sent = match stored {
-        Stored::Local(sent) => sent,
+        Stored::Local(sent) => server.broker.partitions().confirm(sent)?,
         Stored::Remote(entry) => return Ok(entry),
     };
-    confirm_lease(&server.broker, &sent)?;
     let handle = sent.handle.map(|handle| handles::write_deferred(&handle, message_id)).unwrap_or_default();
     let (transaction_id, recall_handle) = match kind {
         Kind::Transaction => (handle, String::new()),

@@ -58,7 +58,8 @@ pub fn orphan(broker: &TestNode, topic: &str, headers: &[RecordHeader]) -> Defer
     builder.push_with_headers(now, None, Some(&b"half"[..]), headers).unwrap();
     let (batch, delivery) = (builder.build().unwrap().into_bytes(), Delivery::OnCommit { check_at: now });
     let message = SendMessage { topic: topic_ref(topic), partition: 0, batch, delivery, has_light_queues: false };
-    broker.run(broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap().handle.unwrap()
+    let sent = broker.run(broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
+    broker.partitions().confirm(sent).unwrap().handle.unwrap()
 }
 
 /// The number of recorded checks of a half message; `None` unless its transaction is open.

@@ -17,7 +17,6 @@ use tokio::time::Instant;
 
 use super::recall;
 use crate::common::lite;
-use crate::common::sending::confirm_lease;
 use crate::remoting::convert::{Arrival, Converted, to_batch};
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
@@ -82,7 +81,7 @@ async fn store(
     let message = SendMessage { topic, partition, batch, delivery, has_light_queues: !light_queues.is_empty() };
     let mut results = server.broker.deferred().send_messages(vec![message], timeout).await;
     let sent = results.pop().expect("the broker returns a result per message")?;
-    confirm_lease(&server.broker, &sent)?;
+    let sent = server.broker.partitions().confirm(sent)?;
     server.metrics.sent_messages.inc_by(u64::from(count));
 
     let response = acknowledgement(queue, &sent, count, request.origin.store_host);
@@ -111,7 +110,6 @@ async fn resend(server: &Server, request: &Request, header: &SendHeader<'_>, gro
         deliver_at: if let Delivery::At(time) = delivery { Some(time) } else { None },
     };
     let sent = server.broker.pop().resend(resend).await?;
-    confirm_lease(&server.broker, &sent)?;
     server.metrics.sent_messages.inc();
     let deleted = || RemotingError::new(codes::TOPIC_NOT_EXIST, "the topic was deleted during the send");
     let queue = server.broker.metadata().queue_of(sent.partition).ok_or_else(deleted)?;
@@ -176,7 +174,7 @@ mod tests {
     #[test]
     fn batch_gets_an_offset_id_per_message() {
         let queue = queue_at(BrokerGroupId(1), 2);
-        let sent = Sent { partition: queue.partition, offset: Some(Offset(15)), handle: None, lease: None };
+        let sent = Sent { partition: queue.partition, offset: Some(Offset(15)), handle: None };
         let response = acknowledgement(&queue, &sent, 2, "127.0.0.1:1".parse().unwrap());
         assert_eq!(
             ["msgId", "queueId", "queueOffset"].map(|name| response.text(name).unwrap()),
@@ -188,7 +186,7 @@ mod tests {
     fn go_client_finds_half_message_also_on_ipv6() {
         let queue = queue_at(BrokerGroupId(1), 2);
         let handle = DeferredHandle { partition: queue.partition, index: LogIndex(77), term: Term(3), slot: 4 };
-        let sent = Sent { partition: queue.partition, offset: None, handle: Some(handle), lease: None };
+        let sent = Sent { partition: queue.partition, offset: None, handle: Some(handle) };
         for host in ["10.0.0.1:1", "[2001:db8::1]:1"] {
             let response = acknowledgement(&queue, &sent, 1, host.parse().unwrap());
             let number = i64::from_str_radix(&response.text("msgId").unwrap()[16..], 16).unwrap();
