@@ -34,6 +34,8 @@ pub enum BrokerError {
         leader: Option<NodeId>,
         /// Its epoch, if known.
         epoch: Option<LeaderEpoch>,
+        /// Why this node does not serve the request. Clients do not see it.
+        cause: NotLeaderCause,
     },
     /// There is no leader at the moment.
     #[error("there is no leader at the moment")]
@@ -195,6 +197,23 @@ pub enum BrokerError {
         /// The time until the client is within its quota.
         retry_after_ms: u64,
     },
+}
+
+/// The cause of a [`BrokerError::NotLeader`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NotLeaderCause {
+    /// No quorum has confirmed the leader in time, or it transfers its leadership.
+    NoLease,
+    /// The leader is suspended (ADR 0090).
+    Suspended,
+    /// The sequencer's queue is full.
+    InboxFull,
+    /// A split moves or has moved the partition.
+    PartitionMoved,
+    /// Any other cause at a leader. For example, its term is starting, or an earlier batch of the producer is missing.
+    NotReady,
+    /// This node is a follower, or has no replica.
+    NotElected,
 }
 
 /// Why stored data cannot be read or written. The text names the object and the cause.

@@ -41,7 +41,7 @@ pub use delivery::share::ShareConnection;
 pub use duolog_cluster::{Backoff, Call, CallError, CallOptions, CallResult, CallService, Calls, Gathered, Traffic};
 pub use duolog_resources as resources;
 pub use error::UserError;
-pub use error::{BrokerError, StorageError};
+pub use error::{BrokerError, NotLeaderCause, StorageError};
 pub use group::GroupCoordinator;
 pub use metadata::authorizer::Authorizer;
 pub use metadata::cache::MetadataCache;

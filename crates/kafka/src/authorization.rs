@@ -173,7 +173,7 @@ fn loading(context: &RequestContext) -> BrokerError {
             | ApiKey::DeleteRecords
             | ApiKey::DescribeProducers
             | ApiKey::WriteTxnMarkers,
-        ) => BrokerError::NotLeader { leader: None, epoch: None },
+        ) => BrokerError::NotLeader { leader: None, epoch: None, cause: duolog_broker::NotLeaderCause::NotReady },
         Ok(ApiKey::Metadata | ApiKey::DescribeTopicPartitions) => BrokerError::LeaderNotAvailable,
         Ok(ApiKey::FindCoordinator | ApiKey::Heartbeat | ApiKey::SyncGroup | ApiKey::LeaveGroup) => {
             BrokerError::CoordinatorNotAvailable

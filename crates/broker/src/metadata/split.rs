@@ -5,7 +5,7 @@ use std::time::Duration;
 use duolog_types::{BrokerGroupId, TopicPartition};
 use tokio::time::{Instant, sleep_until};
 
-use crate::error::BrokerError;
+use crate::error::{BrokerError, NotLeaderCause};
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::TopicRef;
 
@@ -46,10 +46,18 @@ impl MetadataCache {
         }
     }
 
-    /// The error for a request that has waited at `group`. It names the child if the partition has moved meanwhile.
-    pub(crate) fn not_leader_of(&self, partition: TopicPartition, group: BrokerGroupId) -> BrokerError {
+    /// Names the leader in a `NotLeader` of `group`. That is the leader of the child if the partition has moved meanwhile.
+    pub(crate) fn with_leader_of(
+        &self,
+        partition: TopicPartition,
+        group: BrokerGroupId,
+        error: BrokerError,
+    ) -> BrokerError {
+        if !matches!(error, BrokerError::NotLeader { .. }) {
+            return error;
+        }
         let child = self.host_of(partition).ok().filter(|host| *host != group);
-        child.and_then(|child| self.leader_hint(child)).unwrap_or_else(|| self.replicas.not_leader(group))
+        child.and_then(|child| self.leader_hint(child)).unwrap_or_else(|| self.replicas.with_leader(group, error))
     }
 
     fn founding_child(&self) -> Option<BrokerGroupId> {
@@ -59,7 +67,11 @@ impl MetadataCache {
     /// It may name this node, whose higher epoch makes a client retry at once (KIP-951).
     fn leader_hint(&self, child: BrokerGroupId) -> Option<BrokerError> {
         let (term, leader) = self.replicas.cluster.leader_of(child);
-        Some(BrokerError::NotLeader { leader: Some(leader?), epoch: Some(term.leader_epoch()) })
+        Some(BrokerError::NotLeader {
+            leader: Some(leader?),
+            epoch: Some(term.leader_epoch()),
+            cause: NotLeaderCause::PartitionMoved,
+        })
     }
 
     async fn hold(&self, since: Instant, redirect: &(dyn Fn() -> Option<BrokerError> + Sync)) -> Option<BrokerError> {

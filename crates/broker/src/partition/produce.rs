@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::error::{BrokerError, ItemResult, StorageError};
+use crate::error::{BrokerError, ItemResult, NotLeaderCause, StorageError};
 use crate::metadata::image::{PartitionLocation, Topic, TopicRef, WritablePartition, Writer};
 use crate::monitoring::activity::Volume;
 use crate::partition::batch_parts::{Part, split};
@@ -322,7 +322,7 @@ pub(crate) fn validate_batch(
 /// Checks that this node leads the broker group, and that the disks have room.
 pub(crate) fn check_writable(service: &PartitionService, replica: &Replica) -> ItemResult<()> {
     if !replica.accepts_requests() {
-        return Err(service.replicas.not_leader(replica.id()));
+        return Err(service.replicas.with_leader(replica.id(), replica.not_leader()));
     }
     let disk = service.replicas.cluster.disk_space();
     if disk.state != DiskState::Writable {
@@ -399,7 +399,10 @@ fn flush_policy(policy: FlushPolicy, deferred: Option<Deferred>) -> FlushPolicy 
 
 /// Submits an item to the sequencer.
 pub(crate) fn submit(replica: &Replica, item: Item, size_bytes: usize) -> ItemResult<PendingResponse> {
-    replica.inbox().submit(item, size_bytes).ok_or_else(|| replica.not_leader())
+    replica.inbox().submit(item, size_bytes).ok_or_else(|| match replica.is_closed() {
+        true => replica.not_leader(),
+        false => replica.reject(NotLeaderCause::InboxFull),
+    })
 }
 
 /// Waits for the result of [`submit`].

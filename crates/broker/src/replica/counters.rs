@@ -2,6 +2,8 @@
 
 use prometheus_client::metrics::counter::Counter;
 
+use crate::error::NotLeaderCause;
+
 /// What has happened since the replica was opened. Only a leader counts, so that the sum over all nodes is correct.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
@@ -18,6 +20,32 @@ pub(crate) struct Counters {
     /// Lost objects whose local batches were uploaded again.
     pub(crate) repaired_objects: Counter,
     pub(crate) compaction: CompactionCounts,
+    pub(crate) not_leader: NotLeaderCounts,
+}
+
+/// The `NotLeader` errors of a leader, by cause.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct NotLeaderCounts([Counter; 5]);
+
+impl NotLeaderCounts {
+    /// `NotElected` is not counted: every fetch from a follower meets it.
+    const LABELS: [(NotLeaderCause, &str); 5] = [
+        (NotLeaderCause::NoLease, "no_lease"),
+        (NotLeaderCause::Suspended, "suspended"),
+        (NotLeaderCause::InboxFull, "inbox_full"),
+        (NotLeaderCause::PartitionMoved, "partition_moved"),
+        (NotLeaderCause::NotReady, "not_ready"),
+    ];
+
+    pub(crate) fn count(&self, cause: NotLeaderCause) {
+        if let Some(index) = Self::LABELS.iter().position(|(counted, _)| *counted == cause) {
+            self.0[index].inc();
+        }
+    }
+
+    pub(crate) fn by_label(&self) -> [(&'static str, u64); 5] {
+        std::array::from_fn(|index| (Self::LABELS[index].1, self.0[index].get()))
+    }
 }
 
 /// What compaction has done in a broker group while this node was its leader.

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::clock::POLL_INTERVAL;
-use crate::error::{BrokerError, ItemResult};
+use crate::error::{BrokerError, ItemResult, NotLeaderCause};
 use crate::replica::Replica;
 use crate::replica::term::LeaderTerm;
 
@@ -109,9 +109,15 @@ impl ReplicaManager {
 
     /// The error that sends a client to the leader of any broker group.
     pub(crate) fn not_leader(&self, id: BrokerGroupId) -> BrokerError {
+        self.with_leader(id, BrokerError::NotLeader { leader: None, epoch: None, cause: NotLeaderCause::NotElected })
+    }
+
+    /// Names the group's leader in a `NotLeader`, because a new or removed replica does not know it. Other errors are unchanged.
+    pub(crate) fn with_leader(&self, id: BrokerGroupId, error: BrokerError) -> BrokerError {
+        let BrokerError::NotLeader { cause, .. } = error else { return error };
         let (term, leader) = self.cluster.leader_of(id);
         let leader = leader.filter(|leader| *leader != self.node_id);
-        BrokerError::NotLeader { leader, epoch: leader.map(|_| term.leader_epoch()) }
+        BrokerError::NotLeader { leader, epoch: leader.map(|_| term.leader_epoch()), cause }
     }
 
     pub(crate) fn clock(&self) -> &ClusterClock {

@@ -34,7 +34,7 @@ use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, ProducerId, Term, Ti
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::error::{BrokerError, ItemResult};
+use crate::error::{BrokerError, ItemResult, NotLeaderCause};
 use crate::replica::catalog_journal::CatalogJournal;
 use crate::replica::counters::Counters;
 use crate::replica::inbox::Inbox;
@@ -282,10 +282,37 @@ impl Replica {
         self.purgatory.wake_all();
     }
 
+    /// A `NotLeader` whose cause is the present state of the leadership.
     pub(crate) fn not_leader(&self) -> BrokerError {
         let leadership = self.leadership();
+        let cause = if !leadership.is_self {
+            NotLeaderCause::NotElected
+        } else if self.group().is_suspended() {
+            NotLeaderCause::Suspended
+        } else if !self.group().lease_is_valid(leadership.term) {
+            NotLeaderCause::NoLease
+        } else {
+            NotLeaderCause::NotReady
+        };
+        self.reject(cause)
+    }
+
+    /// Counts and returns a `NotLeader`.
+    pub(crate) fn reject(&self, cause: NotLeaderCause) -> BrokerError {
+        self.counters.not_leader.count(cause);
+        let leadership = self.leadership();
         let leader = leadership.leader.filter(|leader| *leader != self.node_id);
-        BrokerError::NotLeader { leader, epoch: leader.map(|_| leadership.term.leader_epoch()) }
+        BrokerError::NotLeader { leader, epoch: leader.map(|_| leadership.term.leader_epoch()), cause }
+    }
+
+    /// The leader log, if it serves the partition.
+    fn serving<'a>(
+        &self,
+        log: Option<&'a LeaderLog<Waiter>>,
+        partition: TopicPartition,
+    ) -> ItemResult<&'a LeaderLog<Waiter>> {
+        let log = log.ok_or_else(|| self.not_leader())?;
+        if log.fenced.contains(&partition) { Err(self.reject(NotLeaderCause::PartitionMoved)) } else { Ok(log) }
     }
 
     /// Whether the replica has stopped. Its long polls are woken then and must end, because they delay its deletion.
@@ -338,8 +365,7 @@ impl Replica {
     pub(crate) fn ends(&self, partition: TopicPartition) -> Result<Option<(Offset, Offset)>, BrokerError> {
         let term = {
             let leader = self.leader.lock();
-            let log =
-                leader.as_ref().filter(|log| !log.fenced.contains(&partition)).ok_or_else(|| self.not_leader())?;
+            let log = self.serving(leader.as_ref(), partition)?;
             if let Some(ends) = log.ends(partition) {
                 return Ok(Some(ends));
             }
@@ -396,7 +422,7 @@ impl Replica {
     /// The check of [`Self::read_partition`]. Call it after any other read that concludes anything from a missing row.
     pub(crate) fn check_not_moved(&self, partition: TopicPartition) -> ItemResult<()> {
         match reader::moved_to(&*self.tables(), partition)? {
-            Some(_) => Err(BrokerError::NotLeader { leader: None, epoch: None }),
+            Some(_) => Err(BrokerError::NotLeader { leader: None, epoch: None, cause: NotLeaderCause::PartitionMoved }),
             None => Ok(()),
         }
     }
@@ -405,7 +431,7 @@ impl Replica {
     /// below the log start offset if records of an open transaction were deleted.
     pub(crate) fn last_stable_offset(&self, partition: TopicPartition, high_watermark: Offset) -> ItemResult<Offset> {
         let leader = self.leader.lock();
-        let log = leader.as_ref().filter(|log| !log.fenced.contains(&partition)).ok_or_else(|| self.not_leader())?;
+        let log = self.serving(leader.as_ref(), partition)?;
         Ok(log.transactions.first_offset(partition).map_or(high_watermark, |first| first.min(high_watermark)))
     }
 

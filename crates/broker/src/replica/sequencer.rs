@@ -28,7 +28,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use crate::error::{BrokerError, ItemResult};
+use crate::error::{BrokerError, ItemResult, NotLeaderCause};
 use crate::replica::inbox::QueuedItem;
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::round_policy::{AckPoints, RoundPolicy, position};
@@ -58,6 +58,7 @@ struct Unsequenced {
     reply: oneshot::Sender<ItemResult<Sequenced>>,
     ack_point: AckPoint,
     stamps_time: bool,
+    partition: TopicPartition,
 }
 
 /// How a proposal ended.
@@ -263,7 +264,7 @@ impl Task {
     async fn submit(&mut self, QueuedItem { item, ack_point, reply, .. }: QueuedItem) {
         self.in_flight[position(ack_point)] += 1;
         let stamps_time = matches!(&item, Item::Produce(item) if item.log_append_time.is_some());
-        self.waiting.insert(item.waiter(), Unsequenced { reply, ack_point, stamps_time });
+        self.waiting.insert(item.waiter(), Unsequenced { reply, ack_point, stamps_time, partition: item.partition() });
         let output = self.sequencer.submit(item);
         self.execute(output).await;
     }
@@ -413,7 +414,7 @@ impl Task {
                 // A paused leader may have stale state, and a non-retriable error would be fatal to the producer.
                 let leads = self.leading.is_some_and(|term| self.replica.group().lease_is_valid(term));
                 let error = if leads {
-                    rejection_error(&self.replica, rejection)
+                    rejection_error(&self.replica, waiting.partition, rejection)
                 } else {
                     rejection_error_without_lease(&self.replica, rejection)
                 };
@@ -423,9 +424,10 @@ impl Task {
     }
 }
 
-fn rejection_error(replica: &Replica, rejection: ProduceError) -> BrokerError {
+fn rejection_error(replica: &Replica, partition: TopicPartition, rejection: ProduceError) -> BrokerError {
     match rejection {
         ProduceError::Unknown => outcome_unknown(),
+        ProduceError::NotLeading if replica.is_fenced(partition) => replica.reject(NotLeaderCause::PartitionMoved),
         ProduceError::NotLeading => replica.not_leader(),
         ProduceError::UnknownPartition => BrokerError::LeaderNotAvailable,
         ProduceError::IdDecided { .. } | ProduceError::IdInUse { .. } => {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{Delivery, SendMessage};
 use duolog_broker::api::{Acks, GroupId, ProducePartition};
+use duolog_broker::{BrokerError, NotLeaderCause};
 use duolog_record::BatchBuilder;
 use duolog_simulator::scenario;
 use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, until, wait_for_rest};
@@ -73,7 +73,10 @@ fn waiting_fetch_is_sent_to_the_child() {
         node.run(join(fetch, node.replication().begin_split(DATA_GROUP, moved, SplitReason::Manual)));
 
     let epoch = Some(node.replication().leader_of(child.unwrap()).0.leader_epoch());
-    assert_eq!(fetched.remove(0).unwrap_err(), BrokerError::NotLeader { leader: Some(NodeId(0)), epoch });
+    assert_eq!(
+        fetched.remove(0).unwrap_err(),
+        BrokerError::NotLeader { leader: Some(NodeId(0)), epoch, cause: NotLeaderCause::PartitionMoved }
+    );
     let fetched = node.run(node.partitions().fetch(fetch_request(0, 0, 1 << 20, 1_000))).remove(0).unwrap();
     assert_eq!((fetched.records.len(), fetched.high_watermark), (1, Offset(1)));
 }

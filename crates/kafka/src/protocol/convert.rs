@@ -179,7 +179,7 @@ pub(crate) fn offline_replicas(partition: &PartitionView) -> Vec<BrokerId> {
 /// Leader id and epoch carried by an error (KIP-951); `None` if it has neither.
 pub(crate) fn current_leader(node_id: NodeId, error: &BrokerError) -> Option<(Option<NodeId>, i32)> {
     match error {
-        BrokerError::NotLeader { leader, epoch } if leader.is_some() || epoch.is_some() => {
+        BrokerError::NotLeader { leader, epoch, .. } if leader.is_some() || epoch.is_some() => {
             Some((*leader, epoch.map_or(-1, |epoch| epoch.0)))
         }
         BrokerError::FencedLeaderEpoch { current, .. } => Some((Some(node_id), current.0)),

@@ -273,7 +273,7 @@ mod tests {
             (concurrent.clone(), 51),
             (BrokerError::CoordinatorLoading, 14),
             (BrokerError::LeaderNotAvailable, 14),
-            (BrokerError::NotLeader { leader: None, epoch: None }, 14),
+            (BrokerError::NotLeader { leader: None, epoch: None, cause: duolog_broker::NotLeaderCause::NotReady }, 14),
             (BrokerError::RequestTimedOut("no quorum".to_owned()), 14),
             (BrokerError::Storage(duolog_broker::StorageError::Full(String::new())), 14),
         ] {

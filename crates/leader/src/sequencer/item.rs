@@ -161,7 +161,9 @@ impl Item {
         }
     }
 
-    pub(super) fn partition(&self) -> TopicPartition {
+    /// The partition that it writes to.
+    #[must_use]
+    pub fn partition(&self) -> TopicPartition {
         match self {
             Self::Produce(item) => item.partition,
             Self::End(item) => item.partition,

@@ -256,11 +256,8 @@ impl Call<'_> {
         let SharePartition { topic, partition } = item.response.partition;
         (self.authorize)(topic)?;
         let reader = self.service.partitions.reader(&TopicRef::Id(topic), partition)?;
-        let result = self.visit(item, &reader).await.map_err(|error| match error {
-            // A new or removed replica does not know the leader.
-            BrokerError::NotLeader { .. } => self.service.replicas.not_leader(reader.replica.id()),
-            error => error,
-        });
+        let result = self.visit(item, &reader).await;
+        let result = result.map_err(|error| self.service.replicas.with_leader(reader.replica.id(), error));
         readers.extend(item.is_fetched.then_some(reader));
         result
     }

@@ -436,6 +436,12 @@ impl Broker {
             let known = replicas.all().filter_map(|replica| Some((of_group(replica.id()), value(&replica)?)));
             family(encoder, name, Gauge, help, known)?;
         }
+        let rejections = replicas.all().flat_map(|replica| {
+            let labels = |cause: &str| [of_group(replica.id()), vec![("cause", cause.to_owned())]].concat();
+            replica.counters.not_leader.by_label().map(|(cause, count)| (labels(cause), count))
+        });
+        let help = "Checks that failed with NOT_LEADER for another cause than a follower's role.";
+        family(encoder, "broker_group_not_leader_errors", Counter, help, rejections)?;
         let is_guarded = |group: BrokerGroupId| u64::from(replicas.cluster.guard().is_guarded(group));
         let guarded = replicas.all().map(|replica| (of_group(replica.id()), is_guarded(replica.id())));
         family(encoder, "broker_group_guarded", Gauge, "1 while the power-loss guard is active.", guarded)?;

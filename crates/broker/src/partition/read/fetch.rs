@@ -252,11 +252,8 @@ impl Pass<'_> {
     }
 
     async fn read(&mut self, reader: &PartitionReader, request: &FetchPartition) -> ItemResult<PartitionRead> {
-        let offsets = reader.check_replica(request.epoch, self.parked_until).await.map_err(|error| match error {
-            // A new or removed replica does not know the leader.
-            BrokerError::NotLeader { .. } => self.service.metadata.not_leader_of(reader.partition, reader.replica.id()),
-            error => error,
-        })?;
+        let with_leader = |error| self.service.metadata.with_leader_of(reader.partition, reader.replica.id(), error);
+        let offsets = reader.check_replica(request.epoch, self.parked_until).await.map_err(with_leader)?;
         let Admission { limits, is_cold, is_reduced } = self.admit(reader, request, offsets).await;
 
         let read = || read_partition(self.origin, reader, request, self.fetch.isolation, offsets, limits);

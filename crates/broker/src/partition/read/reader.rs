@@ -161,7 +161,7 @@ impl PartitionReader {
 
     async fn leased_term(&self, deadline: Instant) -> ItemResult<Arc<LeaderTerm>> {
         let term = self.replica.served_term(deadline).await?;
-        if term.has_lease() { Ok(term) } else { Err(BrokerError::NotLeader { leader: None, epoch: None }) }
+        if term.has_lease() { Ok(term) } else { Err(self.replica.not_leader()) }
     }
 
     /// Checks that this node may answer a Kafka client: as the leader, or as a follower if `check` allows that.

@@ -222,7 +222,7 @@ fn by_topic(
     let mut topics: Vec<TopicResult> = Vec::new();
     for (partition, fetched) in results {
         let way_back = match &fetched {
-            Some(Err(BrokerError::NotLeader { leader, epoch }))
+            Some(Err(BrokerError::NotLeader { leader, epoch, .. }))
                 if needs_way_back && *epoch == partition.epoch.current_leader_epoch =>
             {
                 *leader

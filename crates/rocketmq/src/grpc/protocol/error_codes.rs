@@ -154,7 +154,11 @@ mod tests {
     fn errors_map_to_status_codes() {
         for (error, code, is_transient) in [
             (BrokerError::UnknownTopic("t".to_owned()), Code::TopicNotFound, false),
-            (BrokerError::NotLeader { leader: None, epoch: None }, Code::HaNotAvailable, true),
+            (
+                BrokerError::NotLeader { leader: None, epoch: None, cause: duolog_broker::NotLeaderCause::NotReady },
+                Code::HaNotAvailable,
+                true,
+            ),
             (BrokerError::LeaderNotAvailable, Code::HaNotAvailable, true),
             (BrokerError::RequestTimedOut("x".to_owned()), Code::MasterPersistenceTimeout, false),
             (BrokerError::MessageTooLarge { found: 2, limit: 1 }, Code::MessageBodyTooLarge, false),
