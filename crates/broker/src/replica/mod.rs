@@ -361,6 +361,12 @@ impl Replica {
         }
     }
 
+    /// As [`Self::served_term`], and requires a valid lease. The wait for a renewal may outlast the deadline.
+    pub(crate) async fn leased_term(&self, deadline: tokio::time::Instant) -> ItemResult<Arc<LeaderTerm>> {
+        let term = self.served_term(deadline).await?;
+        if term.await_lease().await { Ok(term) } else { Err(self.not_leader()) }
+    }
+
     /// High watermark and log end of a partition that this node serves; `None` when it is not hosted here.
     pub(crate) fn ends(&self, partition: TopicPartition) -> Result<Option<(Offset, Offset)>, BrokerError> {
         let term = {

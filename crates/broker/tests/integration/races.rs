@@ -5,11 +5,11 @@ use std::io;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::{AckLease, Acks, Fetch, ProducePartition, TopicRef, Unconfirmed};
-use duolog_broker::{Broker, BrokerError, Settings, StateReader, StateStore, StoredTables};
+use duolog_broker::{Broker, BrokerError, NotLeaderCause, Settings, StateReader, StateStore, StoredTables};
 use duolog_bucket::Bucket;
 use duolog_cluster::testing::Hooks;
 use duolog_cluster::{ClusterOptions, Mark, StateFiles};
@@ -18,9 +18,10 @@ use duolog_state::reader;
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemoryTables, Row};
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet};
-use duolog_test_broker::{DATA_GROUP, TestNode, tier};
+use duolog_test_broker::{DATA_GROUP, TestNode, tier, wait_for_rest};
 use duolog_types::{BrokerGroupId, Offset, TimestampMs};
 use futures_util::FutureExt;
+use futures_util::future::join;
 
 use crate::common::{Node, TIMEOUT, batch_at, fetch_request, pull_request, topic, until};
 
@@ -231,4 +232,38 @@ fn early_ack_is_not_confirmed_without_writable_quorum() {
         let has_lease = || groups[leader].lease_is_valid(term(leader));
         has_lease() && matches!(confirm(leader), Err(BrokerError::RequestTimedOut(_))) && has_lease()
     });
+}
+
+/// A fetch that has records of other partitions does not wait after an error, and neither does this one.
+#[scenario]
+fn read_waits_briefly_for_an_expired_lease() {
+    let nodes: [_; 2] = TestNode::cluster(&|_, _| {});
+    nodes[0].create_topic("t", 1, &[("retention.ms", "-1")]);
+    wait_for_rest(&nodes);
+    let index = nodes[0].metadata().group_leader(DATA_GROUP).unwrap().0 as usize;
+    let leader = &nodes[index];
+    let follower = nodes[1 - index].runtime().process();
+    leader.produce("t", 0, batch_at(TimestampMs(1), b"value"));
+    let group = leader.replication().group(DATA_GROUP).unwrap();
+    let term = group.leadership().borrow().term;
+    let expire_lease = || {
+        follower.pause();
+        until("the lease expires", || !group.lease_is_valid(term));
+    };
+    let fetch = || async { leader.partitions().fetch(fetch_request(0, 0, 1 << 20, 0)).await.remove(0) };
+
+    expire_lease();
+    let (fetched, ()) = leader.run(join(fetch(), async { follower.resume() }));
+    assert_eq!(fetched.unwrap().records.len(), 1);
+
+    expire_lease();
+    let rejection = BrokerError::NotLeader { leader: None, epoch: None, cause: NotLeaderCause::NoLease };
+    for waits in [true, false] {
+        let started_at = Instant::now();
+        assert_eq!(leader.run(fetch()).unwrap_err(), rejection);
+        assert_eq!(started_at.elapsed() > Duration::from_millis(400), waits);
+    }
+    let is_counted = |line: &str| line.contains("cause=\"no_lease\"") && !line.ends_with(" 0");
+    assert!(leader.render_metrics().lines().any(is_counted));
+    follower.resume();
 }

@@ -327,8 +327,8 @@ impl LeaderQuery for FindLightCommits {
 /// The replica of a broker group that this node leads under a valid lease, and its term.
 async fn led(service: &PopService, broker_group: BrokerGroupId) -> ItemResult<(Arc<Replica>, Term)> {
     let replica = service.replicas.get(broker_group)?;
-    let term = replica.served_term(Instant::now() + PARK_MAX).await?.number;
-    if replica.group().lease_is_valid(term) { Ok((replica, term)) } else { Err(replica.not_leader()) }
+    let term = replica.leased_term(Instant::now() + PARK_MAX).await?.number;
+    Ok((replica, term))
 }
 
 async fn propose(service: &PopService, host: BrokerGroupId, changes: Vec<LightChange>) -> ItemResult<Response> {

@@ -147,21 +147,16 @@ impl PartitionService {
 }
 
 impl PartitionReader {
-    /// Checks that this node leads the partition under a valid lease. It waits briefly for a new leader's barrier.
+    /// Checks that this node leads the partition under a valid lease. It waits briefly for a new leader's barrier, or a renewal.
     pub(crate) async fn check_leader(&self) -> ItemResult<EndOffsets> {
         self.check_leader_epoch(EpochCheck::default(), Instant::now() + PARK_MAX).await
     }
 
     /// As [`Self::check_leader`], for a caller that needs the state of the term.
     pub(crate) async fn leader_term(&self) -> ItemResult<Arc<LeaderTerm>> {
-        let term = self.leased_term(Instant::now() + PARK_MAX).await?;
+        let term = self.replica.leased_term(Instant::now() + PARK_MAX).await?;
         self.leader_offsets(term.number)?;
         Ok(term)
-    }
-
-    async fn leased_term(&self, deadline: Instant) -> ItemResult<Arc<LeaderTerm>> {
-        let term = self.replica.served_term(deadline).await?;
-        if term.has_lease() { Ok(term) } else { Err(self.replica.not_leader()) }
     }
 
     /// Checks that this node may answer a Kafka client: as the leader, or as a follower if `check` allows that.
@@ -186,7 +181,7 @@ impl PartitionReader {
 
     /// As [`Self::check_leader`], and checks the client's leader epoch.
     async fn check_leader_epoch(&self, epoch: EpochCheck, deadline: Instant) -> ItemResult<EndOffsets> {
-        let term = self.leased_term(deadline).await?.number;
+        let term = self.replica.leased_term(deadline).await?.number;
         let current = term.leader_epoch();
         match epoch.current_leader_epoch {
             Some(found) if found < current => Err(BrokerError::FencedLeaderEpoch { found, current }),

@@ -21,14 +21,14 @@ mod turns;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use duolog_cluster::{Proposal, ProposalResult, ProposeError, Tasks, outcome};
 use duolog_state::{Command, Response, StateEvent};
 use duolog_types::{Term, TopicPartition};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 
 use self::groups::{GroupRequest, Groups};
 use self::locks::LockRequest;
@@ -38,6 +38,11 @@ use self::tiering::{LocalRetention, Uploads};
 use self::timers::Timers;
 use self::transactions::{QueuedUpdate, Transactions};
 use crate::replica::Replica;
+
+/// How long reads wait for an expired lease. Followers that are running have begun an election by then.
+const RENEWAL_WAIT_MS: u64 = 500;
+const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const NO_DEADLINE: u64 = u64::MAX;
 
 /// One term in which this node leads a broker group and has applied all earlier terms.
 ///
@@ -58,6 +63,8 @@ pub(crate) struct LeaderTerm {
     pub(crate) local_retention: LocalRetention,
     /// The light queues that the last retention check found.
     pub(crate) light_queue_count: AtomicU64,
+    /// Until when reads wait for the lease, by [`Replica::now_ms`]. The first read without a lease sets it.
+    renewal_deadline_ms: AtomicU64,
     tasks: Tasks,
 }
 
@@ -92,6 +99,7 @@ impl LeaderTerm {
             uploads: Uploads::default(),
             local_retention: LocalRetention::default(),
             light_queue_count: AtomicU64::new(0),
+            renewal_deadline_ms: AtomicU64::new(NO_DEADLINE),
         };
         let receivers = Receivers {
             groups: group_requests,
@@ -139,6 +147,26 @@ impl LeaderTerm {
     /// Whether no other leader can have been elected.
     pub(crate) fn has_lease(&self) -> bool {
         self.replica.group().lease_is_valid(self.number)
+    }
+
+    /// As [`Self::has_lease`], but it waits briefly for a renewal. On busy cores, a lease can expire without an election.
+    ///
+    /// All reads share one deadline per expiry, so a leader that is cut off soon rejects them at once.
+    pub(super) async fn await_lease(&self) -> bool {
+        while !self.has_lease() {
+            let group = self.replica.group();
+            let now_ms = self.replica.now_ms();
+            let deadline_ms = self.renewal_deadline_ms.fetch_min(now_ms + RENEWAL_WAIT_MS, Ordering::Relaxed);
+            let is_transferring = *group.transferring_leadership().borrow();
+            if now_ms >= deadline_ms || is_transferring || group.is_suspended() || !self.replica.leads(self.number) {
+                return false;
+            }
+            sleep(RENEWAL_POLL_INTERVAL).await;
+        }
+        if self.renewal_deadline_ms.load(Ordering::Relaxed) != NO_DEADLINE {
+            self.renewal_deadline_ms.store(NO_DEADLINE, Ordering::Relaxed);
+        }
+        true
     }
 
     /// Proposes a command in this term, and waits until it is applied. Without a quorum, that wait has no limit.
