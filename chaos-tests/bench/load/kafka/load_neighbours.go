@@ -20,7 +20,6 @@ import (
 	"net"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -31,8 +30,6 @@ import (
 var (
 	hasWellBehaved = flag.Bool("well-behaved", false, "measure the waits of a well-behaved producer beside the load")
 	nodeAddresses  = map[int32]string{}
-	// A leader without a valid lease rejects reads, and a consumer retries them.
-	notLeaderErrors atomic.Int64
 )
 
 func init() {
@@ -71,7 +68,6 @@ func runHeavy(count int, client func()) {
 	result := fmt.Sprintf("RESULT load_s=%f", elapsed)
 	if count := consumed.Load(); count > 0 {
 		result += fmt.Sprintf(" records=%d records_per_s=%f", count, float64(count)/elapsed)
-		result += fmt.Sprintf(" not_leader_errors=%d", notLeaderErrors.Load())
 	}
 	fmt.Println(result + latencyFigures())
 	awaitEndOfInput()
@@ -243,12 +239,8 @@ func (connection rawConnection) readFetched(offsets map[int32]int64) (count int6
 			AbortedCount                    int32
 		}
 		connection.decode(&partition)
-		connection.decode(&recordBytes)
-		if partition.ErrorCode == kerr.NotLeaderForPartition.Code {
-			notLeaderErrors.Add(1)
-			continue
-		}
 		check(kerr.ErrorForCode(partition.ErrorCode))
+		connection.decode(&recordBytes)
 		added := connection.readBatches(max(int(recordBytes), 0))
 		count += added
 		if offsets[partition.Index] += added; offsets[partition.Index] >= partition.HighWatermark {
