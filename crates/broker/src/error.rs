@@ -235,7 +235,13 @@ pub enum StorageError {
 
 impl From<StateError> for BrokerError {
     fn from(error: StateError) -> Self {
-        if error.is_corruption() { Self::corrupt(error) } else { Self::storage_failed(error) }
+        match error {
+            StateError::Moved(_) => {
+                Self::NotLeader { leader: None, epoch: None, cause: NotLeaderCause::PartitionMoved }
+            }
+            _ if error.is_corruption() => Self::corrupt(error),
+            _ => Self::storage_failed(error),
+        }
     }
 }
 

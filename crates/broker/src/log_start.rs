@@ -49,7 +49,7 @@ pub(crate) async fn advance(
     late_max: usize,
 ) -> Result<Response, ProposeError> {
     loop {
-        let step = step_end(&*term.replica.tables(), partition, late_max);
+        let step = step_end(&*term.replica.unchecked_tables(), partition, late_max);
         let step = step.map_err(|error| ProposeError::Unknown(error.to_string()))?;
         let to = step.map_or(offset, |step| step.min(offset));
         let command = match start {
@@ -69,7 +69,7 @@ async fn advance_together(term: &LeaderTerm, mut starts: Vec<(TopicPartition, Of
         let (mut commands, mut unfinished) = (Vec::new(), Vec::new());
         let plan = || -> Result<(), StateError> {
             for &(partition, offset) in &starts {
-                let step = step_end(&*term.replica.tables(), partition, LATE_MAX / starts.len())?;
+                let step = step_end(&*term.replica.unchecked_tables(), partition, LATE_MAX / starts.len())?;
                 let to = step.map_or(offset, |step| step.min(offset));
                 commands.push(PartitionCommand::AdvanceLogStart { partition, offset: to });
                 unfinished.extend((to < offset).then_some((partition, offset)));

@@ -3,9 +3,9 @@
 use std::io;
 
 use duolog_types::feature_level::BuildTooOld;
-use duolog_types::{LogIndex, Term};
+use duolog_types::{LogIndex, Term, TopicPartition};
 
-/// The log or the tables are unusable and the replica must stop. These errors are never retried or worked around.
+/// The log or the tables are unusable and the replica must stop. Only `Moved` is not fatal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
     /// A value has a level that this build does not read.
@@ -64,6 +64,9 @@ pub enum StateError {
     /// An earlier apply failed. The replica applies nothing until it is reopened.
     #[error("this replica's state machine stopped after an earlier error")]
     Stopped,
+    /// A request has looked up a partition that a split has moved. Apply never returns it.
+    #[error("a split has moved partition {0} to another broker group")]
+    Moved(TopicPartition),
 }
 
 impl StateError {

@@ -64,7 +64,7 @@
 use duolog_record::group::{GroupId, MemberId};
 use duolog_types::{DeliveryId, Offset, ProducerId, Term, TimestampMs, TopicId, TopicPartition};
 
-use crate::StateError;
+use crate::{StateError, TableId};
 use serde::{Deserialize, Serialize};
 
 mod access;
@@ -400,7 +400,7 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 ///
 /// # Errors
 /// `BadKey`.
-pub fn split(table: crate::TableId, key: &[u8]) -> Result<(TopicPartition, u64), StateError> {
+pub fn split(table: TableId, key: &[u8]) -> Result<(TopicPartition, u64), StateError> {
     let bad = || StateError::BadKey { table: table.name(), found: key.len(), expected: "28 bytes" };
     let (prefix, number) = key.split_at_checked(PARTITION_BYTES).ok_or_else(bad)?;
     let number = u64::from_be_bytes(number.try_into().map_err(|_| bad())?);
@@ -423,6 +423,41 @@ pub fn parse_partition(bytes: &[u8]) -> Option<TopicPartition> {
     })
 }
 
+/// What precedes the partition in the keys of its ranges.
+pub(crate) fn partition_tags(table: TableId) -> &'static [&'static str] {
+    match table {
+        TableId::ConsumeQueue
+        | TableId::TimeIndex
+        | TableId::LeaderEpochs
+        | TableId::Producers
+        | TableId::Pop
+        | TableId::DeferredMessages
+        | TableId::References
+        | TableId::Compaction
+        | TableId::QueueLocks
+        | TableId::TieredRuns => &[""],
+        TableId::Transactions => &["o", "a"],
+        TableId::LightQueues => &["q\x01", "m\x01", "c\x01", "d\x01"],
+        TableId::PreparedIds => &["i"],
+        TableId::Meta
+        | TableId::Catalog
+        | TableId::Topics
+        | TableId::Timers
+        | TableId::Groups
+        | TableId::Offsets
+        | TableId::ConsumerGroups => &[],
+    }
+}
+
+/// The partition with which a row moves in a split. `None` if the key does not begin with one.
+#[must_use]
+pub fn owner(table: TableId, key: &[u8]) -> Option<TopicPartition> {
+    // The tombstone of a moved partition stays.
+    let tags = if table == TableId::Topics { &["p", "m"] } else { partition_tags(table) };
+    let rest = tags.iter().find_map(|tag| key.strip_prefix(tag.as_bytes()))?;
+    parse_partition(rest.get(..PARTITION_BYTES)?)
+}
+
 const SIGN_BIT: u64 = 1 << 63;
 
 fn tagged(tag: u8, rest: &[u8]) -> Vec<u8> {
@@ -441,9 +476,26 @@ fn with_number(tp: TopicPartition, number: u64) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::TableId;
 
     const TP: TopicPartition = TopicPartition { topic: TopicId([3; 16]), partition: 258 };
+
+    #[test]
+    fn rows_that_a_split_moves_have_an_owner() {
+        let lite = duolog_record::light::LightQueue::lite(TP, "a");
+        for (table, key, expected) in [
+            (TableId::ConsumeQueue, partition_end(TP), Some(TP)),
+            (TableId::Topics, topic_partition(TP), Some(TP)),
+            (TableId::Topics, links::mirror(TP), Some(TP)),
+            (TableId::Transactions, transactions::open(TP), Some(TP)),
+            (TableId::LightQueues, light::commits(&lite), Some(TP)),
+            (TableId::LightQueues, light::queues_end(Some(TP)), Some(TP)),
+            (TableId::LightQueues, light::queues_end(None), None),
+            (TableId::Topics, moved(TP), None),
+            (TableId::DeferredMessages, TP.topic.0.to_vec(), None),
+        ] {
+            assert_eq!(owner(table, &key), expected, "{table:?}: {key:?}");
+        }
+    }
 
     #[test]
     fn keys_sort_numerically() {

@@ -89,7 +89,7 @@ async fn run_round(service: &DeferredService, term: &LeaderTerm) -> ItemResult<u
 }
 
 fn find_due(service: &DeferredService, term: &LeaderTerm, now: TimestampMs) -> ItemResult<Vec<Due>> {
-    let tables = term.replica.tables();
+    let tables = term.replica.unchecked_tables();
     // Most timers are deleted before they are due, so a longer scan would traverse many tombstones.
     let read = |from| match reader::timers_from(&*tables, TimerKind::InDoubt, from, 1)? {
         first if first.iter().all(|timer| timer.time > now) => Ok(first),

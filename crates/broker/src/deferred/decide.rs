@@ -68,7 +68,8 @@ async fn decide(service: &DeferredService, handle: DeferredHandle, resolution: R
     let response = submit_batch(&location, &replica, part, Acks::All { timeout: END_TIMEOUT }, None)?;
     let sequenced = wait(&replica, response, deadline).await?;
     timeout_at(deadline, applied(&replica, sequenced)).await.map_err(|_| outcome_unknown())?;
-    match reader::prepared_id(&*replica.tables(), handle.partition, id)? {
+    // The verdict is stored, so a split makes its outcome unknown. `NotLeader` would be a definite failure.
+    match reader::prepared_id(&*replica.unchecked_tables(), handle.partition, id)? {
         Some(PreparedIdRow::Decided(first)) if first == verdict => Ok(()),
         Some(PreparedIdRow::Decided(_)) => {
             Err(BrokerError::InvalidReceipt("the opposite verdict came first".to_owned()))

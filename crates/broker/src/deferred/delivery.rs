@@ -109,7 +109,7 @@ impl Task {
 
     /// Returns the time of the first message that is not yet due.
     fn submit_due(&mut self, now: TimestampMs) -> ItemResult<TimestampMs> {
-        let tables = self.term.replica.tables();
+        let tables = self.term.replica.unchecked_tables();
         // The timers of submitted messages come first.
         let read = |from| due(&*tables, from, now, self.submitted.len() + PAGE);
         let timers = self.term.timers.deliveries.scan(read)?;
@@ -131,7 +131,7 @@ impl Task {
     fn submit(&mut self, timer: &Timer) -> ItemResult<()> {
         let (partition, address) = (timer.partition, timer.address);
         // The message was just recalled.
-        let Some(row) = reader::deferred(&*self.term.replica.tables(), partition, address)? else {
+        let Some(row) = reader::deferred(&*self.term.replica.unchecked_tables(), partition, address)? else {
             return Ok(());
         };
         let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::record;
 use super::transaction_check::is_too_old;
 use crate::deferred::DeferredService;
-use crate::error::ItemResult;
+use crate::error::{BrokerError, ItemResult};
 use crate::message::DeferredHandle;
 use crate::message::properties::text;
 use crate::metadata::image::TopicRef;
@@ -139,6 +139,8 @@ impl DeferredService {
             for (partition, address) in locations {
                 match self.transaction_at(replica, partition, address) {
                     Ok(found) => shown.extend(found.as_ref().map(&show)),
+                    // The child of a split lists it.
+                    Err(BrokerError::NotLeader { .. }) => {}
                     Err(error) => {
                         tracing::warn!(%partition, log_index = %address.index, %error, "failed to read a half message for listing");
                     }
@@ -161,7 +163,7 @@ impl DeferredService {
         due.sort_by_key(|(_, timer)| timer.time);
         let (catalog, mut shown) = (self.metadata.catalog(), Vec::new());
         for (replica, Timer { time, partition, address }) in due.into_iter().take(limit) {
-            let row = reader::deferred(&*replica.tables(), partition, address)?;
+            let row = reader::deferred(&*replica.unchecked_tables(), partition, address)?;
             let row = row.filter(|row| matches!(row.state, DeferredState::Delayed { .. }));
             let (Some(row), Some(topic)) = (row, catalog.by_id(partition.topic)) else { continue };
             let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
@@ -204,7 +206,6 @@ impl DeferredService {
             return Err(replica.not_leader());
         }
         let found = self.transaction_at(&replica, handle.partition, handle.address())?;
-        replica.check_not_moved(handle.partition)?;
         Ok(found.filter(|found| found.handle == handle))
     }
 

@@ -67,7 +67,7 @@ impl DeferredService {
                             .to_owned(),
                     ));
                 }
-                return replica.check_not_moved(handle.partition);
+                return Ok(());
             }
         }
         recalled
@@ -99,11 +99,8 @@ pub(super) async fn end_deferred(
     // Locate again to get the current configs.
     let location = locate(service, &handle)?;
     let response = submit_end(&replica, &location, &handle, end)?;
-    let sequenced = wait(&replica, response, deadline).await;
-    if matches!(sequenced, Err(BrokerError::InvalidReceipt(_))) {
-        replica.check_not_moved(handle.partition)?;
-    }
-    service.partitions.confirm(Unconfirmed::new((), sequenced?.lease))
+    let sequenced = wait(&replica, response, deadline).await?;
+    service.partitions.confirm(Unconfirmed::new((), sequenced.lease))
 }
 
 /// Looks up the handle's partition in the catalog.
@@ -147,7 +144,8 @@ pub(super) async fn wait_applied(replica: &Arc<Replica>, handle: &DeferredHandle
     if is_applied(handle.index) {
         return Ok(());
     }
-    replica.check_not_moved(handle.partition)?;
+    // The index may be one of a child's log, unless this leader still serves the partition.
+    replica.ends(handle.partition)?;
     // All earlier terms are applied, so an unapplied message must be in this term and in this leader's log.
     let last = replica.group().log().last().map(|(_, index)| index);
     if handle.term != term || last.is_none_or(|last| last < handle.index) {

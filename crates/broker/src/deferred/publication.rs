@@ -44,7 +44,7 @@ async fn run_round(term: &LeaderTerm) -> ItemResult<()> {
 }
 
 fn submit_committed(term: &LeaderTerm) -> ItemResult<Vec<PendingResponse>> {
-    let (tables, now) = (term.replica.tables(), term.replica.clock().now());
+    let (tables, now) = (term.replica.unchecked_tables(), term.replica.clock().now());
     let read = |from| reader::timers_from(&*tables, TimerKind::Publication, from, ROUND_RECORDS_MAX);
     let (mut items, mut predecessors) = (Vec::new(), BTreeMap::new());
     for reader::Timer { partition, address, .. } in term.timers.publications.scan(read)? {

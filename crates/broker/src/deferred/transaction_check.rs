@@ -175,7 +175,7 @@ pub(super) fn is_too_old(record: &Record, now: TimestampMs) -> bool {
 
 /// Due half messages, up to the limits of one scan: the oldest, and as many that overtake a backlog.
 fn due(term: &LeaderTerm, now: TimestampMs) -> ItemResult<Vec<Due>> {
-    let tables = term.replica.tables();
+    let tables = term.replica.unchecked_tables();
     let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, SCAN_MESSAGES_MAX);
     let timers = term.timers.check_backs.scan(read)?;
     let (mut due, count) = with_rows(&*tables, &timers, now)?;

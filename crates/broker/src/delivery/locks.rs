@@ -27,7 +27,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::clock::POLL_INTERVAL;
-use crate::delivery::has_left;
 use crate::error::{BrokerError, ItemResult};
 use crate::partition::PartitionService;
 use crate::replica::PARK_MAX;
@@ -173,7 +172,7 @@ impl Driver {
             }
             if self.term.has_lease() {
                 for (request, granted) in round.into_iter().zip(granted) {
-                    if !request.partitions.iter().any(|partition| has_left(&self.term.replica, *partition)) {
+                    if !request.partitions.iter().any(|partition| self.term.replica.has_moved(*partition)) {
                         // The caller may have given up.
                         let _ = request.reply.send(granted);
                     }
@@ -212,7 +211,7 @@ impl Driver {
     async fn replicate(&self, changes: &[LockChange]) {
         let mut changes = changes.to_vec();
         while !changes.is_empty() && self.term.propose(&Command::Locks(changes.clone())).await.is_err() {
-            changes.retain(|change| !has_left(&self.term.replica, change.partition));
+            changes.retain(|change| !self.term.replica.has_moved(change.partition));
             sleep(POLL_INTERVAL).await;
         }
     }

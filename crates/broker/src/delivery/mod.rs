@@ -20,7 +20,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_record::Record;
-use duolog_state::reader;
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 use tokio::time::Instant;
 
@@ -30,7 +29,6 @@ use crate::error::BrokerError;
 use crate::message::ReceiptHandle;
 use crate::metadata::cache::MetadataCache;
 use crate::partition::PartitionService;
-use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
 
 pub(crate) use lite::{FindLightCommits, LiteSubscriptions, overdue_lite_topics, trim_light_queues};
@@ -84,9 +82,4 @@ fn bad_receipt() -> BrokerError {
     BrokerError::InvalidReceipt(
         "the receipt is no longer valid: the message was redelivered or has a newer receipt".to_owned(),
     )
-}
-
-/// Whether a replica has applied a split that takes a partition away. Apply then rejects every command that names it.
-fn has_left(replica: &Replica, partition: TopicPartition) -> bool {
-    matches!(reader::moved_to(&*replica.tables(), partition), Ok(Some(_)))
 }

@@ -52,7 +52,7 @@ pub(super) async fn mark_stale(
         let (partition, Some(epoch)) = (commit.partition, commit.leader_epoch) else { continue };
         let local = service.replicas.voter(*host);
         let bound = match &local {
-            Some(replica) => replica.read_partition(partition, |tables, at| EpochBound::read(tables, at, epoch)).ok(),
+            Some(replica) => EpochBound::read(&*replica.tables(), partition, epoch).ok(),
             None => term.groups.epoch_bounds.get(partition, epoch),
         };
         if let Some(is_stale) = is_stale(commit.offset, epoch, bound) {
@@ -100,7 +100,7 @@ impl LeaderQuery for FindBounds {
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
         let (current, mut bounds, mut is_applied) = (leader.term.number.leader_epoch(), Vec::new(), false);
         for (partition, offset, epoch) in self.0 {
-            let read = || leader.replica.read_partition(partition, |tables, at| EpochBound::read(tables, at, epoch));
+            let read = || EpochBound::read(&*leader.replica.tables(), partition, epoch);
             let mut bound = read()?;
             if !is_applied && epoch == current && offset > bound.end {
                 leader.apply_log().await?;

@@ -56,10 +56,10 @@ impl LeaderQuery for DeleteQueues {
         let Self(group, partitions) = self;
         let Leader { replica, term, .. } = leader;
         for partition in partitions {
-            let cursor = replica.read_partition(partition, |tables, at| reader::pop_cursor(tables, at, &group))?;
+            let cursor = reader::pop_cursor(&*replica.tables(), partition, &group)?;
             let Some(cursor) = cursor else { continue };
             let load = || {
-                let state = replica.read_partition(partition, |tables, at| reader::pop_state(tables, at, &group))?;
+                let state = reader::pop_state(&*replica.tables(), partition, &group)?;
                 let queue = PopQueue::load(group.clone(), partition, cursor.offset, state);
                 let now = replica.clock().now();
                 Ok((queue, PublishedOffset::nothing(now, None, now), None))

@@ -36,9 +36,13 @@ pub(super) async fn check(
         let (partition_term, may_be_lost) = match service.replicas.voter(offset.host) {
             Some(hosting) => {
                 let (tables, term) = (hosting.tables(), hosting.leadership().term);
-                check_hosted(&*tables, offset.partition)?;
-                let loss = beyond_end(&*tables, offset.partition, &offset.committed, term)?;
-                (term, loss.is_some() || hosting.check_not_moved(offset.partition).is_err())
+                let loss = check_hosted(&*tables, offset.partition)
+                    .and_then(|()| Ok(beyond_end(&*tables, offset.partition, &offset.committed, term)?));
+                match loss {
+                    // The child of a split decides.
+                    Err(BrokerError::NotLeader { .. }) => (term, true),
+                    loss => (term, loss?.is_some()),
+                }
             }
             None => {
                 let (term, _) = service.replicas.cluster.leader_of(offset.host);
@@ -89,7 +93,6 @@ impl LeaderQuery for FindLosses {
         for (partition, committed) in self.0 {
             check_hosted(&*tables, partition)?;
             losses.push(beyond_end(&*tables, partition, &committed, leader.term.number)?);
-            leader.replica.check_not_moved(partition)?;
         }
         Ok((leader.term.number, losses))
     }

@@ -18,7 +18,7 @@ impl MetadataCache {
         let partition = self.catalog().partition(topic, partition).ok()?.partition;
         let has_left = |host: BrokerGroupId| {
             let local = self.replicas.local(host);
-            local.is_some_and(|replica| replica.is_fenced(partition) || replica.check_not_moved(partition).is_err())
+            local.is_some_and(|replica| replica.is_fenced(partition) || replica.has_moved(partition))
         };
         let host = self.host_of(partition).ok()?;
         if !has_left(host) && self.founding_child() != Some(host) {

@@ -199,7 +199,6 @@ fn read_states(replica: &Replica, partitions: &[TopicPartition]) -> ItemResult<S
             let unsettled = pop.deliveries.iter().map(|(_, row)| row.messages.len() as u64).sum();
             state.pops.extend(pop.cursor.map(|cursor| PopProgress { group, cursor: cursor.offset, unsettled }));
         }
-        replica.check_not_moved(partition)?;
     }
     Ok(states)
 }

@@ -97,7 +97,7 @@ impl MirrorTerm {
     /// # Errors
     /// The state cannot be read, or a split has moved the partition.
     pub fn stop_of(&self, partition: TopicPartition) -> ItemResult<Option<MirrorStop>> {
-        Ok(self.term.replica.read_partition(partition, reader::mirror_row)?.and_then(|row| row.stop))
+        Ok(reader::mirror_row(&*self.term.replica.tables(), partition)?.and_then(|row| row.stop))
     }
 
     /// Stores the stops of partitions. It ignores a topic that is no mirror.
@@ -108,7 +108,7 @@ impl MirrorTerm {
         Box::pin(async move {
             let mut commands = Vec::new();
             for (partition, stop) in stops {
-                let row = self.term.replica.read_partition(partition, reader::mirror_row)?.unwrap_or_default();
+                let row = reader::mirror_row(&*self.term.replica.tables(), partition)?.unwrap_or_default();
                 commands.push(PartitionCommand::PutMirrorRow { partition, row: MirrorRow { stop: Some(stop), ..row } });
             }
             self.propose(commands).await
@@ -126,7 +126,7 @@ impl MirrorTerm {
             drop(self.submit_item(first, Vec::new(), 0)?.await);
             self.propose(Vec::new()).await?;
             let read = |&partition: &TopicPartition| -> Result<_, StateError> {
-                let tables = self.term.replica.tables();
+                let tables = self.term.replica.unchecked_tables();
                 let row = reader::mirror_row(&*tables, partition)?;
                 Ok(reader::log_end(&*tables, partition)?.map(|end| MirrorPosition { end, row }))
             };

@@ -69,10 +69,10 @@ impl PartitionService {
             for (group, number) in topic.row.partitions.iter().zip(0_u32..) {
                 let Some(replica) = self.replicas.local(*group) else { continue };
                 let partition = TopicPartition { topic: topic.id, partition: number };
-                let size = reader::partition_size_bytes(&*replica.tables(), partition)?;
+                let size = reader::partition_size_bytes(&*replica.unchecked_tables(), partition)?;
                 if let Some(size_bytes) = size {
                     let lagging_end = match lagging.contains(group) {
-                        true => reader::log_end(&*replica.tables(), partition)?,
+                        true => reader::log_end(&*replica.unchecked_tables(), partition)?,
                         false => None,
                     };
                     partitions.push(PartitionSize {
@@ -97,7 +97,7 @@ impl PartitionService {
         let reader = self.reader(&topic, partition)?;
         let any_replica = EpochCheck { current_leader_epoch: None, allows_follower: true };
         reader.check_replica(any_replica, Instant::now() + PARK_MAX).await?;
-        let rows = reader.replica.read_partition(reader.partition, reader::producers)?;
+        let rows = reader::producers(&*reader.replica.tables(), reader.partition)?;
         let view = |(id, row): (_, ProducerRow)| ProducerView {
             id,
             epoch: row.epoch,

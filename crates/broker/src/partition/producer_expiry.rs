@@ -63,7 +63,7 @@ async fn idle(
     for partitions in due.chunks(PARTITIONS_PER_STEP) {
         let scan = || -> Result<(), StateError> {
             for &partition in partitions {
-                let producers = reader::producers(&*replica.tables(), partition)?;
+                let producers = reader::producers(&*replica.unchecked_tables(), partition)?;
                 let old: Vec<_> = producers.iter().filter_map(|(id, row)| expired(*id, row, now, age_max)).collect();
                 if !old.is_empty() {
                     idle.insert(partition, old);

@@ -53,7 +53,7 @@ fn has_retention(config: &TopicConfig) -> bool {
 pub(crate) fn overdue_records(replica: &Replica, now: TimestampMs) -> Result<Vec<(TopicPartition, u64)>, StateError> {
     let mut counts = Vec::new();
     for (partition, offset) in overdue(replica, &replica.partitions_with(has_retention)?, Some(now))? {
-        let count = offset.0 - reader::log_start(&*replica.tables(), partition)?.0;
+        let count = offset.0 - reader::log_start(&*replica.unchecked_tables(), partition)?.0;
         if count > 0 {
             counts.push((partition, count.unsigned_abs()));
         }
@@ -67,7 +67,7 @@ fn overdue(
     partitions: &[TopicPartition],
     expiry_time: Option<TimestampMs>,
 ) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
-    let tables = replica.tables();
+    let tables = replica.unchecked_tables();
     let mut starts = Vec::new();
     for of_topic in partitions.chunk_by(|a, b| a.topic == b.topic) {
         let Some(TopicRow::Live { config, .. }) = reader::hosted_topic(&*tables, of_topic[0].topic)? else { continue };

@@ -74,8 +74,12 @@ impl AppendHook {
         let header = view.header();
         let slots: Vec<Slot> = view.slots().collect();
         let mut validator = self.0.validator().lock();
-        let verdict =
-            validator.batches(term, header, slots.iter().copied(), &mut Ends { log, tables: self.0.tables() });
+        let verdict = validator.batches(
+            term,
+            header,
+            slots.iter().copied(),
+            &mut Ends { log, tables: self.0.unchecked_tables() },
+        );
         drop(validator);
         let event = match verdict {
             Ok(Verdict::Accepted { skipped_slots }) => {

@@ -19,6 +19,7 @@ pub(crate) mod scrubber;
 pub(crate) mod sequencer;
 pub(crate) mod store;
 pub(crate) mod term;
+mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -29,7 +30,7 @@ use duolog_cluster::{ClusterClock, Leadership, RaftGroup, ThreadSafe};
 use duolog_record::light::LightQueue;
 use duolog_state::rows::TopicRow;
 use duolog_state::run::EntryValidator;
-use duolog_state::{StateError, StateEvent, TableReader, reader};
+use duolog_state::{StateEvent, TableReader, reader};
 use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, ProducerId, Term, TimestampMs, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -48,6 +49,7 @@ use crate::replica::sequencer::SequencerEvent;
 use crate::replica::store::StateReader;
 use crate::replica::term::retention_timer::DueChecks;
 use crate::replica::term::{LeaderTerm, StartTasks};
+use crate::replica::view::StateView;
 
 /// Longest time that a request waits for a leader that is about to serve.
 pub(crate) const PARK_MAX: Duration = Duration::from_millis(1_500);
@@ -100,7 +102,7 @@ pub(crate) struct Replica {
     id: BrokerGroupId,
     node_id: NodeId,
     started: Instant,
-    tables: RwLock<Option<Arc<dyn StateReader>>>,
+    tables: RwLock<Option<Arc<StateView>>>,
     group: ThreadSafe<OnceLock<Arc<RaftGroup>>>,
     /// It begins and ends with `term`. It has its own lock, which is all that an append takes.
     /// Only the append hook may read the tables under it.
@@ -190,9 +192,18 @@ impl Replica {
         self.group().clock()
     }
 
-    /// The applied state.
-    pub(crate) fn tables(&self) -> Arc<dyn StateReader> {
+    /// The applied state. A lookup in a partition that a split has moved fails, which clients see as `NotLeader`.
+    pub(crate) fn tables(&self) -> Arc<dyn TableReader> {
         self.tables.read().clone().expect("opened before requests come in")
+    }
+
+    /// The applied state, in which a moved partition looks deleted. It is for the sequencer, and for scans that skip such partitions.
+    pub(crate) fn unchecked_tables(&self) -> Arc<dyn StateReader> {
+        self.tables.read().as_ref().expect("opened before requests come in").unchecked.clone()
+    }
+
+    fn set_tables(&self, unchecked: Arc<dyn StateReader>) {
+        *self.tables.write() = Some(Arc::new(StateView { unchecked, rejections: self.counters.not_leader.clone() }));
     }
 
     pub(crate) fn leadership(&self) -> Leadership {
@@ -378,9 +389,6 @@ impl Replica {
             log.term()
         };
         let end = reader::log_end(&*self.tables(), partition)?;
-        if end.is_none() {
-            self.check_not_moved(partition)?;
-        }
         let mut leader = self.leader.lock();
         let log = leader.as_mut().filter(|log| log.term() == term).ok_or_else(|| self.not_leader())?;
         if let Some(ends) = log.ends(partition) {
@@ -396,10 +404,7 @@ impl Replica {
     /// The applied log start offset of a partition; 0 when it is not hosted here. It may lag the tables during an apply.
     pub(crate) fn log_start(&self, partition: TopicPartition) -> ItemResult<Offset> {
         let read = || reader::partition_row(&*self.tables(), partition).map(|row| row.map(|row| row.log_start));
-        match self.log_starts.get_or_read(partition, read)? {
-            Some(offset) => Ok(offset),
-            None => self.check_not_moved(partition).map(|()| Offset(0)),
-        }
+        Ok(self.log_starts.get_or_read(partition, read)?.unwrap_or_default())
     }
 
     /// Stops serving partitions for the rest of a term. No batch of them follows an entry that is proposed after this returns.
@@ -414,23 +419,9 @@ impl Replica {
         self.leader.lock().as_ref().is_some_and(|log| log.fenced.contains(&partition))
     }
 
-    /// Reads rows of a partition. Fails with `NotLeader` if a split has moved it, because its rows then look absent.
-    pub(crate) fn read_partition<T>(
-        &self,
-        partition: TopicPartition,
-        read: impl FnOnce(&dyn TableReader, TopicPartition) -> Result<T, StateError>,
-    ) -> ItemResult<T> {
-        let result = read(&*self.tables(), partition);
-        self.check_not_moved(partition)?;
-        Ok(result?)
-    }
-
-    /// The check of [`Self::read_partition`]. Call it after any other read that concludes anything from a missing row.
-    pub(crate) fn check_not_moved(&self, partition: TopicPartition) -> ItemResult<()> {
-        match reader::moved_to(&*self.tables(), partition)? {
-            Some(_) => Err(BrokerError::NotLeader { leader: None, epoch: None, cause: NotLeaderCause::PartitionMoved }),
-            None => Ok(()),
-        }
+    /// Whether an applied split has moved a partition. Apply then rejects every command that names it.
+    pub(crate) fn has_moved(&self, partition: TopicPartition) -> bool {
+        matches!(reader::moved_to(&*self.tables(), partition), Ok(Some(_)))
     }
 
     /// The last stable offset of a partition that this node serves, for a high watermark that was read earlier. It is
@@ -521,7 +512,7 @@ impl Replica {
             }
             Err(error) => tracing::error!(broker_group = %self.id, %error, "failed to read the hosted topics"),
         }
-        *self.tables.write() = Some(tables);
+        self.set_tables(tables);
         *self.catalog_journal.lock() = CatalogJournal::default();
         self.log_starts.invalidate_all();
         Self::bump(&self.catalog_changed);
@@ -668,7 +659,7 @@ mod tests {
     #[test]
     fn ends_are_read_without_the_lock_and_a_concurrent_append_wins() {
         let (replica, _events) = Replica::new(BrokerGroupId(1), NodeId(0), Arc::new(NoListener));
-        *replica.tables.write() = Some(Arc::new(RacingTables(Arc::downgrade(&replica))));
+        replica.set_tables(Arc::new(RacingTables(Arc::downgrade(&replica))));
         *replica.leader.lock() = Some(LeaderLog::new(Term(1)));
         assert_eq!(replica.ends(PARTITION), Ok(Some((Offset(7), Offset(7)))));
     }

@@ -8,7 +8,7 @@ use duolog_record::patch::{body_after_header, patched_header};
 use duolog_state::reader::{Batch, StoredBatch};
 use duolog_types::{BatchLocation, LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
 
-use crate::error::{BrokerError, ItemResult};
+use crate::error::{BrokerError, ItemResult, NotLeaderCause};
 use crate::replica::Replica;
 use crate::replica::leader_log::TailBatch;
 
@@ -52,7 +52,13 @@ impl BatchRef {
 
 /// One batch; see [`read_all`].
 pub(crate) fn read(replica: &Replica, batch: BatchRef) -> ItemResult<RecordBatch> {
-    RecordBatch::parse(read_all(replica, &[batch]).next().expect("one result per batch")?).map_err(BrokerError::corrupt)
+    match read_all(replica, &[batch]).next().expect("one result per batch") {
+        // The cleaner may have freed it since its row was read.
+        Err(_) if replica.has_moved(batch.stored.location.partition) => {
+            Err(replica.reject(NotLeaderCause::PartitionMoved))
+        }
+        bytes => RecordBatch::parse(bytes?).map_err(BrokerError::corrupt),
+    }
 }
 
 /// The bytes of each batch, or `Storage` if it is unreadable or corrupt. Reads from the tail cache are zero-copy, except for

@@ -42,7 +42,8 @@ async fn verify_tables(replica: &Arc<Replica>, pass: &mut ScrubPass<'_>) -> io::
     while let Some(&table) = TableId::ALL.get(position.index as usize) {
         let (ScrubPosition { index, key }, owner) = (position, replica.clone());
         // If a snapshot has replaced the tables, the pass continues on the new ones.
-        let read = blocking(move || owner.tables().verify(table, &key, CHUNK_BYTES).map_err(io::Error::other));
+        let read =
+            blocking(move || owner.unchecked_tables().verify(table, &key, CHUNK_BYTES).map_err(io::Error::other));
         let (bytes, next) = replica.group().scheduler().step(pass.work(), read).await?;
         position = match next {
             Some(key) => ScrubPosition { index, key },
@@ -58,7 +59,7 @@ async fn verify_tables(replica: &Arc<Replica>, pass: &mut ScrubPass<'_>) -> io::
 pub(crate) async fn watch(replica: Arc<Replica>) {
     loop {
         sleep(until_tick(POLL_INTERVAL)).await;
-        if let Some(corruption) = replica.tables().corruption() {
+        if let Some(corruption) = replica.unchecked_tables().corruption() {
             let broker_group = replica.id();
             return replica.fail(format!(
                 "the state of broker group {broker_group} is corrupt: {corruption}. Restart the node to copy the state from another node"

@@ -271,7 +271,7 @@ impl Task {
 
     async fn propose(&mut self) {
         while self.sequencer.ready_to_propose() {
-            let tables = self.replica.tables();
+            let tables = self.replica.unchecked_tables();
             let output = self.sequencer.propose(&TableState(&*tables));
             let failed = output.failed.is_some();
             self.execute(output).await;
@@ -432,6 +432,9 @@ fn rejection_error(replica: &Replica, partition: TopicPartition, rejection: Prod
         ProduceError::UnknownPartition => BrokerError::LeaderNotAvailable,
         ProduceError::IdDecided { .. } | ProduceError::IdInUse { .. } => {
             BrokerError::InvalidRecord(rejection.to_string())
+        }
+        ProduceError::NoSuchDeferred | ProduceError::ConflictingEnd if replica.has_moved(partition) => {
+            replica.reject(NotLeaderCause::PartitionMoved)
         }
         ProduceError::NoSuchDeferred | ProduceError::ConflictingEnd => {
             BrokerError::InvalidReceipt(rejection.to_string())

@@ -78,7 +78,7 @@ impl TransactionService {
         // An acknowledged batch may not be applied yet.
         self.replicas.catch_up(&replica, deadline).await.ok_or_else(|| replica.not_leader())?;
         let stored = reader::producer(&*replica.tables(), partition, producer.id)?;
-        let Some(stored) = stored else { return replica.check_not_moved(partition) };
+        let Some(stored) = stored else { return Ok(()) };
         if producer.epoch < stored.epoch {
             return Err(BrokerError::InvalidProducerEpoch { found: producer.epoch.0, current: stored.epoch.0 });
         }

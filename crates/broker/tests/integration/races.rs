@@ -1,25 +1,32 @@
 //! The state or the quorum changes in the middle of a request.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use duolog_broker::api::lite::{LITE_TOPIC_HEADER, LightPull, LightQueue};
 use duolog_broker::api::messages::{Filter, Pull};
-use duolog_broker::api::{AckLease, Acks, Fetch, ProducePartition, TopicRef, Unconfirmed};
+use duolog_broker::api::{
+    AckLease, Acks, ConfigChange, ConfigEdit, EpochCheck, Fetch, ItemResult, OffsetQuery, ProducePartition, TopicRef,
+    Unconfirmed,
+};
 use duolog_broker::{Broker, BrokerError, NotLeaderCause, Settings, StateReader, StateStore, StoredTables};
 use duolog_bucket::Bucket;
 use duolog_cluster::testing::Hooks;
 use duolog_cluster::{ClusterOptions, Mark, StateFiles};
+use duolog_record::BatchView;
 use duolog_simulator::{Executor, scenario};
+use duolog_state::command::{Command, PartitionCommand, Rewrite};
 use duolog_state::reader;
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemoryTables, Row};
-use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet};
+use duolog_state::{AppliedEntry, EntryKind, Machine, StateError, TableId, TableReader, TableWriter, WriteSet};
 use duolog_test_broker::{DATA_GROUP, TestNode, tier, wait_for_rest};
-use duolog_types::{BrokerGroupId, Offset, TimestampMs};
+use duolog_types::split::{SplitIntent, SplitReason};
+use duolog_types::{BrokerGroupId, FeatureLevel, LeaderEpoch, LogIndex, Offset, TimestampMs, TopicConfig};
 use futures_util::FutureExt;
 use futures_util::future::join;
 
@@ -30,17 +37,35 @@ thread_local! {
     static BEFORE_SCAN: Cell<Option<Box<dyn FnOnce()>>> = Cell::default();
     /// The single rows that this thread has looked up.
     static LOOKUPS: Cell<usize> = const { Cell::new(0) };
+/// The state that replaces that of the data group, and the lookups of this thread that still precede it.
+static NEXT_STATE: RefCell<Option<(MemoryTables, usize)>> = RefCell::default();
 }
 
-/// Tables in memory that call [`BEFORE_SCAN`] and count [`LOOKUPS`].
+/// Tables in memory that call [`BEFORE_SCAN`], count [`LOOKUPS`] and switch to [`NEXT_STATE`].
 #[derive(Clone, Default)]
-struct Tables(MemoryTables);
+struct Tables {
+    rows: MemoryTables,
+    is_data_group: bool,
+}
+
+impl Tables {
+    fn for_lookup(&self) -> MemoryTables {
+        NEXT_STATE.with_borrow_mut(|next| match next.as_mut().filter(|_| self.is_data_group) {
+            Some((state, 0)) => state.clone(),
+            Some((_, remaining)) => {
+                *remaining -= 1;
+                self.rows.clone()
+            }
+            None => self.rows.clone(),
+        })
+    }
+}
 
 impl StateStore for Tables {
     type Tables = Self;
 
-    fn open(&self, _: BrokerGroupId, _: &Path) -> io::Result<Self> {
-        Ok(Self::default())
+    fn open(&self, group: BrokerGroupId, _: &Path) -> io::Result<Self> {
+        Ok(if group == DATA_GROUP { self.clone() } else { Self::default() })
     }
 }
 
@@ -73,18 +98,18 @@ impl StateReader for Tables {
 
 impl TableWriter for Tables {
     fn write(&mut self, changes: &WriteSet) -> Result<(), StateError> {
-        self.0.write(changes)
+        self.rows.write(changes)
     }
 }
 
 impl TableReader for Tables {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
         LOOKUPS.set(LOOKUPS.get() + 1);
-        self.0.get(table, key)
+        self.for_lookup().get(table, key)
     }
     fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
         LOOKUPS.set(LOOKUPS.get() + 1);
-        self.0.last(table, from, to_exclusive)
+        self.for_lookup().last(table, from, to_exclusive)
     }
     fn scan(&self, table: TableId, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StateError> {
         if table == TableId::ConsumeQueue
@@ -92,21 +117,25 @@ impl TableReader for Tables {
         {
             run();
         }
-        self.0.scan(table, from, to, limit)
+        self.for_lookup().scan(table, from, to, limit)
     }
 }
 
 /// A node on [`Tables`]. The first of the two partitions of its topic has three applied batches.
 fn node_with_batches() -> Node {
-    configured_node_with_batches(|_, _| {})
+    configured_node_with_batches(MemoryTables::new(), |_, _| {})
 }
 
-fn configured_node_with_batches(configure: impl FnOnce(&mut Settings, &mut ClusterOptions)) -> Node {
+fn configured_node_with_batches(
+    rows: MemoryTables,
+    configure: impl FnOnce(&mut Settings, &mut ClusterOptions),
+) -> Node {
     let node = Node::start_by(|mut settings, mut options| {
         options.broker_groups = 2;
         configure(&mut settings, &mut options);
         let runtime = Executor::start(0);
-        (runtime.block_on(Broker::join_here(settings, options, Tables::default(), Hooks::default())).unwrap(), runtime)
+        let tables = Tables { rows, is_data_group: true };
+        (runtime.block_on(Broker::join_here(settings, options, tables, Hooks::default())).unwrap(), runtime)
     });
     node.create_topic("t", &[("retention.ms", "-1")]);
     for _ in 0..3 {
@@ -194,7 +223,7 @@ fn fetch_overtaken_by_log_start_is_out_of_range() {
 fn pull_overtaken_by_local_start_skips_no_record() {
     for (filter, expected) in [(Filter::All, 0..16), (Filter::Tags(vec!["tag".to_owned()]), 3..4)] {
         let dir = tempfile::tempdir().unwrap();
-        let node = configured_node_with_batches(|settings, options| {
+        let node = configured_node_with_batches(MemoryTables::new(), |settings, options| {
             (settings.retention_check_interval, options.bucket) =
                 (Duration::from_millis(20), Some(Bucket::directory(dir.path()).unwrap()));
         });
@@ -210,6 +239,163 @@ fn pull_overtaken_by_local_start_skips_no_record() {
         let pulled = node.runtime.block_on(node.broker.partitions().pull(pull)).unwrap();
         assert!(BEFORE_SCAN.take().is_none());
         assert_eq!(Vec::from_iter(pulled.records.iter().map(|record| record.offset.0)), Vec::from_iter(expected));
+    }
+}
+
+/// A copy of the tables that has also applied a command.
+fn after(rows: &MemoryTables, command: &Command) -> MemoryTables {
+    let mut machine = Machine::open(MemoryTables::restore(rows.snapshot())).unwrap();
+    let Applied { index, term } = machine.applied().unwrap();
+    let body = command.encode(FeatureLevel::LATEST);
+    machine.apply(&[AppliedEntry { index: LogIndex(index.0 + 1), term, kind: EntryKind::Command, body }]).unwrap();
+    machine.tables().clone()
+}
+
+/// Runs `read` once per lookup that it makes, with a change to `next` just before that lookup.
+fn change_before_each_lookup<T>(next: &MemoryTables, read: impl Fn() -> T) -> Vec<T> {
+    let run = |preceding| {
+        let rows_read = next.rows_read();
+        NEXT_STATE.set(Some((next.clone(), preceding)));
+        let result = read();
+        NEXT_STATE.set(None);
+        (next.rows_read() > rows_read).then_some(result)
+    };
+    (0..).map_while(run).collect()
+}
+
+/// The readers of a partition.
+#[derive(Debug, Clone, Copy)]
+enum Reader {
+    Fetch,
+    Pull,
+    PullByTag,
+    ListOffset(OffsetQuery),
+    EpochEnd,
+    LiteOffsets,
+    LiteTopics,
+    LitePull,
+}
+
+impl Reader {
+    /// The offsets in the response.
+    async fn read(self, broker: &Broker, queue: &LightQueue) -> ItemResult<Vec<Offset>> {
+        let partitions = broker.partitions();
+        let pull = async |filter| {
+            let pulled = partitions.pull(Pull { filter, count_max: 100, ..pull_request(Offset(0)) }).await?;
+            ItemResult::Ok(pulled.records.iter().map(|record| record.offset).collect())
+        };
+        Ok(match self {
+            Self::Fetch => {
+                let fetched = partitions.fetch(fetch_request(0, 0, 1 << 20, 0)).await.remove(0)?;
+                fetched.records.iter().map(|batch| BatchView::parse(batch).unwrap().base_offset()).collect()
+            }
+            Self::Pull => pull(Filter::All).await?,
+            Self::PullByTag => pull(Filter::Tags(vec!["6".to_owned()])).await?,
+            Self::ListOffset(query) => {
+                vec![partitions.list_offset(topic(), 0, query, EpochCheck::default()).await?.offset]
+            }
+            Self::EpochEnd => {
+                let end = partitions.leader_epoch_end(topic(), 0, LeaderEpoch(0), EpochCheck::default()).await?;
+                Vec::from_iter(end.map(|end| end.end_offset))
+            }
+            Self::LiteOffsets => vec![broker.pop().light_offsets(DATA_GROUP, queue).await?.end],
+            Self::LiteTopics => {
+                let listed = broker.pop().light_queues(DATA_GROUP, queue.parent, "", 10, None).await?;
+                listed.iter().map(|view| view.offsets.end).collect()
+            }
+            Self::LitePull => {
+                let Pull { group, offset, count_max, bytes_max, filter, wait_max, client, .. } =
+                    pull_request(Offset(0));
+                let pull = LightPull {
+                    group,
+                    broadcasting_client: None,
+                    broker_group: DATA_GROUP,
+                    queue: queue.clone(),
+                    offset,
+                    count_max,
+                    bytes_max,
+                    filter,
+                    wait_max,
+                    client,
+                };
+                broker.pop().pull_light(pull).await?.messages.iter().map(|message| message.record.offset).collect()
+            }
+        })
+    }
+}
+
+/// A response may end early, and may lack deleted offsets. It must not be empty or skip any other offset.
+#[test]
+fn readers_survive_a_split_retention_and_compaction_before_each_lookup() {
+    let rows = MemoryTables::new();
+    let node = configured_node_with_batches(rows.clone(), |_, _| {});
+    let edit = ConfigEdit::Changes(vec![ConfigChange::Set("message.type".to_owned(), "LITE".to_owned())]);
+    node.runtime.block_on(node.broker.controller().alter_topic_config("t".to_owned(), edit, false)).unwrap();
+    for offset in 3..24 {
+        node.send_at(TimestampMs(offset), "value", None, &[(LITE_TOPIC_HEADER, "a"), ("TAGS", &offset.to_string())]);
+    }
+    node.until_applied();
+    let partition = node.runtime.block_on(node.broker.partitions().pull(pull_request(Offset(24)))).unwrap().partition;
+    let queue = LightQueue::lite(partition, "a");
+
+    let intent = SplitIntent {
+        parent: DATA_GROUP,
+        child: BrokerGroupId(2),
+        placement: node.broker.replication().topology().groups[&DATA_GROUP].clone(),
+        partitions: vec![partition],
+        reason: SplitReason::Manual,
+    };
+    let retention = PartitionCommand::AdvanceLogStart { partition, offset: Offset(5) };
+    // Only the copy is compacted, so that the node deletes nothing by itself.
+    let config = TopicConfig::new([("cleanup.policy", "compact")]).unwrap();
+    let compact = PartitionCommand::UpsertTopic {
+        topic_id: partition.topic,
+        catalog_version: 1_000,
+        partitions: vec![0, 1],
+        config,
+    };
+    let applied = reader::applied(&rows).unwrap().unwrap();
+    let mut rewrite = Rewrite::new(partition, applied.term, applied.index);
+    (0..5).for_each(|offset| rewrite.delete(Offset(offset)));
+    let changes = [
+        ("split", 0..0, after(&rows, &Command::Split(Box::new(intent)))),
+        ("retention", 0..5, after(&rows, &Command::Partitions(retention))),
+        ("compaction", 0..5, after(&after(&rows, &Command::Partitions(compact)), &Command::Rewrite(rewrite))),
+    ];
+
+    for (change, deleted, next) in changes {
+        assert_eq!(reader::find_batch(&next, partition, Offset(4)), Ok(None), "{change}");
+        let retained =
+            |offsets: &[Offset]| Vec::from_iter(offsets.iter().copied().filter(|at| !deleted.contains(&at.0)));
+        for reader in [
+            Reader::Fetch,
+            Reader::Pull,
+            Reader::PullByTag,
+            Reader::ListOffset(OffsetQuery::AtOrAfter(TimestampMs(6))),
+            Reader::ListOffset(OffsetQuery::MaxTimestamp),
+            Reader::EpochEnd,
+            Reader::LiteOffsets,
+            Reader::LiteTopics,
+            Reader::LitePull,
+        ] {
+            let read = || node.runtime.block_on(reader.read(&node.broker, &queue));
+            let expected = retained(&read().unwrap());
+            let results = change_before_each_lookup(&next, read);
+            assert!(!results.is_empty(), "{reader:?} looks up nothing");
+            for (lookup, result) in results.iter().enumerate() {
+                let is_valid = match result {
+                    // The first epoch begins at the log start.
+                    Ok(offsets) if matches!(reader, Reader::EpochEnd) && *offsets == [Offset(5)] => {
+                        change == "retention"
+                    }
+                    Ok(offsets) => !offsets.is_empty() && expected.starts_with(&retained(offsets)),
+                    Err(BrokerError::NotLeader { cause: NotLeaderCause::PartitionMoved, .. }) => change == "split",
+                    Err(BrokerError::OffsetOutOfRange { start: 5, .. }) => change == "retention",
+                    Err(_) => false,
+                };
+                assert!(is_valid, "{reader:?} with {change} before lookup {lookup}: {result:?}");
+            }
+        }
     }
 }
 

@@ -28,6 +28,12 @@ pub fn queue(queue: &LightQueue) -> Vec<u8> {
     tagged(b'q', queue)
 }
 
+/// A key above the [`queue`] keys with this parent. No name has a byte of 0xff.
+#[must_use]
+pub fn queues_end(parent: Option<TopicPartition>) -> Vec<u8> {
+    [queue(&LightQueue { parent, name: String::new() }), vec![u8::MAX]].concat()
+}
+
 /// The inverse of [`queue`] and of [`commits`].
 #[must_use]
 pub fn parse_queue(key: &[u8]) -> Option<LightQueue> {

@@ -26,7 +26,28 @@ pub fn light_queues(
     from: &LightQueue,
     limit: usize,
 ) -> Result<Vec<(LightQueue, LightQueueRow)>, StateError> {
-    let rows = tables.scan(TableId::LightQueues, &keys::light::queue(from), Some(keys::light::QUEUES_END), limit)?;
+    queues_before(tables, from, keys::light::QUEUES_END, limit)
+}
+
+/// As [`light_queues`], for the queues with the same parent as `from`.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn sibling_light_queues(
+    tables: &dyn TableReader,
+    from: &LightQueue,
+    limit: usize,
+) -> Result<Vec<(LightQueue, LightQueueRow)>, StateError> {
+    queues_before(tables, from, &keys::light::queues_end(from.parent), limit)
+}
+
+fn queues_before(
+    tables: &dyn TableReader,
+    from: &LightQueue,
+    end: &[u8],
+    limit: usize,
+) -> Result<Vec<(LightQueue, LightQueueRow)>, StateError> {
+    let rows = tables.scan(TableId::LightQueues, &keys::light::queue(from), Some(end), limit)?;
     rows.iter()
         .map(|(key, value)| Ok((keys::light::parse_queue(key).ok_or_else(|| bad_key(key))?, codec::decode(value)?)))
         .collect()

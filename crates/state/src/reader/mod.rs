@@ -38,7 +38,7 @@ pub use groups::{
 };
 pub use light::{
     has_light_message_queues, light_commits, light_message, light_messages, light_queue, light_queues,
-    light_queues_of_group, lite_cursor, lite_cursor_count, lite_messages, lite_offset,
+    light_queues_of_group, lite_cursor, lite_cursor_count, lite_messages, lite_offset, sibling_light_queues,
 };
 pub use links::{hosted_mirror, links, mirror_row, promotions};
 pub use live::{

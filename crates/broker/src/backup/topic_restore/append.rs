@@ -80,7 +80,7 @@ impl LeaderQuery for FindEnd {
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Offset> {
         leader.apply_log().await?;
-        let end = leader.replica.read_partition(self.0, reader::log_end)?;
+        let end = reader::log_end(&*leader.replica.tables(), self.0)?;
         Ok(end.unwrap_or(Offset(0)))
     }
 }

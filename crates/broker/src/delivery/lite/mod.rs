@@ -122,7 +122,7 @@ pub(super) fn progress(
     if !dropped.is_empty() {
         drop(term.update_queue(queue, dropped));
     }
-    let end = term.replica.read_partition(partition, reader::log_end)?.unwrap_or_default();
+    let end = reader::log_end(&*term.replica.tables(), partition)?.unwrap_or_default();
     let first_pending = |order| queue.pop.first_pending(order);
     let known = queue
         .pop
@@ -142,9 +142,6 @@ pub(super) fn add_offsets(partitions: &[PartitionReader], messages: &mut [Delive
         message.lite_offset = find_offset(&*tables, &topic, message.record.offset, likely)?;
         if let Some(offset) = message.lite_offset {
             next_offsets.insert(topic, offset.plus(1));
-        } else {
-            // A split may have taken the index since the delivery was committed.
-            partition.replica.check_not_moved(message.partition)?;
         }
     }
     Ok(())

@@ -11,7 +11,7 @@ use duolog_record::group::GroupId;
 use duolog_record::light::LightQueue;
 use duolog_resources::Client;
 use duolog_state::command::{Command, LightAction, LightChange, PartitionCommand};
-use duolog_state::rows::{LightCommit, LightQueueRow};
+use duolog_state::rows::{LightCommit, LightMessageRow, LightQueueRow};
 use duolog_state::{Response, StateError, TableReader, reader};
 use duolog_types::{BrokerGroupId, FlushPolicy, Offset, Term, TimestampMs, TopicPartition};
 use futures_util::future::BoxFuture;
@@ -130,7 +130,6 @@ impl PopService {
             let mut memory = ReadMemory::new(&pull.client);
             if offset < end && memory.wait().await {
                 let filled = disk_read::cold(|| fill(self, &replica, term, &pull, &filter, &mut pulled)).await;
-                check_hosted(&replica, pull.queue.parent)?;
                 // Return the messages before an unreadable one.
                 if pulled.messages.is_empty()
                     && let Err(error) = filled
@@ -179,7 +178,7 @@ impl PopService {
         let find = || -> ReadResult<Option<TimestampMs>> {
             let tables = replica.tables();
             match reader::light_message(&*tables, queue, offset)? {
-                Some(row) if super::retention::is_retained(&*tables, row)? => {
+                Some(row) if is_readable(&*tables, queue, row)? => {
                     let source = self.partitions.reader_by_id(row.partition)?;
                     let stable_end = source.leader_offsets(term)?.last_stable_offset;
                     let record = if row.offset < stable_end { source.record_at(row.offset, stable_end)? } else { None };
@@ -188,8 +187,7 @@ impl PopService {
                 Some(_) | None => Ok(None),
             }
         };
-        let arrival = until_loaded(|| disk_read::cold(find)).await;
-        check_hosted(&replica, queue.parent).and(arrival)
+        until_loaded(|| disk_read::cold(find)).await
     }
 
     /// The offset that a group of pull consumers has committed in a light queue.
@@ -204,7 +202,6 @@ impl PopService {
     ) -> ItemResult<Option<Offset>> {
         let (replica, _) = led(self, broker_group).await?;
         let commit = committed(&*replica.tables(), queue, group)?;
-        check_hosted(&replica, queue.parent)?;
         Ok(commit.map(|commit| commit.offset))
     }
 
@@ -221,7 +218,7 @@ impl PopService {
         offset: Offset,
     ) -> ItemResult<()> {
         let (replica, _) = led(self, broker_group).await?;
-        let row = find_row(&replica, queue)?;
+        let row = reader::light_queue(&*replica.tables(), queue)?;
         let Some(seen) = row.filter(|row| (Offset(0)..=row.end).contains(&offset)) else { return Ok(()) };
         let (now, retention) = (replica.clock().now(), self.settings.offsets_retention);
         let fresh_from = now - REFRESH_INTERVAL.min(retention / 4);
@@ -248,7 +245,7 @@ impl PopService {
         running: &RunningConsumers,
     ) -> ItemResult<()> {
         let (replica, _) = led(self, broker_group).await?;
-        let Some(seen) = find_row(&replica, queue)? else { return Ok(()) };
+        let Some(seen) = reader::light_queue(&*replica.tables(), queue)? else { return Ok(()) };
         let (holders, redirects) = holders_of(group, running);
         let new = Some(LightCommit { offset, at: replica.clock().now(), redirects: Some(redirects) });
         let mut changes = Vec::new();
@@ -299,14 +296,12 @@ impl PopService {
             let (replica, _) = led(self, broker_group).await?;
             let tables = replica.tables();
             let list = || -> Result<Vec<LightQueueView>, StateError> {
-                let queues = reader::light_queues(&*tables, &LightQueue { parent, name: from.to_owned() }, limit)?;
-                let queues = queues.into_iter().take_while(|(queue, _)| queue.parent == parent);
+                let queues =
+                    reader::sibling_light_queues(&*tables, &LightQueue { parent, name: from.to_owned() }, limit)?;
                 let progress = group.map(|group| Progress::read(&*tables, parent, group)).transpose()?;
-                queues.map(|(queue, row)| view(&*tables, queue, row, progress.as_ref())).collect()
+                queues.into_iter().map(|(queue, row)| view(&*tables, queue, row, progress.as_ref())).collect()
             };
-            let views = disk_read::cold(list).await?;
-            check_hosted(&replica, parent)?;
-            Ok(views)
+            Ok(disk_read::cold(list).await?)
         })
     }
 }
@@ -345,7 +340,7 @@ async fn advance_reset(service: &PopService, replica: &Replica, pull: &LightPull
     let group = own.as_ref().unwrap_or(&pull.group);
     let expected = committed(&*replica.tables(), &pull.queue, group)?;
     let Some(LightCommit { offset, at, redirects: Some(count) }) = expected else { return Ok(None) };
-    let Some(seen) = find_row(replica, &pull.queue)? else { return Ok(None) };
+    let Some(seen) = reader::light_queue(&*replica.tables(), &pull.queue)? else { return Ok(None) };
     let redirect = redirect_of(offset, count, pull.offset);
     let redirects = redirect.map(|_| count + 1);
     // A broadcasting consumer never commits, so its offset goes with the reset.
@@ -358,19 +353,16 @@ async fn advance_reset(service: &PopService, replica: &Replica, pull: &LightPull
     }
 }
 
-/// Call it after a read. A lite topic that a split has taken looks empty.
-fn check_hosted(replica: &Replica, parent: Option<TopicPartition>) -> ItemResult<()> {
-    parent.map_or(Ok(()), |parent| replica.check_not_moved(parent))
-}
-
-fn find_row(replica: &Replica, queue: &LightQueue) -> ItemResult<Option<LightQueueRow>> {
-    let row = reader::light_queue(&*replica.tables(), queue)?;
-    check_hosted(replica, queue.parent)?;
-    Ok(row)
+fn is_readable(tables: &dyn TableReader, queue: &LightQueue, message: LightMessageRow) -> Result<bool, StateError> {
+    match super::retention::is_retained(tables, message) {
+        // A light message queue stays in this group, so no retry would get past the message.
+        Err(StateError::Moved(_)) if queue.parent.is_none() => Ok(false),
+        result => result,
+    }
 }
 
 fn offsets(replica: &Replica, queue: &LightQueue) -> ItemResult<Range<Offset>> {
-    let row = find_row(replica, queue)?.unwrap_or_default();
+    let row = reader::light_queue(&*replica.tables(), queue)?.unwrap_or_default();
     Ok(row.start..row.end)
 }
 
@@ -438,7 +430,7 @@ fn fill(
     let mut pulled_bytes = 0;
     for (queue_offset, row) in reader::light_messages(&*tables, &pull.queue, pulled.next_offset, limit)? {
         // The index outlives deleted records until the next retention check.
-        if super::retention::is_retained(&*tables, row)? {
+        if is_readable(&*tables, &pull.queue, row)? {
             let source = service.partitions.reader_by_id(row.partition)?;
             source.topic.check_readable(row.partition.partition)?;
             let stable_end = source.leader_offsets(term)?.last_stable_offset;

@@ -40,7 +40,7 @@ async fn check_all(service: &PopService, term: &LeaderTerm) -> ItemResult<()> {
         // its page waits for the next check.
         let check = || -> Result<Vec<LightChange>, StateError> {
             let now = service.replicas.expiry_time();
-            let page = reader::light_queues(&*replica.tables(), &from, PAGE_QUEUES)?;
+            let page = reader::light_queues(&*replica.unchecked_tables(), &from, PAGE_QUEUES)?;
             page.into_iter().filter_map(|(queue, row)| change(service, replica, queue, row, now).transpose()).collect()
         };
         let changes = replica.group().scheduler().step(Work::Expiry, disk_read::cold(check)).await?;
@@ -58,7 +58,7 @@ async fn check_all(service: &PopService, term: &LeaderTerm) -> ItemResult<()> {
 async fn list_pages(replica: &Replica) -> Result<(Vec<LightQueue>, usize), StateError> {
     let (mut from, mut page_starts, mut count) = (LightQueue { parent: None, name: String::new() }, Vec::new(), 0);
     loop {
-        let read = disk_read::cold(|| reader::light_queues(&*replica.tables(), &from, LISTED_QUEUES));
+        let read = disk_read::cold(|| reader::light_queues(&*replica.unchecked_tables(), &from, LISTED_QUEUES));
         let listed = replica.group().scheduler().step(Work::Expiry, read).await?;
         page_starts.extend(listed.iter().step_by(PAGE_QUEUES).map(|(queue, _)| queue.clone()));
         count += listed.len();
@@ -75,7 +75,7 @@ pub(crate) fn overdue_lite_topics(
 ) -> Result<BTreeMap<TopicPartition, u64>, StateError> {
     let (mut from, mut counts) = (LightQueue { parent: None, name: String::new() }, BTreeMap::new());
     loop {
-        let page = reader::light_queues(&*replica.tables(), &from, PAGE_QUEUES)?;
+        let page = reader::light_queues(&*replica.unchecked_tables(), &from, PAGE_QUEUES)?;
         let Some((last, _)) = page.last() else { return Ok(counts) };
         from = successor(last);
         for (queue, row) in page {
@@ -100,7 +100,7 @@ fn change(
     seen: LightQueueRow,
     now: Option<TimestampMs>,
 ) -> Result<Option<LightChange>, StateError> {
-    let tables = replica.tables();
+    let tables = replica.unchecked_tables();
     let start = first_retained(&*tables, &queue, seen)?;
     let if_empty_ms = (start == seen.end).then(|| millis(service.settings.offsets_retention));
     let configured_ms = match queue.parent.map(|parent| reader::hosted_topic(&*tables, parent.topic)).transpose()? {

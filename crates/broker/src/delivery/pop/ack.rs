@@ -154,8 +154,8 @@ pub(crate) async fn acknowledge_partition(
         *is_valid = *is_valid || term.queues.was_acked(*receipt);
     }
     if !validity.contains(&true) {
-        // The receipts may be those of the child of a split.
-        replica.check_not_moved(partition)?;
+        // The receipts may be those of the child of a split, unless this leader still serves the partition.
+        replica.ends(partition)?;
         return Ok(validity);
     }
     // The update of a repeated acknowledgement is empty. It waits for the first acknowledgement, which may still be in flight.

@@ -251,7 +251,7 @@ pub(crate) fn idle_consumers(
     if !catalog.groups().any(|(_, row)| row.config.mode() == ConsumptionMode::Broadcasting) {
         return Ok(Vec::new());
     }
-    let tables = replica.tables();
+    let tables = replica.unchecked_tables();
     let mut idle = Vec::new();
     for topic in catalog.topics() {
         let hosted = topic.hosted_by(replica.id()).unwrap_or_default();

@@ -184,7 +184,7 @@ fn is_orderly(service: &PopService, group: &GroupId, broker_group: BrokerGroupId
     let queue = catalog.by_name(&retry_topic(group)).ok().and_then(|topic| topic.queue(broker_group, 0));
     let Some(queue) = queue else { return Ok(false) };
     let replica = service.partitions.reader_by_id(queue.partition)?.replica;
-    let lock = replica.read_partition(queue.partition, |tables, at| reader::queue_lock(tables, at, group))?;
+    let lock = reader::queue_lock(&*replica.tables(), queue.partition, group)?;
     Ok(lock.is_some())
 }
 

@@ -12,7 +12,6 @@ use duolog_state::command::Command;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use crate::delivery::has_left;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::queues::QueueUpdate;
 
@@ -56,7 +55,7 @@ async fn propose(term: &LeaderTerm, updates: Vec<PopUpdate>, replies: &mut Repli
                 if let Command::Pop(updates) = &mut command {
                     let all = std::mem::take(updates).into_iter().zip(std::mem::take(replies));
                     let kept: (Vec<PopUpdate>, Replies) =
-                        all.filter(|(update, _)| !has_left(&term.replica, update.partition)).unzip();
+                        all.filter(|(update, _)| !term.replica.has_moved(update.partition)).unzip();
                     (*updates, *replies) = kept;
                 }
                 if replies.is_empty() {

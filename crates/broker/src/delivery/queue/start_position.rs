@@ -161,7 +161,6 @@ impl LeaderQuery for FindStarts {
                 let reader = leader.partitions.reader_by_id(partition).map_err(|_| BrokerError::LeaderNotAvailable)?;
                 let latest = latest_start(&leader.partitions.replicas, &leader.replica, partition)?;
                 starts.push(start_offset(reader, self.start, latest)?);
-                leader.replica.check_not_moved(partition)?;
             }
             Ok(Some(starts))
         };
@@ -201,7 +200,7 @@ fn load(
     StoredOffset { committed, has_members }: StoredOffset,
 ) -> ItemResult<(PopQueue, PublishedOffset, Option<PopUpdate>)> {
     let (replica, partition) = (&reader.replica, reader.partition);
-    let state = replica.read_partition(partition, |tables, at| reader::pop_state(tables, at, group))?;
+    let state = reader::pop_state(&*replica.tables(), partition, group)?;
     let now = replica.clock().now();
     let queue = |start, state| PopQueue::load(group.clone(), partition, start, state);
     let Some(cursor) = state.cursor else {

@@ -105,7 +105,7 @@ fn load(replica: &Replica, term: Term, group: &GroupId, partition: TopicPartitio
     if i16::try_from(group.0.len()).is_err() {
         return Err(BrokerError::InvalidRequest(format!("a group id may have at most {} bytes", i16::MAX)));
     }
-    let state = replica.read_partition(partition, |tables, at| reader::share_state(tables, at, group))?;
+    let state = reader::share_state(&*replica.tables(), partition, group)?;
     Ok(PopQueue::load_share(group.clone(), partition, state, term))
 }
 

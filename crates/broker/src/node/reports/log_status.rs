@@ -65,7 +65,7 @@ impl Broker {
             let read = move || -> ItemResult<LogStatus> {
                 for partition in replica.hosted_partitions() {
                     let start = replica.log_start(partition)?;
-                    for batch in reader::scan_batches(&*replica.tables(), partition, start, 1)? {
+                    for batch in reader::scan_batches(&*replica.unchecked_tables(), partition, start, 1)? {
                         status.first_index = status.first_index.min(batch.row.index.0);
                         status.oldest = status.oldest.into_iter().chain([batch.row.arrival]).min();
                     }

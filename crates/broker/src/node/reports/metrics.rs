@@ -261,7 +261,7 @@ impl Broker {
     pub fn state_hashes(&self) -> Result<Vec<(BrokerGroupId, u64, u64)>, String> {
         let mut hashes = Vec::new();
         for replica in self.0.replicas.all() {
-            let (applied, hash) = replica.tables().state_hash().map_err(|error| error.to_string())?;
+            let (applied, hash) = replica.unchecked_tables().state_hash().map_err(|error| error.to_string())?;
             hashes.push((replica.id(), applied.map_or(0, |applied| applied.index.0), hash));
         }
         Ok(hashes)
@@ -559,7 +559,7 @@ impl Broker {
         for (topic, at, _) in &led {
             let Ok(replica) = self.0.replicas.get(topic.row.partitions[at.partition as usize]) else { continue };
             // One unreadable partition makes the topic's size unknown.
-            let sizes = reader::tier_sizes(&*replica.tables(), *at).ok().flatten();
+            let sizes = reader::tier_sizes(&*replica.unchecked_tables(), *at).ok().flatten();
             let sum = retained.entry(&topic.row.name).or_insert(Some(0));
             *sum = sum.zip(sizes).map(|(sum, sizes)| sum + sizes.remote_bytes + sizes.pending_bytes);
             if let Some(sizes) = sizes.filter(|_| topic.row.config.is_tiered()) {

@@ -69,7 +69,7 @@ impl Candidate {
         let Some((_, log_end)) = replica.ends(self.partition)? else { return Ok(false) };
         let log_start = replica.log_start(self.partition)?;
         if self.offsets != Some((log_start, log_end)) || self.earliest <= now {
-            let tables = replica.tables();
+            let tables = replica.unchecked_tables();
             // The tables may lag the leader's log end.
             let applied_end = reader::log_end(&*tables, self.partition)?;
             self.earliest = Plan::earliest(&*tables, self.partition)?;

@@ -79,7 +79,7 @@ async fn compact(
     let Some(now) = replica.clock().confirmed() else { return Ok(()) };
     let scheduler = replica.group().scheduler();
     let start = disk_read::cold(|| -> Result<_, StateError> {
-        let plan = Plan::of(&*replica.tables(), partition, stable_end, now)?;
+        let plan = Plan::of(&*replica.unchecked_tables(), partition, stable_end, now)?;
         Ok(plan.map(|plan| Compaction::new(plan, term.number, limits.key_map_bytes, RandomState::new())))
     });
     let Some(mut compaction) = scheduler.step(Work::Compaction, start).await? else { return Ok(()) };
@@ -89,7 +89,7 @@ async fn compact(
     let counts = &replica.counters.compaction;
     while may_rewrite(replicas, replica) && replica.served_term(Instant::now()).await?.number == term.number {
         let Some(now) = replica.clock().confirmed() else { break };
-        let step = disk_read::cold(|| compaction.step(&*replica.tables(), now, read));
+        let step = disk_read::cold(|| compaction.step(&*replica.unchecked_tables(), now, read));
         let step = scheduler.step(Work::Compaction, step).await?;
         let completes_pass = step.rewrite.as_ref().is_some_and(|rewrite| rewrite.progress.is_some());
         counts.read_bytes.inc_by(step.read_bytes);

@@ -81,7 +81,6 @@ impl PartitionService {
             let is_current = matches!(query, OffsetQuery::Latest | OffsetQuery::LastStable)
                 || reader::log_end(&*tables, reader.partition)?.is_none_or(|applied| offset >= applied);
             let stored = if is_current { None } else { reader::epoch_of(&*tables, reader.partition, offset)? };
-            reader.replica.check_not_moved(reader.partition)?;
             Ok(FoundOffset { offset, timestamp, leader_epoch: stored.or(Some(offsets.term.leader_epoch())) })
         })
     }
@@ -134,9 +133,6 @@ impl PartitionReader {
     pub(super) fn epoch_end(&self, epoch: LeaderEpoch, term: Term, log_end: Offset) -> ItemResult<Option<EpochEnd>> {
         let current = reader::CurrentEpoch { epoch: term.leader_epoch(), log_end };
         let end = reader::epoch_end_offset(&*self.replica.tables(), self.partition, epoch, current)?;
-        if epoch < term.leader_epoch() {
-            self.replica.check_not_moved(self.partition)?;
-        }
         Ok(end.map(|end| EpochEnd { epoch: end.epoch, end_offset: end.end_offset }))
     }
 
@@ -150,11 +146,6 @@ impl PartitionReader {
     }
 
     pub(crate) async fn lookup(&self, query: OffsetQuery, offsets: EndOffsets) -> ItemResult<Option<Stamp>> {
-        let stamp = self.find_stamp(query, offsets).await;
-        self.replica.check_not_moved(self.partition).and(stamp)
-    }
-
-    async fn find_stamp(&self, query: OffsetQuery, offsets: EndOffsets) -> ItemResult<Option<Stamp>> {
         let offset = match query {
             OffsetQuery::Earliest => self.log_start()?,
             OffsetQuery::Latest => offsets.high_watermark,
@@ -198,7 +189,6 @@ impl PartitionReader {
         let tail = Tail { term: self.replica.leadership().term, batches: Vec::new(), high_watermark: end };
         let local = disk_read::cold(|| self.arrived_since(time, &tail)).await?;
         let stamp = self.tiered_arrived_since(time).await?.or(local);
-        self.replica.check_not_moved(self.partition)?;
         Ok(stamp.map(|(offset, _)| offset))
     }
 

@@ -202,7 +202,7 @@ impl PartitionReader {
         let tables = self.replica.tables();
         // The end is read first, so that every transaction below it is either open or has its outcome in the tables.
         let end = reader::log_end(&*tables, self.partition)?.ok_or_else(|| self.replica.not_leader())?;
-        let open = self.replica.read_partition(self.partition, reader::open_transactions)?;
+        let open = reader::open_transactions(&*tables, self.partition)?;
         let last_stable_offset = open.iter().map(|transaction| transaction.first_offset).fold(end, Offset::min);
         let term = self.replica.leadership().term;
         Ok(EndOffsets { term, last_stable_offset, high_watermark: end, log_end: end, is_follower: true })
@@ -213,12 +213,9 @@ impl PartitionReader {
         Ok(self.row()?.log_start)
     }
 
-    /// The partition's row, or the default after a deletion. It fails if a split may have deleted rows under an earlier read.
+    /// The partition's row, or the default after a deletion.
     fn row(&self) -> ItemResult<PartitionRow> {
-        match reader::partition_row(&*self.replica.tables(), self.partition)? {
-            Some(row) => Ok(row),
-            None => self.replica.check_not_moved(self.partition).map(|()| PartitionRow::default()),
-        }
+        Ok(reader::partition_row(&*self.replica.tables(), self.partition)?.unwrap_or_default())
     }
 
     /// Checks that a consumer may be positioned at `offset`. Returns the log start offset. The error names the
@@ -268,11 +265,7 @@ impl PartitionReader {
         facts: Option<&mut Vec<BatchFacts>>,
     ) -> ReadResult<Batches> {
         let offset = offsets.start;
-        let read = self.read_pages(offsets, limits, facts);
-        if read.as_ref().ok().is_none_or(|read| read.records.is_empty() && !read.is_truncated) {
-            self.replica.check_not_moved(self.partition)?;
-        }
-        read.inspect_err(|error| match error {
+        self.read_pages(offsets, limits, facts).inspect_err(|error| match error {
             ReadError::Failed(error) => self.record_failure(offset, error),
             ReadError::Miss(miss) => miss.failure().iter().for_each(|error| self.record_failure(offset, error)),
         })

@@ -237,9 +237,6 @@ fn read_page(
     for record in page.records.iter_mut().filter(|record| is_transactional(record)) {
         add_check_times(replica, partition, record)?;
     }
-    if page.records.iter().any(is_transactional) {
-        replica.check_not_moved(partition)?;
-    }
     Ok(page)
 }
 

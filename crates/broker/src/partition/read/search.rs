@@ -120,7 +120,7 @@ impl PartitionService {
                 return Ok(Some(record.arrival));
             }
             let log_start = reader.log_start()?;
-            let batch = reader.replica.read_partition(partition, |tables, at| find_batch(tables, at, offset))?;
+            let batch = find_batch(&*reader.replica.tables(), partition, offset)?;
             return Ok(batch.filter(|_| offset >= log_start).map(|batch| batch.row.arrival));
         };
         let Some(run) = reader.runs_in(tiered, 1)?.pop() else { return Ok(None) };

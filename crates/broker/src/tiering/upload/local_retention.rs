@@ -134,7 +134,7 @@ impl Task<'_> {
 
 /// The new local starts that local retention requires.
 fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
-    let (tables, mut starts) = (replica.tables(), Vec::new());
+    let (tables, mut starts) = (replica.unchecked_tables(), Vec::new());
     let Some(now) = replica.clock().confirmed() else { return Ok(starts) };
     for topic in plan::tiered_topics(replica)? {
         for partition in topic.topic_partitions() {
@@ -154,7 +154,7 @@ fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateErro
 
 /// The first runs with local batches below `end`.
 fn next_runs(replica: &Replica, partition: TopicPartition, end: Offset) -> Result<Vec<TieredRunRow>, StateError> {
-    let tables = replica.tables();
+    let tables = replica.unchecked_tables();
     let mut runs = reader::runs_from(&*tables, partition, reader::local_start(&*tables, partition)?, STEP_RUNS_MAX)?;
     runs.retain(|run| run.base_offset < end);
     Ok(runs)

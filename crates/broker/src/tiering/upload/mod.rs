@@ -92,7 +92,7 @@ async fn round(
     }
     term.uploads.status.lock().due_since.get_or_insert_with(Instant::now);
     let now = checks_retention.then(|| term.replica.clock().now());
-    let backlogs = disk_read::cold(|| plan::backlogs(&*term.replica.tables(), topics, now)).await;
+    let backlogs = disk_read::cold(|| plan::backlogs(&*term.replica.unchecked_tables(), topics, now)).await;
     let mut unreadable = None;
     for mut backlog in backlogs.map_err(|error| error.to_string())? {
         while backlog.is_due() {

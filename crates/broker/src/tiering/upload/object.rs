@@ -74,7 +74,7 @@ fn read_run(
     offsets: Range<Offset>,
     start: fn(&PartitionRow) -> Offset,
 ) -> ItemResult<Vec<TieredBatch>> {
-    let tables = replica.tables();
+    let tables = replica.unchecked_tables();
     let rows = run_rows(&*tables, partition, offsets, start)?;
     let located: Vec<_> = rows.iter().map(|batch| BatchRef::of_row(partition, batch)).collect();
     let mut run = Vec::with_capacity(rows.len());

@@ -46,7 +46,7 @@ pub(super) async fn run(replicas: &ReplicaManager, term: &LeaderTerm, lost: &BTr
 }
 
 fn local_runs(replica: &Replica, lost: &BTreeSet<ObjectId>) -> Result<BTreeMap<ObjectId, LocalRuns>, StateError> {
-    let tables = replica.tables();
+    let tables = replica.unchecked_tables();
     let mut found = BTreeMap::<_, LocalRuns>::new();
     for partition in plan::tiered_topics(replica)?.iter().flat_map(plan::TieredTopic::topic_partitions) {
         let start = reader::local_start(&*tables, partition)?;

@@ -146,35 +146,9 @@ fn retain_timers(context: &mut Context<'_>, is_kept: &dyn Fn(TopicPartition) -> 
 
 fn ranges_of(tp: TopicPartition) -> impl Iterator<Item = (TableId, Range<Vec<u8>>)> {
     TableId::ALL.into_iter().flat_map(move |table| {
-        let tags = partition_tags(table).iter();
+        let tags = keys::partition_tags(table).iter();
         tags.map(move |tag| (table, with_prefix(&[tag.as_bytes(), keys::partition(tp).as_slice()].concat())))
     })
-}
-
-/// What precedes the partition in the keys of its ranges. [`keys`] has the layouts.
-fn partition_tags(table: TableId) -> &'static [&'static str] {
-    match table {
-        TableId::ConsumeQueue
-        | TableId::TimeIndex
-        | TableId::LeaderEpochs
-        | TableId::Producers
-        | TableId::Pop
-        | TableId::DeferredMessages
-        | TableId::References
-        | TableId::Compaction
-        | TableId::QueueLocks
-        | TableId::TieredRuns => &[""],
-        TableId::Transactions => &["o", "a"],
-        TableId::LightQueues => &["q\x01", "m\x01", "c\x01", "d\x01"],
-        TableId::PreparedIds => &["i"],
-        TableId::Meta
-        | TableId::Catalog
-        | TableId::Topics
-        | TableId::Timers
-        | TableId::Groups
-        | TableId::Offsets
-        | TableId::ConsumerGroups => &[],
-    }
 }
 
 /// The prefixes of the rows that always stay with the parent.

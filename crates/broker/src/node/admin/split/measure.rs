@@ -56,7 +56,7 @@ fn positions(
     replica: &Replica,
     hosted: Vec<(BrokerGroupId, TopicPartition)>,
 ) -> ItemResult<Vec<(TopicPartition, u64)>> {
-    let (tables, mut positions) = (replica.tables(), Vec::new());
+    let (tables, mut positions) = (replica.unchecked_tables(), Vec::new());
     for (_, partition) in hosted.into_iter().filter(|(group, _)| *group == replica.id()) {
         positions.extend(reader::tail(&*tables, partition)?.map(|tail| (partition, tail.position_bytes)));
     }
@@ -64,7 +64,7 @@ fn positions(
 }
 
 fn loads_since(replica: &Replica, before: Vec<(TopicPartition, u64)>, elapsed: Duration) -> ItemResult<Option<Loads>> {
-    let (tables, mut loads) = (replica.tables(), Loads::new());
+    let (tables, mut loads) = (replica.unchecked_tables(), Loads::new());
     if reader::has_light_message_queues(&*tables)? {
         return Ok(None);
     }
