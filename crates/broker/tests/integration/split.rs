@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use duolog_broker::api::lite::{LITE_TOPIC_HEADER, LightQueue};
 use duolog_broker::api::messages::{Delivery, SendMessage};
 use duolog_broker::api::{Acks, GroupId, ProducePartition};
 use duolog_broker::{BrokerError, NotLeaderCause};
-use duolog_record::BatchBuilder;
+use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_simulator::scenario;
 use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, until, wait_for_rest};
 use duolog_types::split::SplitReason;
@@ -120,4 +122,43 @@ fn half_message_never_looks_absent_during_a_split() {
     };
     let both = join(lookups, node.replication().begin_split(DATA_GROUP, vec![sent.partition], SplitReason::Manual));
     node.run(async { timeout(TIMEOUT, both).await }).unwrap().1.unwrap();
+}
+
+fn batch_with_header(key: &'static str, value: &str) -> Bytes {
+    let mut builder = BatchBuilder::new();
+    builder.push_with_headers(TimestampMs(77), None, Some(b"r"), &[RecordHeader::text(key, value)]).unwrap();
+    builder.build().unwrap().into_bytes()
+}
+
+#[scenario]
+fn deletion_of_light_commits_reaches_a_child_that_the_catalog_lacks() {
+    let nodes: [TestNode; 3] = TestNode::cluster(&|_, _| {});
+    nodes[0].create_topic("t", 2, &[("message.type", "LITE"), ("retention.ms", "-1")]);
+    wait_for_rest(&nodes);
+    let leader_of = |group| &nodes[nodes[0].metadata().group_leader(group).unwrap().0 as usize];
+    let node = leader_of(DATA_GROUP);
+    let partition = TopicPartition { topic: node.topic_id("t"), partition: 0 };
+    let queue = LightQueue::lite(partition, "a");
+    let group = GroupId("g".to_owned());
+    node.produce("t", 0, batch_with_header(LITE_TOPIC_HEADER, "a"));
+    until("the message is applied", || {
+        node.run(node.pop().light_offsets(DATA_GROUP, &queue)) == Ok(Offset(0)..Offset(1))
+    });
+    node.run(node.pop().commit_light(DATA_GROUP, &queue, &group, Offset(1))).unwrap();
+
+    let deletion = async {
+        let mut applied = node.replication().group(DATA_GROUP).unwrap().applied();
+        while node.pop().light_committed(DATA_GROUP, &queue, &group).await.is_ok() {
+            applied.changed().await.unwrap();
+        }
+        assert_eq!(node.metadata().host_of(partition), Ok(DATA_GROUP), "only the parent has applied the split");
+        node.pop().delete_light_commits(&group, DATA_GROUP).await
+    };
+    let both = join(deletion, node.replication().begin_split(DATA_GROUP, vec![partition], SplitReason::Manual));
+    let (had_commits, child) = node.run(async { timeout(TIMEOUT, both).await }).unwrap();
+    assert_eq!(had_commits, Ok(true));
+    wait_for_rest(&nodes);
+    let child = child.unwrap();
+    let node = leader_of(child);
+    assert_eq!(node.run(node.pop().light_committed(child, &queue, &group)), Ok(None));
 }

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_cluster::Backoff;
 use duolog_leader::pop::order_of;
 use duolog_record::Record;
 use duolog_record::group::GroupId;
@@ -258,25 +259,24 @@ impl PopService {
         Ok(())
     }
 
-    /// Deletes a group's committed offsets in the light queues of a broker group, on any node. Returns whether it had any.
+    /// Deletes a group's committed offsets in the light queues of a broker, on any node. Returns whether it had any.
     ///
     /// # Errors
     /// `LeaderNotAvailable`, `RequestTimedOut`.
     pub fn delete_light_commits<'a>(
         &'a self,
         group: &'a GroupId,
-        host: BrokerGroupId,
+        broker: BrokerGroupId,
     ) -> BoxFuture<'a, ItemResult<bool>> {
         Box::pin(async move {
-            let (deadline, mut changes) = (Instant::now() + COMMIT_TIMEOUT, Vec::new());
-            for (queue, seen) in ask(&self.replicas, host, FindLightCommits(group.clone()), deadline).await? {
-                let action = LightAction::Replace { group: group.clone(), expected: None, new: None };
-                changes.push(LightChange { queue, seen, action });
+            let mut backoff = Backoff::until(Instant::now() + COMMIT_TIMEOUT);
+            let mut had_commits = false;
+            loop {
+                match delete_commits_once(self, group, broker, &mut had_commits).await {
+                    Err(BrokerError::LeaderNotAvailable) if backoff.wait().await => {}
+                    result => return result.map(|()| had_commits),
+                }
             }
-            for chunk in changes.chunks(ROWS_MAX) {
-                propose(self, host, chunk.to_vec()).await?;
-            }
-            Ok(!changes.is_empty())
         })
     }
 
@@ -306,16 +306,46 @@ impl PopService {
     }
 }
 
-/// Returns the light queues in which a group has committed an offset.
+/// Fails with `LeaderNotAvailable` if a split has moved lite topics out of its reach.
+async fn delete_commits_once(
+    service: &PopService,
+    group: &GroupId,
+    broker: BrokerGroupId,
+    had_commits: &mut bool,
+) -> ItemResult<()> {
+    let hosts = service.metadata.hosts_of(broker);
+    for &host in &hosts {
+        let query = FindLightCommits(group.clone());
+        let (queues, last_child) = ask(&service.replicas, host, query, Instant::now() + COMMIT_TIMEOUT).await?;
+        if last_child > hosts.last().copied() {
+            return Err(BrokerError::LeaderNotAvailable);
+        }
+        *had_commits |= !queues.is_empty();
+        let action = LightAction::Replace { group: group.clone(), expected: None, new: None };
+        for chunk in queues.chunks(ROWS_MAX) {
+            let changes = chunk
+                .iter()
+                .cloned()
+                .map(|(queue, seen)| LightChange { queue, seen, action: action.clone() })
+                .collect();
+            propose(service, host, changes).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the light queues in which a group has committed an offset, and the last child that may have taken others.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct FindLightCommits(GroupId);
 
 impl LeaderQuery for FindLightCommits {
     const NAME: &'static str = "pop.find_light_commits";
-    type Response = Vec<(LightQueue, LightQueueRow)>;
+    type Response = (Vec<(LightQueue, LightQueueRow)>, Option<BrokerGroupId>);
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
-        Ok(disk_read::cold(|| reader::light_queues_of_group(&*leader.replica.tables(), &self.0)).await?)
+        let tables = leader.replica.tables();
+        let queues = disk_read::cold(|| reader::light_queues_of_group(&*tables, &self.0)).await?;
+        Ok((queues, reader::last_split(&*tables)?.map(|split| split.intent.child)))
     }
 }
 

@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 use super::ack::{LedQueue, led};
 use crate::delivery::{PopService, lite};
-use crate::error::ItemResult;
+use crate::error::{BrokerError, ItemResult};
 use crate::group::resume_offset;
 use crate::group::stored_offsets::{ReadOffsets, StoredOffset};
 use crate::metadata::consumers;
@@ -220,22 +220,32 @@ async fn commit(service: &PopService, group: GroupId, published: Vec<Published>)
 }
 
 impl PopService {
-    /// Deletes a group's cursors and deliveries in a broker group that this node leads.
+    /// Deletes a group's cursors and deliveries in a broker group that this node leads. `last_host` is the highest of the
+    /// broker groups that the caller visits.
     ///
     /// # Errors
-    /// `NotLeader`, `LeaderNotAvailable`, `Storage`.
-    pub fn delete_progress<'a>(&'a self, group: &'a GroupId, host: BrokerGroupId) -> BoxFuture<'a, ItemResult<()>> {
+    /// `NotLeader`, `Storage`. `LeaderNotAvailable`, also if `host` has a later child: the caller must list the groups again.
+    pub fn delete_progress<'a>(
+        &'a self,
+        group: &'a GroupId,
+        host: BrokerGroupId,
+        last_host: BrokerGroupId,
+    ) -> BoxFuture<'a, ItemResult<()>> {
         Box::pin(async move {
             let replica = self.replicas.get(host)?;
             replica.served_term(Instant::now() + PARK_MAX).await?;
-            for partition in replica.hosted_partitions() {
+            for partition in replica.partitions_with(|_| true)? {
                 let cursor = reader::pop_cursor(&*replica.tables(), partition, group)?;
                 if cursor.is_some() {
                     let LedQueue { term, handle, .. } = led(self, group, partition).await?;
                     term.delete_queue(&mut *handle.lock().await).await?;
                 }
             }
-            Ok(())
+            // A split after this point copies the deletions.
+            match reader::last_split(&*replica.tables())? {
+                Some(split) if split.intent.child > last_host => Err(BrokerError::LeaderNotAvailable),
+                Some(_) | None => Ok(()),
+            }
         })
     }
 }

@@ -127,8 +127,24 @@ fn paused_group_only_acknowledges_and_deleted_progress_starts_over() {
     let host = node.broker.metadata().queue_of(first.partition).unwrap().broker;
     node.configure(&[("consumption.paused", (host.0 + 1).to_string().as_str())]).unwrap();
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["b"]);
-    node.runtime.block_on(node.broker.pop().delete_progress(&group(), host)).unwrap();
+    node.runtime.block_on(node.broker.pop().delete_progress(&group(), host, host)).unwrap();
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["a", "b"]);
+}
+
+#[scenario]
+fn deletion_of_progress_fails_until_its_caller_knows_the_child() {
+    let node = Node::start_with(|settings, _| settings.consumer_offset_interval = Duration::from_secs(3_600));
+    node.create_topic("t", &[("retention.ms", "-1")]);
+    node.send_each(&["a"]);
+    let partition = node.receive(1, HOUR_MS)[0].partition;
+    let parent = node.broker.metadata().host_of(partition).unwrap();
+    node.split_off(partition);
+    let child = node.broker.metadata().host_of(partition).unwrap();
+
+    let delete = |host, last_host| node.runtime.block_on(node.broker.pop().delete_progress(&group(), host, last_host));
+    assert_eq!(delete(parent, parent), Err(BrokerError::LeaderNotAvailable));
+    assert_eq!([delete(parent, child), delete(child, child)], [Ok(()), Ok(())]);
+    assert_eq!(values(&node.receive(1, HOUR_MS)), ["a"]);
 }
 
 #[scenario]

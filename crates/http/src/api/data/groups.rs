@@ -215,8 +215,8 @@ pub(super) async fn delete(context: &Context, id: &str) -> ApiResult<()> {
         Err(BrokerError::Group(GroupError::NonEmptyGroup)) => return Err(non_empty_group(id)),
         result => result.map(|()| true)?,
     };
-    for host in broker.metadata().data_groups()? {
-        is_known |= broker.pop().delete_light_commits(&group, host).await?;
+    for root in broker.metadata().brokers()? {
+        is_known |= broker.pop().delete_light_commits(&group, root).await?;
     }
     if !is_known {
         return Err(unknown_group(id));

@@ -211,9 +211,10 @@ async fn delete_at_leader(
     // Version 4 has another name for the field.
     if command.flag("cleanOffset") || command.flag("removeOffset") {
         let hosts = server.broker.metadata().hosts_of(broker);
+        let last_host = hosts.last().copied().unwrap_or(broker);
         // First, because pop's progress would be committed again.
         for &host in &hosts {
-            call_host(server, host, DeleteProgress(group.clone(), host)).await?;
+            call_host(server, host, DeleteProgress { group: group.clone(), host, last_host }).await?;
         }
         match server.broker.groups().delete_on_broker(group, broker).await {
             Err(BrokerError::Group(GroupError::GroupIdNotFound)) => {}
@@ -224,9 +225,7 @@ async fn delete_at_leader(
             }
             result => result?,
         }
-        for host in hosts {
-            server.broker.pop().delete_light_commits(group, host).await?;
-        }
+        server.broker.pop().delete_light_commits(group, broker).await?;
     }
     if !server.broker.metadata().group_config(group).is_empty() {
         let all = server.broker.metadata().brokers()?;
@@ -241,7 +240,11 @@ async fn delete_at_leader(
 
 /// Deletes a group's cursors and deliveries in one broker group.
 #[derive(Serialize, Deserialize)]
-pub(in crate::remoting) struct DeleteProgress(GroupId, BrokerGroupId);
+pub(in crate::remoting) struct DeleteProgress {
+    group: GroupId,
+    host: BrokerGroupId,
+    last_host: BrokerGroupId,
+}
 
 impl Call for DeleteProgress {
     const NAME: &'static str = "remoting.delete_progress";
@@ -253,7 +256,7 @@ impl Call for DeleteProgress {
     }
 
     async fn serve(self, server: &Server) -> CallResult<Self> {
-        Ok(server.broker.pop().delete_progress(&self.0, self.1).await?)
+        Ok(server.broker.pop().delete_progress(&self.group, self.host, self.last_host).await?)
     }
 }
 
