@@ -16,6 +16,7 @@ mod decide;
 mod delivery;
 mod describe;
 pub(crate) mod end_transaction;
+pub(crate) mod light_admission;
 mod publication;
 pub(crate) mod send;
 pub(crate) mod transaction_check;

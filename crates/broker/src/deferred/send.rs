@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::transaction_check::AGE_MAX;
 use crate::controller::internal_topics::TIMEOUT;
-use crate::deferred::DeferredService;
+use crate::deferred::{DeferredService, light_admission};
 use crate::error::{BrokerError, ItemResult};
 use crate::message::DeferredHandle;
 use crate::metadata::image::{TopicRef, Writer};
@@ -159,13 +159,13 @@ async fn send_one(
     let light_flags = light_flags::of_message(&location, &batch, message.has_light_queues)?;
     let extra_replicas = ExtraReplicas::required(&location, &replica)?;
     let (acks, volume) = (Acks::All { timeout }, Volume::of_batch(batch.bytes()));
-    let response = submit_batch(
-        &location,
-        &replica,
-        Part { batch, deferred, split_position: None, batch_steps: None, light_flags },
-        acks,
-        None,
-    )?;
+    let part = Part { batch, deferred, split_position: None, batch_steps: None, light_flags };
+    let submit = || submit_batch(&location, &replica, part, acks, None);
+    let response = match message.has_light_queues {
+        // Boxed, because this large future would otherwise be part of every send.
+        true => Box::pin(light_admission::admit(service, &replica, location.partition, deadline, submit)).await?,
+        false => submit()?,
+    };
     drop(turn);
     let Sequenced { base_offset, lease, entry, deferred_slot, .. } = wait(&replica, response, deadline).await?;
     extra_replicas.wait(&replica, entry, deadline).await?;

@@ -113,6 +113,8 @@ pub(crate) struct Replica {
     due_checks: DueChecks,
     /// An earlier scan for idle producers, and the number of later terms that have scanned.
     pub(crate) producer_scan: Mutex<(IdleProducers, u32)>,
+    /// The term in which sends to light message queues need not wait. A send can arrive before its [`LeaderTerm`] exists.
+    pub(crate) light_admission: tokio::sync::RwLock<Option<Term>>,
     term: watch::Sender<Option<Arc<LeaderTerm>>>,
     /// Change notifications of the applied state, by kind.
     catalog_changed: watch::Sender<u64>,
@@ -152,6 +154,7 @@ impl Replica {
             live_topics: LiveTopics::default(),
             due_checks: DueChecks::default(),
             producer_scan: Mutex::default(),
+            light_admission: tokio::sync::RwLock::default(),
             term: watch::channel(None).0,
             catalog_changed: watch::channel(0).0,
             topics_changed: watch::channel(0).0,

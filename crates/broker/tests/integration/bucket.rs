@@ -468,7 +468,7 @@ fn no_backup_and_no_collection_spans_a_split() {
         assert!(reason.contains("a backup or a garbage collection is in progress"), "{reason}");
         // A node that cannot reach this one does not know whose turn it is.
         let partitions = vec![TopicPartition { topic: node.topic_id("wide"), partition }];
-        node.run(node.replication().begin_split(DATA_GROUP, partitions, SplitReason::Manual)).unwrap();
+        node.run(node.replication().begin_split(DATA_GROUP, partitions, SplitReason::Manual, None)).unwrap();
         until("the split has ended", || node.replication().topology().running_split().is_none());
     };
     let listing = request(&node, "list", "data");

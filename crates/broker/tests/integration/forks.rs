@@ -147,7 +147,7 @@ fn check_rebuild(system: [u64; 3], cut: u32, others: [u32; 2]) {
     std::fs::create_dir_all(dir.join("3")).unwrap();
     std::fs::write(dir.join("3/fork.json"), fork.replace(r#""child":2"#, r#""child":3"#)).unwrap();
     let moved = vec![TopicPartition { topic: node.topic_id("t"), partition: 4 }];
-    let error = node.run(node.replication().begin_split(child, moved, SplitReason::Manual)).unwrap_err();
+    let error = node.run(node.replication().begin_split(child, moved, SplitReason::Manual, None)).unwrap_err();
     assert!(error.to_string().contains("node 2 has data of broker group 3"), "{error}");
 }
 

@@ -97,7 +97,7 @@ fn split_that_has_just_begun_is_completed() {
     (0..2).for_each(|partition| nodes[0].produce("t", partition, batch("kept")));
     pass(SETTLE);
     let moved = vec![TopicPartition { topic: nodes[2].topic_id("t"), partition: 1 }];
-    nodes[2].run(nodes[2].replication().begin_split(DATA_GROUP, moved, SplitReason::Manual)).unwrap();
+    nodes[2].run(nodes[2].replication().begin_split(DATA_GROUP, moved, SplitReason::Manual, None)).unwrap();
     let survivors = lose_two(nodes);
     assert!(survivors[0].replication().topology().splits.intent.is_some());
     recover(&survivors[0]).unwrap();

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::api::lite::{LITE_TOPIC_HEADER, LightQueue};
+use duolog_broker::api::lite::{LIGHT_QUEUES_HEADER, LITE_TOPIC_HEADER, LightQueue};
 use duolog_broker::api::messages::{Delivery, SendMessage};
 use duolog_broker::api::{Acks, GroupId, ProducePartition};
 use duolog_broker::{BrokerError, NotLeaderCause};
+use duolog_cluster::admin::AdminError;
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_simulator::scenario;
 use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, until, wait_for_rest};
@@ -55,7 +56,7 @@ fn child_has_every_batch_that_an_async_topic_acknowledged() {
         }
         count
     };
-    let both = join(producer, first.replication().begin_split(DATA_GROUP, moved, SplitReason::Manual));
+    let both = join(producer, first.replication().begin_split(DATA_GROUP, moved, SplitReason::Manual, None));
     let (count, child) = first.run(async { timeout(TIMEOUT, both).await }).unwrap();
 
     wait_for_rest(&nodes);
@@ -72,7 +73,7 @@ fn waiting_fetch_is_sent_to_the_child() {
     let moved = vec![TopicPartition { topic: node.topic_id("t"), partition: 0 }];
     let fetch = node.partitions().fetch(fetch_request(0, 1, 1 << 20, 20_000));
     let (mut fetched, child) =
-        node.run(join(fetch, node.replication().begin_split(DATA_GROUP, moved, SplitReason::Manual)));
+        node.run(join(fetch, node.replication().begin_split(DATA_GROUP, moved, SplitReason::Manual, None)));
 
     let epoch = Some(node.replication().leader_of(child.unwrap()).0.leader_epoch());
     assert_eq!(
@@ -97,7 +98,8 @@ fn leader_query_follows_its_partition_to_the_child() {
             sleep(Duration::from_millis(1)).await;
         }
     };
-    let both = join(queries, node.replication().begin_split(DATA_GROUP, vec![partitions[0]], SplitReason::Manual));
+    let both =
+        join(queries, node.replication().begin_split(DATA_GROUP, vec![partitions[0]], SplitReason::Manual, None));
     node.run(async { timeout(TIMEOUT, both).await }).unwrap().1.unwrap();
 }
 
@@ -120,7 +122,8 @@ fn half_message_never_looks_absent_during_a_split() {
             sleep(Duration::from_millis(1)).await;
         }
     };
-    let both = join(lookups, node.replication().begin_split(DATA_GROUP, vec![sent.partition], SplitReason::Manual));
+    let both =
+        join(lookups, node.replication().begin_split(DATA_GROUP, vec![sent.partition], SplitReason::Manual, None));
     node.run(async { timeout(TIMEOUT, both).await }).unwrap().1.unwrap();
 }
 
@@ -154,11 +157,34 @@ fn deletion_of_light_commits_reaches_a_child_that_the_catalog_lacks() {
         assert_eq!(node.metadata().host_of(partition), Ok(DATA_GROUP), "only the parent has applied the split");
         node.pop().delete_light_commits(&group, DATA_GROUP).await
     };
-    let both = join(deletion, node.replication().begin_split(DATA_GROUP, vec![partition], SplitReason::Manual));
+    let both = join(deletion, node.replication().begin_split(DATA_GROUP, vec![partition], SplitReason::Manual, None));
     let (had_commits, child) = node.run(async { timeout(TIMEOUT, both).await }).unwrap();
     assert_eq!(had_commits, Ok(true));
     wait_for_rest(&nodes);
     let child = child.unwrap();
     let node = leader_of(child);
     assert_eq!(node.run(node.pop().light_committed(child, &queue, &group)), Ok(None));
+}
+
+#[scenario]
+fn first_light_message_stops_a_split_that_was_measured_before_it() {
+    let node = TestNode::start();
+    node.create_topic("t", 2, &[("retention.ms", "-1")]);
+    wait_for_rest(std::slice::from_ref(&node));
+    let version = || node.replication().topology().version;
+    let planned = version();
+    node.run(node.broker.split(DATA_GROUP, true)).unwrap();
+
+    let batch = batch_with_header(LIGHT_QUEUES_HEADER, "%LMQ%a");
+    let message = SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::Now, has_light_queues: true };
+    let sent = node.run(node.deferred().send_messages(vec![message; 3], TIMEOUT));
+    let offsets = sent.into_iter().map(|sent| node.partitions().confirm(sent.unwrap()).unwrap().offset.unwrap().0);
+    assert_eq!(Vec::from_iter(offsets), [0, 1, 2]);
+    assert_eq!(version(), planned + 1, "only the first message needs the catalog");
+
+    let moved = vec![TopicPartition { topic: node.topic_id("t"), partition: 0 }];
+    let begun = node.run(node.replication().begin_split(DATA_GROUP, moved, SplitReason::Manual, Some(planned)));
+    assert!(matches!(begun, Err(AdminError::Busy(_))), "{begun:?}");
+    let error = node.run(node.broker.split(DATA_GROUP, false)).unwrap_err();
+    assert!(error.to_string().contains("light message queues"), "{error}");
 }

@@ -46,6 +46,7 @@ pub(crate) async fn begin(
     parent: BrokerGroupId,
     partitions: Vec<TopicPartition>,
     reason: SplitReason,
+    planned_version: Option<u64>,
 ) -> Result<BrokerGroupId, AdminError> {
     // A client repeats a request after `Unavailable`, and that would split the group twice.
     let unknown = |error: TopologyError| match error {
@@ -65,6 +66,11 @@ pub(crate) async fn begin(
         };
         if !is_due {
             return Err(AdminError::Rejected(format!("the split of broker group {parent} is no longer due")));
+        }
+        if planned_version.is_some_and(|version| version != topology.version) {
+            return Err(AdminError::Busy(format!(
+                "the topology has changed while broker group {parent} was measured: retry"
+            )));
         }
         let intent = Box::new(splits::intent(&topology, parent, partitions.clone(), reason));
         let child = intent.child;

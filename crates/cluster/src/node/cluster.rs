@@ -165,6 +165,7 @@ impl Cluster {
     }
 
     /// Commits the intent to give these partitions to a new group, and returns its id. It does not wait for the split.
+    /// `planned_version` is the topology's version from before the group was measured. Another version fails with `Busy`.
     ///
     /// # Errors
     /// Those of [`Self::check_split`]. `Rejected` if an automatic split is not due. After `TimedOut`, the split may have begun.
@@ -173,8 +174,9 @@ impl Cluster {
         parent: BrokerGroupId,
         partitions: Vec<TopicPartition>,
         reason: SplitReason,
+        planned_version: Option<u64>,
     ) -> BoxFuture<'_, Result<BrokerGroupId, AdminError>> {
-        Box::pin(admin::split::begin(&self.shared, &self.calls, parent, partitions, reason))
+        Box::pin(admin::split::begin(&self.shared, &self.calls, parent, partitions, reason, planned_version))
     }
 
     /// Uploads a backup of the whole cluster, except its summary: see [`backup::publish`].

@@ -28,7 +28,7 @@ impl TestNode {
     pub fn split(&self, parent: BrokerGroupId, mut partitions: Vec<TopicPartition>) -> BrokerGroupId {
         partitions.sort();
         let child = self
-            .run(self.replication().begin_split(parent, partitions, SplitReason::Manual))
+            .run(self.replication().begin_split(parent, partitions, SplitReason::Manual, None))
             .expect("the split begins");
         until("the split has ended", || {
             self.replication().topology().groups.get(&child).is_some_and(|placement| placement.founders.is_empty())

@@ -90,7 +90,8 @@ impl Node {
         let (cluster, host) = (self.broker.replication(), || self.broker.metadata().host_of(partition).unwrap());
         let has_formed = || cluster.topology().groups.values().all(|placement| placement.founders.is_empty());
         until("the groups have formed", has_formed);
-        let child = self.runtime.block_on(cluster.begin_split(host(), vec![partition], SplitReason::Manual)).unwrap();
+        let child =
+            self.runtime.block_on(cluster.begin_split(host(), vec![partition], SplitReason::Manual, None)).unwrap();
         until("the split has ended", || {
             host() == child && has_formed() && self.broker.metadata().group_leader(child).is_some()
         });

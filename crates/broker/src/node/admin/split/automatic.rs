@@ -85,6 +85,7 @@ impl Splitter {
     async fn split_for_nodes(&mut self, groups: BTreeSet<BrokerGroupId>) -> Result<(), AdminError> {
         let broker = &self.broker;
         let _turn = broker.bucket().take_turn_for_split().await;
+        let version = broker.replication().topology().version;
         let queries: Vec<_> = groups.iter().map(|group| measure(&broker.0.replicas, *group)).collect();
         let (measured, mut candidates) = (try_join_all(queries).await?, BTreeMap::<BrokerGroupId, Loads>::new());
         for (group, loads) in groups.into_iter().zip(measured) {
@@ -93,17 +94,26 @@ impl Splitter {
         }
         let Some((parent, loads)) = halves::heaviest(candidates) else { return Ok(()) };
         let [_, moved] = halves::divide(loads);
-        broker.replication().begin_split(parent, moved.into_keys().collect(), SplitReason::Nodes).await.map(drop)
+        broker
+            .replication()
+            .begin_split(parent, moved.into_keys().collect(), SplitReason::Nodes, Some(version))
+            .await
+            .map(drop)
     }
 
     async fn split_for_size(&self, groups: Vec<BrokerGroupId>) -> Result<(), AdminError> {
         let broker = &self.broker;
         for parent in groups {
             let _turn = broker.bucket().take_turn_for_split().await;
+            let version = broker.replication().topology().version;
             let [kept, moved] = halves::divide(measure(&broker.0.replicas, parent).await?.unwrap_or_default());
             if is_worthwhile(Load::sum(kept.values()).bytes, Load::sum(moved.values()).bytes) {
                 let partitions = moved.into_keys().collect();
-                return broker.replication().begin_split(parent, partitions, SplitReason::Size).await.map(drop);
+                return broker
+                    .replication()
+                    .begin_split(parent, partitions, SplitReason::Size, Some(version))
+                    .await
+                    .map(drop);
             }
         }
         Ok(())

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::halves::{Load, Loads};
 use crate::clock::deadline;
+use crate::deferred::light_admission;
 use crate::error::ItemResult;
 use crate::metadata::image::MetadataImage;
 use crate::partition::leader_query::{self, Leader, LeaderQuery};
@@ -47,7 +48,10 @@ impl LeaderQuery for MeasurePartitions {
         let hosted = movable(&leader.partitions.metadata.catalog());
         let before = disk_read::cold(|| positions(replica, hosted)).await?;
         sleep(SAMPLE_TIME).await;
-        disk_read::cold(|| loads_since(replica, before, started_at.elapsed())).await
+        if light_admission::has_queues(leader).await? {
+            return Ok(None);
+        }
+        disk_read::cold(|| loads_since(replica, before, started_at.elapsed())).await.map(Some)
     }
 }
 
@@ -63,11 +67,8 @@ fn positions(
     Ok(positions)
 }
 
-fn loads_since(replica: &Replica, before: Vec<(TopicPartition, u64)>, elapsed: Duration) -> ItemResult<Option<Loads>> {
+fn loads_since(replica: &Replica, before: Vec<(TopicPartition, u64)>, elapsed: Duration) -> ItemResult<Loads> {
     let (tables, mut loads) = (replica.unchecked_tables(), Loads::new());
-    if reader::has_light_message_queues(&*tables)? {
-        return Ok(None);
-    }
     for (partition, position_bytes) in before {
         let Some(tail) = reader::tail(&*tables, partition)? else { continue };
         let bytes = reader::partition_size_bytes(&*tables, partition)?.unwrap_or(0);
@@ -75,5 +76,5 @@ fn loads_since(replica: &Replica, before: Vec<(TopicPartition, u64)>, elapsed: D
             (tail.position_bytes.saturating_sub(position_bytes) as f64 / elapsed.as_secs_f64()) as u64;
         loads.insert(partition, Load { partitions: 1, bytes, bytes_per_second });
     }
-    Ok(Some(loads))
+    Ok(loads)
 }

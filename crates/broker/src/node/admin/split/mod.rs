@@ -6,6 +6,7 @@ pub(crate) mod measure;
 
 use std::time::Duration;
 
+use duolog_cluster::Backoff;
 use duolog_cluster::admin::AdminError;
 use duolog_types::BrokerGroupId;
 use duolog_types::split::SplitReason;
@@ -13,10 +14,13 @@ use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
 pub use self::halves::Load;
+use crate::clock::deadline;
 use crate::node::Broker;
 
 /// How long a request waits for the end of a backup or a collection.
 const TURN_WAIT: Duration = Duration::from_secs(3);
+/// How long a request measures again after changes of the topology.
+const REPLAN_TIME: Duration = Duration::from_secs(4);
 
 /// How a broker group is divided. It does not count the partitions of the offsets topic, which stay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,11 +39,9 @@ impl Broker {
     /// Measures a broker group for a second, and begins its split unless `dry_run` is set. It does not wait for the end.
     ///
     /// # Errors
-    /// `Rejected` has the cause and the remedy. `Busy` during a backup or a garbage collection.
+    /// `Rejected` has the cause and the remedy. `Busy` during a backup, a garbage collection or changes of the topology.
     /// After `TimedOut`, the split may have begun.
     pub fn split(&self, parent: BrokerGroupId, dry_run: bool) -> BoxFuture<'_, Result<SplitPlan, AdminError>> {
-        let rejected =
-            move |reason: &str| AdminError::Rejected(format!("cannot split broker group {parent}: {reason}"));
         Box::pin(async move {
             let child = self.replication().check_split(parent).await?;
             let _turn = if dry_run {
@@ -53,19 +55,35 @@ impl Broker {
                     ))
                 })?)
             };
-            let loads = measure::measure(&self.0.replicas, parent).await?;
-            let loads = loads.ok_or_else(|| rejected("it has light message queues, which span its partitions"))?;
-            if loads.len() < 2 {
-                return Err(rejected("it has a single partition, or none. Add partitions first"));
+            let mut backoff = Backoff::until(deadline(REPLAN_TIME));
+            loop {
+                match self.measure_and_split(parent, child, dry_run).await {
+                    Err(AdminError::Busy(_)) if backoff.wait().await => {}
+                    result => return result,
+                }
             }
-            let [kept, moved] = halves::divide(loads);
-            let mut plan =
-                SplitPlan { parent, child, kept: Load::sum(kept.values()), moved: Load::sum(moved.values()) };
-            if !dry_run {
-                let partitions = moved.into_keys().collect();
-                plan.child = self.replication().begin_split(parent, partitions, SplitReason::Manual).await?;
-            }
-            Ok(plan)
         })
+    }
+
+    async fn measure_and_split(
+        &self,
+        parent: BrokerGroupId,
+        child: BrokerGroupId,
+        dry_run: bool,
+    ) -> Result<SplitPlan, AdminError> {
+        let rejected = |reason: &str| AdminError::Rejected(format!("cannot split broker group {parent}: {reason}"));
+        let version = self.replication().topology().version;
+        let loads = measure::measure(&self.0.replicas, parent).await?;
+        let loads = loads.ok_or_else(|| rejected("it has light message queues, which span its partitions"))?;
+        if loads.len() < 2 {
+            return Err(rejected("it has a single partition, or none. Add partitions first"));
+        }
+        let [kept, moved] = halves::divide(loads);
+        let mut plan = SplitPlan { parent, child, kept: Load::sum(kept.values()), moved: Load::sum(moved.values()) };
+        if !dry_run {
+            let partitions = moved.into_keys().collect();
+            plan.child = self.replication().begin_split(parent, partitions, SplitReason::Manual, Some(version)).await?;
+        }
+        Ok(plan)
     }
 }

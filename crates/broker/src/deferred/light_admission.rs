@@ -1,0 +1,103 @@
+//! The order between a split and the first message for light message queues. Such a queue spans the partitions of its group.
+//!
+//! ```text
+//!  split:  read the topology's version ─▶ find no queue at the leader ─▶ Begin, if the version is the same
+//!  send:   find no queue ─▶ raise the topology's version ─▶ avoid the partitions of a decided split ─▶ submit
+//! ```
+//!
+//! The search of the split and the whole send exclude each other. If the send is first, the split finds its queue. Otherwise
+//! either `Begin` fails, or the send sees it.
+
+use duolog_leader::sequencer::{Item, MirrorItem};
+use duolog_state::command::{CatalogCommand, Command};
+use duolog_state::reader;
+use duolog_types::topology::Topology;
+use duolog_types::{BrokerGroupId, FlushPolicy, TopicPartition};
+use tokio::task::unconstrained;
+use tokio::time::{Instant, timeout_at};
+
+use crate::error::{BrokerError, ItemResult};
+use crate::partition::PartitionService;
+use crate::partition::leader_query::Leader;
+use crate::partition::produce::{self, PendingResponse};
+use crate::replica::{Replica, disk_read};
+
+/// Runs `submit` for a message with light message queues. Such messages keep their order.
+///
+/// # Errors
+/// `LeaderNotAvailable` if the catalog does not respond, or if a split now moves the partition. Nothing was stored.
+pub(super) async fn admit(
+    service: &PartitionService,
+    replica: &Replica,
+    partition: TopicPartition,
+    deadline: Instant,
+    submit: impl FnOnce() -> ItemResult<PendingResponse>,
+) -> ItemResult<PendingResponse> {
+    let term = replica.leadership().term;
+    let submit = || {
+        let stays = service.metadata.light_queue_partition(partition) == Some(partition);
+        if stays && replica.leads(term) { submit() } else { Err(BrokerError::LeaderNotAvailable) }
+    };
+    if let Ok(admitted) = replica.light_admission.try_read()
+        && *admitted == Some(term)
+    {
+        return submit();
+    }
+    let first = async {
+        // A yield before the lock's queue would change the order.
+        let mut admitted = unconstrained(replica.light_admission.write()).await;
+        if *admitted != Some(term) && !disk_read::leave_worker(|| reader::has_light_message_queues(&*replica.tables()))?
+        {
+            raise_topology_version(service, deadline).await.map_err(|_| BrokerError::LeaderNotAvailable)?;
+        }
+        *admitted = Some(term);
+        submit()
+    };
+    timeout_at(deadline, first).await.unwrap_or(Err(BrokerError::LeaderNotAvailable))
+}
+
+/// Returns when this node has a topology that is newer than any before the call.
+async fn raise_topology_version(service: &PartitionService, deadline: Instant) -> ItemResult<()> {
+    service.metadata.catch_up_catalog(deadline).await?;
+    let current = reader::topology(&*service.replicas.system().tables())?;
+    let version = current.version + 1;
+    let command = Command::Catalog(CatalogCommand::PutTopology(Box::new(Topology { version, ..current })));
+    // After a conflict, another change has raised the version.
+    service.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await?;
+    let mut topology = service.replicas.cluster.watch_topology();
+    topology
+        .wait_for(|topology| topology.version >= version)
+        .await
+        .map(drop)
+        .map_err(|_| BrokerError::LeaderNotAvailable)
+}
+
+/// Whether the group has a light message queue, counting the messages in flight. If not, the next one raises the topology's version.
+pub(crate) async fn has_queues(leader: &Leader<'_>) -> ItemResult<bool> {
+    let replica = &*leader.replica;
+    let is_applied = || disk_read::cold(|| reader::has_light_message_queues(&*replica.tables()));
+    if is_applied().await? {
+        return Ok(true);
+    }
+    let mut admitted = replica.light_admission.write().await;
+    if admitted.is_none() {
+        return Ok(false);
+    }
+    if let Some(&partition) = replica.partitions_with(|_| true)?.first() {
+        // The sequencer rejects an empty item after it has proposed all earlier ones.
+        let empty = MirrorItem {
+            waiter: replica.inbox().waiter(),
+            partition,
+            batches: Vec::new(),
+            light_flags: 0,
+            arrival: replica.clock().now(),
+        };
+        drop(produce::submit(replica, Item::Mirror(empty), 0)?.await);
+    }
+    leader.term.propose(&Command::PartitionsBatch(Vec::new())).await.map_err(|_| replica.not_leader())?;
+    let exists = is_applied().await?;
+    if !exists {
+        *admitted = None;
+    }
+    Ok(exists)
+}
