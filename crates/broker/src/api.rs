@@ -17,7 +17,7 @@ pub use crate::group::offset_commit::{OffsetCommits, PartitionOffset};
 pub use crate::group::offset_copy::{OffsetCopy, StoredGroup};
 pub use crate::group::offset_fetch::GroupOffset;
 pub use crate::group::resets::{PullPosition, Redirect, RunningConsumers};
-pub use crate::message::delay_levels::DelayLevels;
+pub use crate::message::delay_levels::{DelayLevels, InvalidDelayLevels};
 pub use crate::message::{handles, properties};
 pub use crate::metadata::authorizer::Signer;
 pub use crate::metadata::describe::{ClusterView, NodeView, PartitionView, QuorumReplica, QuorumView, TopicView};

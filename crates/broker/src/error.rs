@@ -296,3 +296,8 @@ pub enum UserError {
     #[error(transparent)]
     Broker(#[from] BrokerError),
 }
+
+/// The user with this name must stay an enabled super user.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("user {0:?} is the only enabled super user; create another first: duolog user create NAME --type super")]
+pub struct LastSuperUser(pub String);

@@ -34,14 +34,17 @@ impl Default for DelayLevels {
     }
 }
 
-impl FromStr for DelayLevels {
-    type Err = String;
+/// A text is not a list of [`DelayLevels`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected delays such as \"5s 10m 2h 1d\", each of at most {}d", limits::DELAY_MS_MAX / 86_400_000)]
+pub struct InvalidDelayLevels;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for DelayLevels {
+    type Err = InvalidDelayLevels;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         let delays_ms: Option<Vec<i64>> = text.split_whitespace().map(parse_delay_ms).collect();
-        delays_ms.filter(|delays_ms| !delays_ms.is_empty()).map(Self).ok_or_else(|| {
-            format!("expected delays such as \"5s 10m 2h 1d\", each of at most {}d", limits::DELAY_MS_MAX / 86_400_000)
-        })
+        delays_ms.filter(|delays_ms| !delays_ms.is_empty()).map(Self).ok_or(InvalidDelayLevels)
     }
 }
 

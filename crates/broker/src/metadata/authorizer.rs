@@ -11,6 +11,7 @@ use duolog_types::{
 };
 
 use crate::config::Settings;
+use crate::error::LastSuperUser;
 use crate::error::{BrokerError, ItemResult, UserError};
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::consumers;
@@ -75,14 +76,12 @@ impl Authorizer {
     ///
     /// # Errors
     /// ACLs are enforced, and this is the only enabled super user.
-    pub async fn keep_a_super_user(&self, name: &str) -> Result<(), String> {
+    pub async fn keep_a_super_user(&self, name: &str) -> Result<(), LastSuperUser> {
         let catalog = self.metadata.loaded_catalog().await;
         let is_super = |user: &User| user.user_type == UserType::Super && user.status == UserStatus::Enabled;
         let super_users = catalog.users().filter(|(_, row)| is_super(&row.user)).map(|(name, _)| name.as_str());
         if super_users.eq([name]) && self.enforces_acls() {
-            return Err(format!(
-                "user {name:?} is the only enabled super user; create another first: duolog user create NAME --type super"
-            ));
+            return Err(LastSuperUser(name.to_owned()));
         }
         Ok(())
     }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use duolog_cluster::admin::{AlertKind, BalanceReport};
 use duolog_cluster::{CleanerStatus, DiskState, UnfitReason};
 use duolog_scheduler::Work;
-use duolog_state::reader;
 use duolog_state::rows::CheckBackCounts;
+use duolog_state::{StateError, reader};
 use duolog_types::{BrokerGroupId, Durability, FeatureLevel, LatencyCounts, Offset, TopicPartition};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
@@ -258,10 +258,10 @@ impl Broker {
     ///
     /// # Errors
     /// A state cannot be read.
-    pub fn state_hashes(&self) -> Result<Vec<(BrokerGroupId, u64, u64)>, String> {
+    pub fn state_hashes(&self) -> Result<Vec<(BrokerGroupId, u64, u64)>, StateError> {
         let mut hashes = Vec::new();
         for replica in self.0.replicas.all() {
-            let (applied, hash) = replica.unchecked_tables().state_hash().map_err(|error| error.to_string())?;
+            let (applied, hash) = replica.unchecked_tables().state_hash()?;
             hashes.push((replica.id(), applied.map_or(0, |applied| applied.index.0), hash));
         }
         Ok(hashes)

@@ -71,7 +71,12 @@ pub(in crate::remoting) async fn update(server: &Server, request: &Request) -> R
     let name = request.command.text("username")?;
     let (edit, _) = read_edit(server, &request.command, name)?;
     if edit.is_demotion() {
-        server.broker.authorizer().keep_a_super_user(name).await.map_err(RemotingError::invalid)?;
+        server
+            .broker
+            .authorizer()
+            .keep_a_super_user(name)
+            .await
+            .map_err(|error| RemotingError::invalid(error.to_string()))?;
     }
     server.broker.controller().alter_user(name, edit.clone()).await.map_err(rejection)?;
     audit::changed(&request.origin.session, format!("altered user {name}: {edit}"));
@@ -82,7 +87,12 @@ pub(in crate::remoting) async fn update(server: &Server, request: &Request) -> R
 pub(in crate::remoting) async fn delete(server: &Server, request: &Request) -> Result<Command> {
     access::require_cluster(server, request, AclOperation::Alter)?;
     let name = request.command.text("username")?;
-    server.broker.authorizer().keep_a_super_user(name).await.map_err(RemotingError::invalid)?;
+    server
+        .broker
+        .authorizer()
+        .keep_a_super_user(name)
+        .await
+        .map_err(|error| RemotingError::invalid(error.to_string()))?;
     match server.broker.controller().delete_user(name).await {
         Ok(()) => audit::changed(&request.origin.session, format!("deleted user {name}")),
         Err(UserError::Unknown(_)) => {}
