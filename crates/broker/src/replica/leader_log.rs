@@ -113,6 +113,12 @@ impl PartitionTail {
             }
             self.high_watermark = batch.end_offset;
         }
+        assert!(
+            (before..=self.log_end).contains(&self.high_watermark),
+            "the high watermark moved from {before} to {}, and the log ends at {}",
+            self.high_watermark,
+            self.log_end
+        );
         self.high_watermark > before
     }
 }

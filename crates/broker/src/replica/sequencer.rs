@@ -264,7 +264,10 @@ impl Task {
     async fn submit(&mut self, QueuedItem { item, ack_point, reply, .. }: QueuedItem) {
         self.in_flight[position(ack_point)] += 1;
         let stamps_time = matches!(&item, Item::Produce(item) if item.log_append_time.is_some());
-        self.waiting.insert(item.waiter(), Unsequenced { reply, ack_point, stamps_time, partition: item.partition() });
+        let replaced = self
+            .waiting
+            .insert(item.waiter(), Unsequenced { reply, ack_point, stamps_time, partition: item.partition() });
+        assert!(replaced.is_none(), "waiter {} was submitted twice, and would get one response", item.waiter().0);
         let output = self.sequencer.submit(item);
         self.execute(output).await;
     }

@@ -132,6 +132,8 @@ fn finish(shared: &Shared, flush: Flush) {
             InFlight::Idle => None,
         };
         state.is_reporting = true;
+        let positions = [state.flushed.position, flush.target.position, state.written.position];
+        assert!(positions.is_sorted(), "expected flushed <= the end of this flush <= written, found {positions:?}");
         state.flushed = flush.target;
         state.flushed_last = cut.map_or(flush.target_last, |kept| lesser(kept, flush.target_last));
         state.flushed_last.filter(|_| cut.is_none() && state.flushed_last != before)
