@@ -1,6 +1,6 @@
 //! A limit on the array lengths in a response.
 //!
-//! kafka-protocol reserves as many elements as an array declares, and a failed allocation aborts the process. It therefore reads
+//! kafka-protocol limits an array's length only by the remaining bytes, so a large response could take gigabytes. It therefore reads
 //! from a buffer that hides every length above [`ELEMENTS_MAX`]: the decoder sees an empty field. If it then reads bytes, which needs
 //! no allocation, it gets all of them. Otherwise the response is rejected. This needs no schema.
 //!

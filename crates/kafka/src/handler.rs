@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use kafka_protocol::protocol::{Encodable, HeaderVersion, Message, Request};
+use kafka_protocol::protocol::{Encodable, HeaderVersion, Request};
 
 use crate::protocol::api::OrderingClass;
 pub(crate) use crate::protocol::api::Permissions;
@@ -18,8 +18,7 @@ pub(crate) type Versions = RangeInclusive<i16>;
 
 /// One Kafka API, implemented on its request type. The API key is [`Request::KEY`].
 pub(crate) trait Handler: Request + Send + 'static {
-    /// The versions that are advertised and served. One that is newer than kafka-protocol may add only top-level
-    /// fields to the request. `handle` finds them in [`RequestContext::added_fields`].
+    /// The versions that are advertised and served.
     const SUPPORTED: Versions;
     /// The permissions that `handle` checks before it reads or changes anything.
     const PERMISSIONS: Permissions;
@@ -48,9 +47,9 @@ pub(crate) trait IntoResponse {
     fn into_response(self, header: RequestHeader) -> Result<Response, CloseReason>;
 }
 
-impl<M: Encodable + HeaderVersion + Message> IntoResponse for M {
+impl<M: Encodable + HeaderVersion> IntoResponse for M {
     fn into_response(self, header: RequestHeader) -> Result<Response, CloseReason> {
-        response::encode(header, header.version.min(M::VERSIONS.max), &self)
+        response::encode(header, header.version, &self)
     }
 }
 

@@ -55,8 +55,6 @@ pub(crate) struct RequestContext {
     pub(crate) header: RequestHeader,
     /// Size of the request without its header.
     pub(crate) body_bytes: usize,
-    /// The encoded fields of the request that kafka-protocol does not know.
-    pub(crate) added_fields: Vec<u8>,
     /// The least `throttle_time_ms` of the response, for `request_percentage` and `controller_mutation_rate`.
     pub(crate) throttle_ms: i32,
     /// The connection, as the holder of memory.
@@ -80,7 +78,6 @@ impl RequestContext {
         Self {
             header,
             body_bytes,
-            added_fields: Vec::new(),
             throttle_ms: 0,
             client,
             session: peer.session.clone(),

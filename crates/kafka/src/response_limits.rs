@@ -67,11 +67,7 @@ impl ResponseSizeLimit {
     /// Adds an item's encoded size.
     pub(crate) fn count<M: Encodable>(&self, version: i16, item: &M) {
         // If sizing fails here, encoding the response fails too and reports the error.
-        self.count_bytes(item.compute_size(version).unwrap_or(0));
-    }
-
-    pub(crate) fn count_bytes(&self, bytes: usize) {
-        self.used_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.used_bytes.fetch_add(item.compute_size(version).unwrap_or(0), Ordering::Relaxed);
     }
 }
 

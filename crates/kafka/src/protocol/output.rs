@@ -1,4 +1,4 @@
-//! The encoder of handwritten responses: those with record batches, which it never copies, and versions that kafka-protocol lacks.
+//! The encoder of handwritten responses. Unlike kafka-protocol, it never copies record batches.
 
 use std::mem;
 

@@ -1,7 +1,7 @@
 //! Request schemas, and a validator that runs before kafka-protocol decodes a request.
 //!
-//! kafka-protocol allocates as many array elements as the wire claims. A 12-byte request could claim hundreds of
-//! gigabytes, and a failed allocation aborts the process. The validator requires that every array fits in the remaining
+//! kafka-protocol limits an array's length only by the remaining bytes, and a decoded element can be a hundred times as large
+//! as that byte. So a large request could take gigabytes. The validator requires that every array fits in the remaining
 //! bytes and that array elements and tagged fields total at most [`ELEMENTS_MAX`]. It is cheap because it reads only
 //! lengths and skips the contents, including records.
 //!
@@ -131,22 +131,6 @@ pub(crate) fn replace_invalid_utf8(shape: &Schema, version: i16, body: &[u8]) ->
         SchemaWalker { replacements: Some(Replacements::default()), ..SchemaWalker::new(shape, version, body) };
     walk.fields(shape.fields).ok()?;
     walk.replacements?.apply(body)
-}
-
-/// Splits a valid body into the layout of `older_version`, and the top-level fields that `version` adds to it.
-pub(crate) fn split_added_fields(shape: &Schema, version: i16, older_version: i16, body: Bytes) -> (Bytes, Vec<u8>) {
-    let is_added = |field: &Field| field.is_in(version) && !field.is_in(older_version);
-    let Some(last) = shape.fields.iter().rposition(is_added) else { return (body, Vec::new()) };
-    let mut walk = SchemaWalker::new(shape, version, &body);
-    let (mut older, mut added) = (Vec::with_capacity(body.len()), Vec::new());
-    for field in shape.fields[..=last].iter().filter(|field| field.tag.is_none() && field.is_in(version)) {
-        let start = walk.position;
-        walk.field(field).expect("the body was validated");
-        let part = if is_added(field) { &mut added } else { &mut older };
-        part.extend_from_slice(&body[start..walk.position]);
-    }
-    older.extend_from_slice(&body[walk.position..]);
-    (older.into(), added)
 }
 
 /// Returns the end of the tagged fields that start at `position`. Used for request headers.

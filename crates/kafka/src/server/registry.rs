@@ -120,7 +120,7 @@ registry! {
     ShareGroupDescribeRequest,
     ShareFetchRequest: as_is,
     ShareAcknowledgeRequest: as_is,
-    DescribeShareGroupOffsetsRequest: as_is,
+    DescribeShareGroupOffsetsRequest,
     AlterShareGroupOffsetsRequest + audited,
     DeleteShareGroupOffsetsRequest + audited,
 }
@@ -212,16 +212,13 @@ pub(crate) fn read<R: Handler>(
 fn start<H: Handler>(
     server: &ServerState,
     mut context: RequestContext,
-    mut body: Bytes,
+    body: Bytes,
     set_throttle: fn(&mut H::Output, i32),
     audit: Option<Hook<H>>,
 ) -> Result<Pending, CloseReason> {
     let header = context.header;
     if let Some(response) = H::handle_undecodable(server, header, &body)? {
         return Ok(Box::pin(std::future::ready(Ok(response))));
-    }
-    if header.version > H::VERSIONS.max {
-        (body, context.added_fields) = schema::split_added_fields(H::SCHEMA, header.version, H::VERSIONS.max, body);
     }
     let (server, request) = (server.clone(), decode::<H>(header, &body)?);
     Ok(Box::pin(async move {
@@ -236,7 +233,7 @@ fn start<H: Handler>(
 }
 
 fn decode<R: Handler>(header: RequestHeader, body: &Bytes) -> Result<R, CloseReason> {
-    let version = header.version.min(R::VERSIONS.max);
+    let version = header.version;
     R::decode(&mut body.clone(), version)
         .or_else(|error| R::decode(&mut schema::replace_invalid_utf8(R::SCHEMA, version, body).ok_or(error)?, version))
         .map_err(|error| CloseReason(format!("{}: {error}", described(header))))
@@ -338,7 +335,7 @@ mod tests {
         assert!((api.key as usize) < crate::protocol::api::API_COUNT);
         let seed = rand::random();
         let mut random = StdRng::seed_from_u64(seed);
-        for version in api.version_min.max(R::VERSIONS.min)..=api.version_max_inclusive.min(R::VERSIONS.max) {
+        for version in api.version_min.max(R::VERSIONS.min)..=api.version_max_inclusive {
             let mut body = BytesMut::new();
             sample(version)
                 .encode(&mut body, version)

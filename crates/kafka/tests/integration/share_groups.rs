@@ -3,22 +3,18 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_simulator::{assert_elapsed, pass, scenario};
 use duolog_types::TimestampMs;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{
-    FetchRequest, ListGroupsRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
-};
-use kafka_protocol::protocol::Decodable;
+use kafka_protocol::messages::{FetchRequest, ListGroupsRequest, ShareFetchRequest, ShareFetchResponse};
 use kafka_protocol::records::RecordBatchDecoder;
-use tokio::io::AsyncWriteExt;
 
 use crate::support::names::{name, text, uuid};
 use crate::support::share::{self, acknowledge, acquired, configure, fetch};
 use crate::support::transactions::Producer;
-use crate::support::{Client, TestNode, TestServer, frame_with, move_group, values};
+use crate::support::{Client, TestNode, TestServer, move_group, values};
 
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
@@ -48,19 +44,16 @@ async fn start(configs: &[(&str, &str)]) -> (Rc<TestNode>, TestServer, Client) {
     (server.node.clone(), server, client)
 }
 
-async fn fetch_with(client: &mut Client, request: ShareFetchRequest, mode: u8, renews: bool) -> ShareFetchResponse {
-    client.stream.write_all(&frame_with(2, 0, &request, mode, renews)).await.unwrap();
-    client.receive_as::<ShareFetchRequest>(2).await.1
+async fn fetch_with(client: &mut Client, request: ShareFetchRequest, mode: i8, renews: bool) -> ShareFetchResponse {
+    client.call(2, request.with_share_acquire_mode(mode).with_is_renew_ack(renews)).await
 }
 
-/// The start offset and the lag from the end of a response of version 1, which kafka-protocol cannot decode.
 async fn start_and_lag(client: &mut Client) -> (i64, i64) {
-    client.send(1, &share::describe_offsets(Some("t"))).await;
-    let response = client.receive().await.unwrap();
-    let mut fields = response.slice(response.len() - 30..);
-    let (start, _epoch, lag) = (fields.get_i64(), fields.get_i32(), fields.get_i64());
-    assert_eq!(fields[..], [0; 10], "no errors and no tagged fields follow");
-    (start, lag)
+    let group = client.call(1, share::describe_offsets(Some("t"))).await.groups.remove(0);
+    let partition = &group.topics[0].partitions[0];
+    assert_eq!((group.error_code, partition.error_code), (0, 0));
+    assert_eq!((&group.error_message, &partition.error_message), (&None, &None));
+    (partition.start_offset, partition.lag)
 }
 
 #[scenario]
@@ -131,13 +124,9 @@ async fn version_2_limits_records_and_renews_locks() {
         let response = fetch_with(&mut client, request, 0, renews).await;
         assert_eq!((response.responses[0].partitions[0].acknowledge_error_code, acquired(&response)), (code, vec![]));
 
-        client.stream.write_all(&frame_with(2, 0, &acknowledge(&node, epoch + 1, &[RENEW]), 0, renews)).await.unwrap();
-        let response = client.receive().await.unwrap();
-        // The lock timeout follows the header, the throttle time and the error. The rest is version 1.
-        assert_eq!(response.slice(12..).get_i32(), 600_000);
-        let response =
-            ShareAcknowledgeResponse::decode(&mut Bytes::from([&response[5..12], &response[16..]].concat()), 1);
-        assert_eq!(response.unwrap().responses[0].partitions[0].error_code, code);
+        let response = client.call(2, acknowledge(&node, epoch + 1, &[RENEW]).with_is_renew_ack(renews)).await;
+        assert_eq!(response.acquisition_lock_timeout_ms, 600_000);
+        assert_eq!(response.responses[0].partitions[0].error_code, code);
     }
     server.stop().await;
 }

@@ -42,7 +42,7 @@ impl Seeds {
         let api = supported_apis().iter().find(|api| api.key as i16 == R::KEY).expect("an API of the table");
         for version in api.version_min.max(R::VERSIONS.min)..=api.version_max_inclusive {
             let request = sample(version);
-            if request.compute_size(version.min(R::VERSIONS.max)).is_ok() {
+            if request.compute_size(version).is_ok() {
                 let name = format!("{:?}-{version}-{}", api.key, self.0.len());
                 self.0.push((name, frame(version, 1, &request).to_vec()));
             }

@@ -19,7 +19,7 @@ use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
 
 impl Handler for DescribeLogDirsRequest {
-    // kafka-protocol 0.18 has no later version.
+    // Version 5 adds cordoned directories, and is not implemented.
     const SUPPORTED: Versions = 1..=4;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {

@@ -15,7 +15,7 @@ use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
 
 impl Handler for OffsetCommitRequest {
-    // kafka-protocol 0.18 has no later version.
+    // Version 10 names topics by id, and is not implemented.
     const SUPPORTED: Versions = 2..=9;
     const PERMISSIONS: Permissions = Permissions::Checks(&[
         (AclResourceType::Group, AclOperation::Read),

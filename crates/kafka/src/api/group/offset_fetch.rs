@@ -32,7 +32,7 @@ type Selection = Vec<(TopicName, Vec<i32>)>;
 type Committed = Vec<(TopicName, Vec<OffsetFetchResponsePartitions>)>;
 
 impl Handler for OffsetFetchRequest {
-    // kafka-protocol 0.18 has no later version.
+    // Version 10 names topics by id, and is not implemented.
     const SUPPORTED: Versions = 1..=9;
     const PERMISSIONS: Permissions = Permissions::Checks(&[
         (AclResourceType::Group, AclOperation::Describe),

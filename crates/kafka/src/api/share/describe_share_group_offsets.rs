@@ -1,30 +1,24 @@
 //! DescribeShareGroupOffsets (90), versions 0–1: the start offsets of share groups, and from version 1 their lag (KIP-1226).
-//!
-//! kafka-protocol lacks version 1, so the response is handwritten. Lengths are compact, and structures end with tagged fields.
-//!
-//! ```text
-//! throttle i32,
-//! [ group id,
-//!   [ topic name, topic id uuid, [ partition i32, start offset i64, leader epoch i32, (1: lag i64), error i16, message ] ],
-//!   error i16, message ]
-//! ```
 
 use std::collections::BTreeMap;
 
-use bytes::{BufMut, BytesMut};
 use duolog_broker::BrokerError;
 use duolog_broker::api::share::ShareProgress;
 use duolog_broker::api::{ItemResult, Partitions, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action, TopicId, TopicPartition};
-use kafka_protocol::messages::DescribeShareGroupOffsetsRequest;
 use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup as RequestGroup, DescribeShareGroupOffsetsRequestTopic as RequestTopic,
 };
+use kafka_protocol::messages::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponseGroup as ResponseGroup,
+    DescribeShareGroupOffsetsResponsePartition as ResponsePartition,
+    DescribeShareGroupOffsetsResponseTopic as ResponseTopic,
+};
+use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 
-use crate::handler::{Encoded, Handler, Permissions, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
-use crate::protocol::convert::{group_id, partitions_by_topic};
-use crate::protocol::output::Output;
+use crate::protocol::convert::{group_id, partitions_by_topic, topic_name, uuid};
 use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key, map_in_chunks};
@@ -43,20 +37,13 @@ impl Handler for DescribeShareGroupOffsetsRequest {
         fields: &[field("groups", Kind::Structs(&[field("group_id", Kind::String), field("topics", TOPICS)]))],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;
-    type Output = Encoded;
+    type Output = DescribeShareGroupOffsetsResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         dedup_by_key(&mut request.groups, |group| group.group_id.clone());
         let capacity = ResponseSizeLimit::default();
         let groups = map_in_chunks(request.groups, |group| describe(&server, context, &capacity, group)).await;
-        let mut out = Output::response(context.header, true);
-        out.buffer.put_i32(context.throttle_ms);
-        out.array(groups.len());
-        for group in groups {
-            out.buffer.put_slice(&group);
-        }
-        out.no_tagged_fields();
-        Encoded(out.finish())
+        DescribeShareGroupOffsetsResponse::default().with_groups(groups)
     }
 }
 
@@ -68,29 +55,25 @@ struct Topic {
 
 type Progress = BTreeMap<TopicPartition, ItemResult<Option<ShareProgress>>>;
 
-/// Returns the encoded result of a group.
 async fn describe(
     server: &ServerState,
     context: &RequestContext,
     capacity: &ResponseSizeLimit,
     group: RequestGroup,
-) -> BytesMut {
-    let mut out = Output::new(BytesMut::new(), true);
-    out.string(&group.group_id);
+) -> ResponseGroup {
+    let response = ResponseGroup::default().with_group_id(group.group_id.clone());
     let found = match capacity.rejection(server) {
         Some(rejection) => Err(rejection),
         None => find(server, context, group).await.map_err(|error| server.failure(&error)),
     };
-    let failure = found.as_ref().err().cloned().unwrap_or(Failure::NONE);
-    let (topics, progress) = found.unwrap_or_default();
-    out.array(topics.len());
-    for topic in &topics {
-        write_topic(server, &mut out, context.header.version, topic, &progress);
-    }
-    out.error(failure.code, failure.message.as_deref());
-    out.no_tagged_fields();
-    capacity.count_bytes(out.buffer.len());
-    out.buffer
+    let response = match found {
+        Ok((topics, progress)) => {
+            response.with_topics(topics.iter().map(|topic| topic_result(server, topic, &progress)).collect())
+        }
+        Err(failure) => response.with_error_code(failure.code).with_error_message(failure.message),
+    };
+    capacity.count(context.header.version, &response);
+    response
 }
 
 async fn find(
@@ -135,11 +118,8 @@ fn partition(topic: TopicId, index: i32) -> TopicPartition {
     TopicPartition { topic, partition: index.cast_unsigned() }
 }
 
-fn write_topic(server: &ServerState, out: &mut Output, version: i16, topic: &Topic, progress: &Progress) {
-    out.string(&topic.name);
-    out.buffer.put_slice(&topic.id.as_ref().map_or([0; 16], |id| id.0));
-    out.array(topic.partitions.len());
-    for &index in &topic.partitions {
+fn topic_result(server: &ServerState, topic: &Topic, progress: &Progress) -> ResponseTopic {
+    let partitions = topic.partitions.iter().map(|&index| {
         let (found, failure) = match topic.id.as_ref().and_then(|id| progress[&partition(*id, index)].as_ref()) {
             Ok(found) => (*found, Failure::NONE),
             // As in Kafka, what does not exist has no start offset.
@@ -148,15 +128,17 @@ fn write_topic(server: &ServerState, out: &mut Output, version: i16, topic: &Top
             ) => (None, Failure::NONE),
             Err(error) => (None, server.failure(error)),
         };
-        out.buffer.put_i32(index);
-        out.buffer.put_i64(found.map_or(-1, |found| found.start_offset.0));
-        // The state of a share group records no leader epoch.
-        out.buffer.put_i32(-1);
-        if version >= 1 {
-            out.buffer.put_i64(found.map_or(-1, |found| found.lag.cast_signed()));
-        }
-        out.error(failure.code, failure.message.as_deref());
-        out.no_tagged_fields();
-    }
-    out.no_tagged_fields();
+        ResponsePartition::default()
+            .with_partition_index(index)
+            .with_start_offset(found.map_or(-1, |found| found.start_offset.0))
+            // The state of a share group records no leader epoch.
+            .with_leader_epoch(-1)
+            .with_lag(found.map_or(-1, |found| found.lag.cast_signed()))
+            .with_error_code(failure.code)
+            .with_error_message(failure.message)
+    });
+    ResponseTopic::default()
+        .with_topic_name(topic_name(&topic.name))
+        .with_topic_id(topic.id.as_ref().map(|id| uuid(*id)).unwrap_or_default())
+        .with_partitions(partitions.collect())
 }

@@ -41,7 +41,7 @@ fn translate(
     request: ShareAcknowledgeRequest,
 ) -> ItemResult<ShareRequest> {
     let (group, member) = session::identify(server, context, request.group_id, request.member_id)?;
-    let is_renewal = context.added_fields.first().is_some_and(|renews| *renews != 0);
+    let is_renewal = request.is_renew_ack;
     let partitions = request.topics.into_iter().flat_map(|topic| {
         topic.partitions.into_iter().map(move |named| {
             let batches = named.acknowledgement_batches.into_iter();

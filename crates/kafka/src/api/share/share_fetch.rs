@@ -75,8 +75,7 @@ fn translate(
     bytes_max: i32,
 ) -> ItemResult<ShareRequest> {
     let (group, member) = session::identify(server, context, request.group_id, request.member_id)?;
-    let [mode, renews] = <[u8; 2]>::try_from(context.added_fields.as_slice()).unwrap_or_default();
-    let is_renewal = renews != 0;
+    let is_renewal = request.is_renew_ack;
     if is_renewal && [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms] != [0; 4] {
         let message = "a fetch that renews locks must set max_bytes, min_bytes, max_records and max_wait_ms to 0";
         return Err(BrokerError::InvalidRequest(message.to_owned()));
@@ -89,7 +88,7 @@ fn translate(
         bytes_min: usize::try_from(request.min_bytes).unwrap_or(0),
         bytes_max: usize::try_from(request.max_bytes.min(bytes_max)).unwrap_or(0),
         records_max: usize::try_from(request.max_records).unwrap_or(0),
-        mode: acquire_mode(mode)?,
+        mode: acquire_mode(request.share_acquire_mode)?,
         client: context.client.clone(),
     };
     let partitions = request.topics.into_iter().flat_map(|topic| {
@@ -103,7 +102,7 @@ fn translate(
     Ok(ShareRequest { group, member, session_epoch, partitions: partitions.collect(), is_renewal, fetch: Some(fetch) })
 }
 
-fn acquire_mode(code: u8) -> ItemResult<AcquireMode> {
+fn acquire_mode(code: i8) -> ItemResult<AcquireMode> {
     match code {
         0 => Ok(AcquireMode::BatchOptimized),
         1 => Ok(AcquireMode::RecordLimit),

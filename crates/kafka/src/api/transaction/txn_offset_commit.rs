@@ -20,7 +20,7 @@ use crate::server_state::ServerState;
 const TRANSACTION_V2_FROM: i16 = 5;
 
 impl Handler for TxnOffsetCommitRequest {
-    // kafka-protocol 0.18 has no later version.
+    // Version 6 names topics by id, and is not implemented.
     const SUPPORTED: Versions = 0..=5;
     const PERMISSIONS: Permissions = Permissions::Checks(&[
         (AclResourceType::TransactionalId, AclOperation::Write),

@@ -19,7 +19,7 @@ use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
 
 impl Handler for WriteTxnMarkersRequest {
-    // kafka-protocol 0.18 has no later version.
+    // Version 2 adds the transaction version, and is not implemented.
     const SUPPORTED: Versions = 1..=1;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Alter)]);
     const SCHEMA: &'static Schema = &Schema {

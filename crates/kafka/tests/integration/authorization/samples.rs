@@ -60,7 +60,7 @@ async fn call<R: Request>(client: &mut Client, version: i16, request: R) -> Stri
 where
     R::Response: std::fmt::Debug,
 {
-    format!("{:?}", client.call(version.min(R::VERSIONS.max), request).await)
+    format!("{:?}", client.call(version, request).await)
 }
 
 /// Sends an API's sample, which suits its highest version, and returns the response in its debug format.

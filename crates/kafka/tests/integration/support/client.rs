@@ -99,7 +99,7 @@ impl Client {
     pub async fn receive_as<R: Request>(&mut self, version: i16) -> (i32, R::Response) {
         let mut body = self.receive().await.expect("the server responds");
         let header = ResponseHeader::decode(&mut body, R::Response::header_version(version)).unwrap();
-        let response = R::Response::decode(&mut body, version.min(R::VERSIONS.max)).unwrap();
+        let response = R::Response::decode(&mut body, version).unwrap();
         assert!(!body.has_remaining(), "{} bytes are left over", body.remaining());
         (header.correlation_id, response)
     }

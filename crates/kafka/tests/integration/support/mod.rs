@@ -13,7 +13,7 @@ use bytes::Bytes;
 pub use client::{Client, TestServer};
 use duolog_broker::api::BrokerConfigValue;
 pub use duolog_test_broker::{TestNode, batch, eventually, move_group, topic_ref};
-pub use frame::{frame, frame_with};
+pub use frame::frame;
 use kafka_protocol::records::RecordBatchDecoder;
 
 /// The leader epoch of every partition on a single node.

@@ -65,16 +65,7 @@ impl Connection {
         version: i16,
         request: &R,
     ) -> impl Future<Output = Result<R::Response, Failure>> + use<R> {
-        let response = self.call_encoded::<R>(version, encode(request, version));
-        async move { Ok(decode(response.await?, version)) }
-    }
-
-    /// Like [`Self::call`], with the bodies of the request and the response.
-    pub fn call_encoded<R: Request>(
-        &self,
-        version: i16,
-        body: Vec<u8>,
-    ) -> impl Future<Output = Result<Bytes, Failure>> + use<R> {
+        let body = encode(request, version);
         let header = RequestHeader::default()
             .with_request_api_key(R::KEY)
             .with_request_api_version(version)
@@ -86,7 +77,8 @@ impl Connection {
         {
             unsent.0.reject();
         }
-        self.clone().receive(response)
+        let response = self.clone().receive(response);
+        async move { Ok(decode(response.await?, version)) }
     }
 
     async fn receive(self, response: oneshot::Receiver<Result<Bytes, Failure>>) -> Result<Bytes, Failure> {

@@ -152,9 +152,9 @@ impl Session<'_> {
     /// Also returns the lock timeout in milliseconds.
     async fn send_acknowledgements(&mut self, is_renewal: bool) -> Option<(Codes, i32)> {
         let request = self.request(is_renewal);
-        let (response, lock_timeout_ms) = self.connection.share_acknowledge(request, is_renewal).await.ok()?;
+        let response = self.connection.share_acknowledge(request, is_renewal).await.ok()?;
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        Some((partitions.map(|of| (of.partition_index, of.error_code)).collect(), lock_timeout_ms))
+        Some((partitions.map(|of| (of.partition_index, of.error_code)).collect(), response.acquisition_lock_timeout_ms))
     }
 
     /// The next request of the session, with the acknowledgements of the held records.
