@@ -29,7 +29,6 @@ pub fn measure(cluster: &Duolog, seconds: u32) -> Result<Figures> {
         ("wake_ups", wake_ups.reduce(|sum, runs| sum + runs)),
         ("system_calls", system_calls_per_s.map(|rate| rate * (after.at - before.at).as_secs_f64())),
         ("node_messages", increase(&|counters| counters.node_messages)),
-        ("allocations", increase(&|counters| counters.metrics.sum("duolog_allocations_total"))),
     ];
     let mut figures = Figures::from([("records_per_entry", records / entries)]);
     for (name, count) in counts.into_iter().filter_map(|(name, count)| Some((name, count?))) {

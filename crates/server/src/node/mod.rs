@@ -1,5 +1,6 @@
 //! Node lifecycle: startup, serving until a signal or a fatal error, and clean shutdown.
 
+#[cfg(target_env = "gnu")]
 mod allocator;
 mod bucket_check;
 mod certificate_hosts;
@@ -192,7 +193,6 @@ async fn serve(
     let is_accepting = Arc::new(AtomicBool::new(false));
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics::new()));
-    allocator::register_metric(&mut registry);
     registry.register(
         "duolog_memory_limit_bytes",
         "The memory limit of the node",
