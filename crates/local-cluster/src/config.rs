@@ -58,11 +58,6 @@ impl Config {
         }
     }
 
-    /// Puts the node in a rack.
-    pub fn set_rack(&mut self, rack: &str) {
-        self.merge(json!({ "rack": rack }));
-    }
-
     /// For tests on a busy machine: a pause of up to two seconds fails no request. A fail-over takes about four seconds.
     pub fn set_slow_elections(&mut self) {
         self.merge(json!({
