@@ -26,7 +26,7 @@ pub struct Balance {
     pub remaining_ms: Option<u64>,
     /// What the balancer cannot put right.
     pub alerts: Vec<BalanceAlert>,
-    /// Whether broker groups split by themselves. It is false at feature level 1.
+    /// Whether broker groups split by themselves.
     #[serde(default)]
     pub auto_split: bool,
     /// The split in progress.
@@ -117,7 +117,7 @@ pub struct AlterBalancer {
     /// 0 is unlimited.
     pub throttle_bytes_per_second: Option<u64>,
     pub replace_after_ms: Option<u64>,
-    /// Whether broker groups split by themselves. It needs feature level 2.
+    /// Whether broker groups split by themselves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auto_split: Option<bool>,
 }

@@ -92,8 +92,7 @@ impl ReplicaManager {
                 let mut state = self.current_bucket_state().await?;
                 change(&mut state)?;
                 state.version += 1;
-                let level = self.cluster.feature_level(BrokerGroupId::SYSTEM);
-                let command = Command::Catalog(CatalogCommand::put_bucket_state(state.clone(), level));
+                let command = Command::Catalog(CatalogCommand::PutBucketState(Box::new(state.clone())));
                 let deadline = Instant::now() + STATE_TIMEOUT;
                 match self.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
                     Response::Ok => return Ok(state),

@@ -1,7 +1,7 @@
 //! State shared by all handlers: broker, config, metrics and fetch sessions.
 
 use std::ops::Deref;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
 use duolog_broker::api::{GroupId, ItemResult};
 use duolog_broker::{Broker, BrokerError, Quota};
@@ -43,23 +43,13 @@ pub(crate) struct Shared {
     pub(crate) sessions: FetchSessions,
     /// Set once a listing of all topics has tried to create `__consumer_offsets`.
     pub(crate) offsets_topic_attempt: OnceCell<()>,
-    /// Logs that the feature level is too low for that topic.
-    pub(crate) offsets_topic_warning: Once,
 }
 
 impl ServerState {
     pub(crate) fn new(broker: Broker, apis: &'static [SupportedApi], config: KafkaConfig) -> Self {
         let metrics = Arc::new(KafkaMetrics::default());
         let sessions = FetchSessions::new(config.fetch_sessions_max, metrics.clone());
-        Self(Arc::new(Shared {
-            broker,
-            apis,
-            config,
-            metrics,
-            sessions,
-            offsets_topic_attempt: OnceCell::new(),
-            offsets_topic_warning: Once::new(),
-        }))
+        Self(Arc::new(Shared { broker, apis, config, metrics, sessions, offsets_topic_attempt: OnceCell::new() }))
     }
 
     /// The size limit of a response with records.

@@ -19,6 +19,8 @@ const VALUE_BYTES_MAX: usize = 256 << 20;
 const VALUE_BYTES_USUAL: usize = 144;
 
 /// A type that is stored or replicated. If a level changes its fields, it overrides both methods.
+///
+/// Only the level may select an encoding. bincode is positional, so a failed decode says nothing about the version.
 pub trait Versioned: Serialize + DeserializeOwned {
     /// Name of the type in errors.
     const NAME: &'static str;
@@ -70,8 +72,9 @@ pub fn decode<T: Versioned>(bytes: &[u8]) -> Result<T, StateError> {
 
 /// The level of an encoded value, and what [`Versioned::write`] has appended.
 pub(crate) fn split(bytes: &[u8]) -> Option<(FeatureLevel, &[u8])> {
-    let [level @ 1..=u8::MAX, body @ ..] = bytes else { return None };
-    let level = FeatureLevel(*level);
+    let (level, body) = bytes.split_first()?;
+    // The level of the directory or the backup was checked before, so a lower one is corruption.
+    let level = Some(FeatureLevel(*level)).filter(|level| *level >= FeatureLevel::FIRST)?;
     #[cfg(feature = "test-util")]
     if level == FeatureLevel::REHEARSAL && level == FeatureLevel::highest() {
         let (length, body) = body.split_first_chunk()?;
@@ -133,6 +136,13 @@ mod tests {
         assert!(error.to_string().starts_with("Sample needs feature level") && !error.is_corruption(), "{error}");
         bytes[0] = FeatureLevel::LATEST.0;
         decode::<Sample>(&bytes).unwrap_err();
+    }
+
+    #[test]
+    fn value_below_the_first_level_is_rejected() {
+        for level in 0..FeatureLevel::FIRST.0 {
+            assert!(decode::<Sample>(&encode(&sample(), FeatureLevel(level))).unwrap_err().is_corruption());
+        }
     }
 
     #[test]

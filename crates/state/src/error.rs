@@ -2,7 +2,7 @@
 
 use std::io;
 
-use duolog_types::feature_level::BuildTooOld;
+use duolog_types::feature_level::UnsupportedLevel;
 use duolog_types::{LogIndex, Term, TopicPartition};
 
 /// The log or the tables are unusable and the replica must stop. Only `Moved` is not fatal.
@@ -10,7 +10,7 @@ use duolog_types::{LogIndex, Term, TopicPartition};
 pub enum StateError {
     /// A value has a level that this build does not read.
     #[error(transparent)]
-    TooOld(#[from] BuildTooOld),
+    TooOld(#[from] UnsupportedLevel),
     /// A value cannot be decoded.
     #[error("{what}: cannot be decoded: {reason}")]
     Undecodable {

@@ -6,18 +6,17 @@ use std::ops::Range;
 use duolog_record::BatchFilter;
 use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerMember};
 use duolog_record::group::{CommittedOffset, GroupMetadata};
+use duolog_types::bucket::BucketState;
 use duolog_types::split::{SplitIntent, Splits};
 use duolog_types::topology::Topology;
 use duolog_types::{
-    Acl, BrokerGroupId, ClientQuotas, Durability, FeatureLevel, GroupConfig, GroupHash, LogIndex, Offset,
-    ProducerEpoch, Term, TimestampMs, TopicConfig, TopicId, User,
+    Acl, BrokerGroupId, ClientQuotas, Durability, FeatureLevel, GroupConfig, LogIndex, Offset, ProducerEpoch, Term,
+    TimestampMs, TopicConfig, TopicId, User,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::StateError;
-use crate::codec::{Versioned, versioned};
+use crate::codec::versioned;
 
-mod bucket;
 mod check_back;
 mod compaction;
 mod deferred;
@@ -26,7 +25,6 @@ mod links;
 mod tiering;
 mod transactions;
 
-pub use bucket::BucketStateV1;
 pub use check_back::{CheckBackCounts, ExpiringIdRow, PreparedIdRow};
 pub use compaction::{CompactionRow, Horizon, RewrittenRow};
 pub use deferred::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
@@ -35,7 +33,7 @@ pub use links::{MirrorRow, MirrorStop};
 pub use tiering::TieredRunRow;
 pub use transactions::{
     AbortedTransaction, LastMarker, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, Participant, Participants,
-    PauseRow, PauseState, PendingOffset, PendingOffsetsRow, TransactionPhase, TransactionRow,
+    PendingOffset, PendingOffsetsRow, TransactionPhase, TransactionRow,
 };
 
 /// The last applied entry.
@@ -118,45 +116,11 @@ pub struct CatalogTopic {
     pub was_compacted: bool,
     /// When it was created, by the leader's clock.
     pub created: TimestampMs,
-    /// The feature level at its creation. From level 2 on, it is stored after the other fields.
-    #[serde(skip)]
-    pub created_level: FeatureLevel,
     /// Catalog version of its last change.
     pub version: u64,
 }
 
-#[derive(Serialize, Deserialize)]
-struct CatalogTopicLevel1(CatalogTopic);
-#[derive(Serialize, Deserialize)]
-struct CatalogTopicLevel2(CatalogTopic, FeatureLevel);
-versioned!(CatalogTopicLevel1, CatalogTopicLevel2);
-
-impl Versioned for CatalogTopic {
-    const NAME: &'static str = "CatalogTopic";
-
-    fn write(&self, level: FeatureLevel, bytes: &mut Vec<u8>) {
-        match level {
-            FeatureLevel::FIRST => CatalogTopicLevel1(self.clone()).write(level, bytes),
-            _ => CatalogTopicLevel2(self.clone(), self.created_level).write(level, bytes),
-        }
-    }
-
-    fn read(level: FeatureLevel, body: &[u8]) -> Result<Self, StateError> {
-        match level {
-            FeatureLevel::FIRST => CatalogTopicLevel1::read(level, body).map(|row| row.0),
-            _ => CatalogTopicLevel2::read(level, body).map(|row| Self { created_level: row.1, ..row.0 }),
-        }
-    }
-}
-
 impl CatalogTopic {
-    /// The hash of its message groups. An upgrade does not change it, because that would reorder them.
-    #[must_use]
-    pub fn group_hash(&self) -> GroupHash {
-        let default = if self.created_level == FeatureLevel::FIRST { GroupHash::SipHash } else { GroupHash::Murmur2 };
-        self.config.group_hash().unwrap_or(default)
-    }
-
     /// The topic with other configs, which include the inherited ones.
     ///
     /// # Errors
@@ -546,6 +510,8 @@ pub struct LockRow {
 pub type CommittedOffsets = BTreeMap<duolog_types::TopicPartition, CommittedOffset>;
 
 versioned!(
+    BucketState,
+    CatalogTopic,
     FeatureLevel,
     Applied,
     MembershipRow,

@@ -73,12 +73,10 @@ pub struct BackupSummary {
     pub warnings: Vec<String>,
     /// The level that a build needs to read it.
     pub feature_level: FeatureLevel,
-    /// The broker groups that it lacks, ascending. The catalog stores them from level 2 on.
-    #[serde(default)]
+    /// The broker groups that it lacks, ascending.
     pub missing_groups: Vec<BrokerGroupId>,
     /// Whether it may have records that the cluster has lost: another writer has left it, or it is the last one before a
-    /// rebuild (ADR 0075). It never expires, and no backup builds on it. Since level 2.
-    #[serde(default)]
+    /// rebuild (ADR 0075). It never expires, and no backup builds on it.
     pub is_adopted: bool,
 }
 
@@ -114,8 +112,7 @@ pub struct BucketState {
     pub policy: BackupPolicy,
     /// The retained backups, oldest first.
     pub backups: Vec<BackupSummary>,
-    /// What interrupted backups have uploaded. Since level 2. The row and its command encode it separately.
-    #[serde(skip)]
+    /// What interrupted backups have uploaded.
     pub draft: Option<DraftRef>,
 }
 

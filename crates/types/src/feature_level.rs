@@ -1,7 +1,5 @@
 //! Feature levels: one number for the stored formats, the rules of apply and the protocol between nodes (ADR 0069).
 
-#[cfg(feature = "test-util")]
-use std::cell::Cell;
 use std::fmt;
 #[cfg(feature = "test-util")]
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,17 +8,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::version::VERSION;
 
-/// A feature level. A build supports all levels up to [`FeatureLevel::highest`].
+/// A feature level. A build supports all levels from [`FeatureLevel::FIRST`] to [`FeatureLevel::highest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FeatureLevel(pub u8);
 
 impl FeatureLevel {
-    /// The level of version 0.1.0.
-    pub const FIRST: Self = Self(1);
-    /// The second level. `docs/operations/upgrades.md` lists what it adds.
-    pub const SECOND: Self = Self(2);
+    /// The level of version 0.1.0. Lower ones are those of development builds (ADR 0096).
+    pub const FIRST: Self = Self(3);
     /// The highest level of a release build.
-    pub const LATEST: Self = Self::SECOND;
+    pub const LATEST: Self = Self::FIRST;
     /// A level with another encoding, with which tests play the next release.
     #[cfg(feature = "test-util")]
     pub const REHEARSAL: Self = Self(Self::LATEST.0 + 1);
@@ -28,10 +24,6 @@ impl FeatureLevel {
     /// The highest level that this process supports. Nothing is written by it: writers use the level of their broker group.
     #[must_use]
     pub fn highest() -> Self {
-        #[cfg(feature = "test-util")]
-        if let Some(level) = THREAD_LIMIT.get() {
-            return level;
-        }
         #[cfg(feature = "test-util")]
         if HAS_REHEARSAL.load(Ordering::Relaxed) {
             return Self::REHEARSAL;
@@ -42,9 +34,15 @@ impl FeatureLevel {
     /// Checks that this process supports the level of `subject`, such as a file or a cluster.
     ///
     /// # Errors
-    /// The build is too old.
-    pub fn check(self, subject: impl fmt::Display) -> Result<(), BuildTooOld> {
-        if self <= Self::highest() { Ok(()) } else { Err(BuildTooOld { subject: subject.to_string(), level: self }) }
+    /// The level is too low or too high.
+    pub fn check(self, subject: impl fmt::Display) -> Result<(), UnsupportedLevel> {
+        if self < Self::FIRST {
+            return Err(UnsupportedLevel::Obsolete { subject: subject.to_string(), level: self });
+        }
+        if self > Self::highest() {
+            return Err(UnsupportedLevel::BuildTooOld { subject: subject.to_string(), level: self });
+        }
+        Ok(())
     }
 }
 
@@ -60,30 +58,38 @@ impl fmt::Display for FeatureLevel {
     }
 }
 
-/// Something has a higher level than this build supports.
+/// Something has a level that this build does not support.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{subject} needs feature level {level}, but Duolog {VERSION} supports levels up to {}: use a newer version, because a level \
-     cannot be lowered",
-    FeatureLevel::highest()
-)]
-pub struct BuildTooOld {
-    subject: String,
-    level: FeatureLevel,
+pub enum UnsupportedLevel {
+    /// The level is below [`FeatureLevel::FIRST`].
+    #[error(
+        "{subject} is from an earlier development build (feature level {level}), but Duolog {VERSION} supports levels from {} on: \
+         use that build, or create a new cluster and copy the topics with `duolog link create`",
+        FeatureLevel::FIRST
+    )]
+    Obsolete {
+        /// What has the level.
+        subject: String,
+        /// Its level.
+        level: FeatureLevel,
+    },
+    /// The level is above [`FeatureLevel::highest`].
+    #[error(
+        "{subject} needs feature level {level}, but Duolog {VERSION} supports levels up to {}: use a newer version, because a level \
+         cannot be lowered",
+        FeatureLevel::highest()
+    )]
+    BuildTooOld {
+        /// What has the level.
+        subject: String,
+        /// Its level.
+        level: FeatureLevel,
+    },
 }
 
 /// Global, because it stands for a property of the binary.
 #[cfg(feature = "test-util")]
 static HAS_REHEARSAL: AtomicBool = AtomicBool::new(false);
-
-#[cfg(feature = "test-util")]
-thread_local!(static THREAD_LIMIT: Cell<Option<FeatureLevel>> = const { Cell::new(None) });
-
-/// Sets [`FeatureLevel::highest`] for this thread, so that a scenario can found a cluster at an earlier level. `None` ends that.
-#[cfg(feature = "test-util")]
-pub fn limit_thread_to(level: Option<FeatureLevel>) {
-    THREAD_LIMIT.set(level);
-}
 
 /// Makes the whole process support [`FeatureLevel::REHEARSAL`].
 #[cfg(feature = "test-util")]

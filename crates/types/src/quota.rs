@@ -5,8 +5,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::FeatureLevel;
-
 /// Most entities that can have quotas.
 const ENTITIES_MAX: usize = 10_000;
 /// Longest user name or client id of an entity, in bytes.
@@ -37,15 +35,6 @@ impl QuotaKind {
             Self::Consume => "consumer_byte_rate",
             Self::Request => "request_percentage",
             Self::Mutation => "controller_mutation_rate",
-        }
-    }
-
-    /// The level from which a command may name this kind.
-    #[must_use]
-    pub fn level(self) -> FeatureLevel {
-        match self {
-            Self::Produce | Self::Consume => FeatureLevel::FIRST,
-            Self::Request | Self::Mutation => FeatureLevel::SECOND,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Splits of broker groups (ADR 0089). The catalog stores these types. They need feature level 2.
+//! Splits of broker groups (ADR 0089). The catalog stores these types.
 
 use std::collections::BTreeMap;
 

@@ -104,7 +104,7 @@ pub enum Departure {
     Removed,
     /// Its node joined again with another data directory.
     Superseded,
-    /// An operator declared it lost, and broker groups were rebuilt without it. Since level 2.
+    /// An operator declared it lost, and broker groups were rebuilt without it.
     Lost,
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use duolog_types::bucket::{BackupSummary, BucketState};
-use duolog_types::{BrokerGroupId, FeatureLevel};
 use futures_util::future::BoxFuture;
 
 use super::epoch::check_epoch;
@@ -24,7 +23,7 @@ impl BucketService {
     /// Writes a new marker, forgets the backups whose manifests are gone, and retains those of another writer. Deletions resume.
     ///
     /// # Errors
-    /// The bucket failed, or the nodes do not share it. `Invalid` if the feature level cannot retain another writer's backups.
+    /// The bucket failed, or the nodes do not share it.
     pub fn adopt_bucket(&self) -> BoxFuture<'_, Result<Adoption, BackupError>> {
         Box::pin(async move {
             let objects = self.replicas.objects()?;
@@ -38,11 +37,6 @@ impl BucketService {
             // Without another writer, an unknown backup is one that this cluster has deleted.
             found.retain(|backup| stop_epoch.is_some() && exists(backup));
             found.iter_mut().for_each(|backup| backup.is_adopted = true);
-            if !found.is_empty() && self.replicas.cluster.feature_level(BrokerGroupId::SYSTEM) < FeatureLevel::SECOND {
-                return Err(BackupError::Invalid(
-                    "retaining another writer's backups needs feature level 2: run `duolog cluster upgrade`".to_owned(),
-                ));
-            }
             let adopt = |state: &mut BucketState| {
                 if state.marker != Some(marker) {
                     check_epoch(state, before.epoch)?;

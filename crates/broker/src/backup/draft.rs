@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use duolog_cluster::backup::Draft;
 use duolog_types::bucket::{BucketState, DraftRef};
-use duolog_types::{BrokerGroupId, FeatureLevel};
 use tokio::time::{sleep, timeout};
 
 use super::epoch::check_epoch;
@@ -73,8 +72,7 @@ impl<'a> DraftSaver<'a> {
 
     async fn save(&mut self) -> Result<(), BackupError> {
         let (replicas, epoch, version) = (&self.service.replicas, self.epoch, self.draft.version());
-        if version == self.saved_version || replicas.cluster.feature_level(BrokerGroupId::SYSTEM) < FeatureLevel::SECOND
-        {
+        if version == self.saved_version {
             return Ok(());
         }
         let objects = replicas.objects()?;

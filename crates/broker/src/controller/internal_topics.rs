@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use duolog_state::reader;
 use duolog_types::limits::OFFSETS_TOPIC;
-use duolog_types::{BrokerGroupId, FeatureLevel, QueueSettings};
+use duolog_types::{BrokerGroupId, QueueSettings};
 use tokio::time::{Instant, sleep};
 
 use crate::clock::deadline;
@@ -32,14 +32,10 @@ impl Controller {
     /// Creates `__consumer_offsets` unless it exists. It stays empty until a client fetches from it.
     ///
     /// # Errors
-    /// `InvalidRequest` below feature level 2, where a node of an older build may lead; `RequestTimedOut`.
+    /// `RequestTimedOut`.
     pub async fn ensure_offsets_topic(&self, timeout: Duration) -> ItemResult<()> {
         if self.metadata.catalog().by_name(OFFSETS_TOPIC).is_ok() {
             return Ok(());
-        }
-        if self.replicas.cluster.feature_level(BrokerGroupId::SYSTEM) < FeatureLevel::SECOND {
-            let reason = format!("topic {OFFSETS_TOPIC} needs feature level 2: run `duolog cluster upgrade`");
-            return Err(BrokerError::InvalidRequest(reason));
         }
         let configs = OFFSETS_TOPIC_CONFIGS.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).into();
         let topic = NewTopic { name: OFFSETS_TOPIC.to_owned(), configs, ..NewTopic::default() };

@@ -171,7 +171,6 @@ mod tests {
             numbers: vec![0, 1],
             config: TopicConfig::default(),
             was_compacted: false,
-            created_level: duolog_types::FeatureLevel::LATEST,
             created: TimestampMs(1),
             version: 1,
         };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use duolog_state::Response;
 use duolog_state::command::CatalogCommand;
-use duolog_types::{BrokerGroupId, QuotaChange, QuotaEntity};
+use duolog_types::{QuotaChange, QuotaEntity};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -50,18 +50,10 @@ impl Controller {
     pub fn alter_client_quotas(
         &self,
         entity: QuotaEntity,
-        mut changes: Vec<QuotaChange>,
+        changes: Vec<QuotaChange>,
         validate_only: bool,
     ) -> BoxFuture<'_, ItemResult<()>> {
         Box::pin(async move {
-            let level = self.replicas.cluster.feature_level(BrokerGroupId::SYSTEM);
-            // An older node could not decode even the removal of a newer kind.
-            changes.retain(|(kind, rate)| rate.is_some() || kind.level() <= level);
-            if let Some((kind, _)) = changes.iter().find(|(kind, _)| kind.level() > level) {
-                let reason =
-                    format!("{} needs feature level {}: run `duolog cluster upgrade`", kind.key(), kind.level());
-                return Err(BrokerError::InvalidRequest(reason));
-            }
             let checked = self.metadata.catalog().quotas.check(&entity, &changes);
             checked.map_err(|error| BrokerError::InvalidRequest(error.to_string()))?;
             if validate_only {

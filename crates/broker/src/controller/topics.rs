@@ -7,7 +7,7 @@ use std::time::Duration;
 use duolog_state::command::CatalogCommand;
 use duolog_state::{Response, reader};
 use duolog_types::link::Mirror;
-use duolog_types::{BrokerGroupId, ConfigValue, FeatureLevel, GroupHash, TopicConfig, TopicId, limits};
+use duolog_types::{BrokerGroupId, ConfigValue, TopicConfig, TopicId, limits};
 use futures_util::future::BoxFuture;
 
 use crate::clock::deadline;
@@ -152,7 +152,6 @@ fn check(controller: &Controller, topic: NewTopic, hosts: &Hosts) -> ItemResult<
     let config = TopicConfig::new(configs).map_err(configs::invalid)?;
     let config = config.inheriting(&controller.metadata.catalog().topic_defaults.config).map_err(configs::invalid)?;
     require_other_check_topic(&topic.name, &config)?;
-    require_level(controller, &config)?;
     if config.is_tiered() {
         require_bucket(controller)?;
     }
@@ -164,15 +163,6 @@ fn require_other_check_topic(name: &str, config: &TopicConfig) -> ItemResult<()>
         return Err(BrokerError::InvalidConfig(format!(
             "topic {name} cannot be its own duolog.check.topic, because its consumers would get the checks: name another topic"
         )));
-    }
-    Ok(())
-}
-
-fn require_level(controller: &Controller, config: &TopicConfig) -> ItemResult<()> {
-    let level = controller.replicas.cluster.feature_level(BrokerGroupId::SYSTEM);
-    if config.group_hash().is_some() && level < FeatureLevel::SECOND {
-        let reason = format!("{} needs feature level 2: run `duolog cluster upgrade`", GroupHash::CONFIG);
-        return Err(BrokerError::InvalidConfig(reason));
     }
     Ok(())
 }
@@ -196,11 +186,7 @@ impl Controller {
             check_name(name, false)?;
         }
         let row = &self.metadata.retriable_if_loading(&catalog, catalog.find(topic))?.row;
-        let mut configs = row.config.describe(self.replicas.topic_environment());
-        if let Some(config) = configs.iter_mut().find(|config| config.key.name == GroupHash::CONFIG) {
-            row.group_hash().name().clone_into(&mut config.value);
-        }
-        Ok(configs)
+        Ok(row.config.describe(self.replicas.topic_environment()))
     }
 
     /// Creates topics and returns once the catalog and all hosting groups have applied them. Results in order.
@@ -424,7 +410,6 @@ impl TopicChange for Alteration {
             let config = configs::apply(&self.edit, &topic.row.config)?.with_mirror(topic.mirror.clone());
             let config = config.inheriting(&catalog.topic_defaults.config).map_err(configs::invalid)?;
             require_other_check_topic(&self.name, &config)?;
-            require_level(controller, &config)?;
             if topic.is_offsets_topic() && (config.deletes() || !config.compacts()) {
                 return Err(BrokerError::InvalidConfig(format!("topic {} needs cleanup.policy=compact", self.name)));
             }

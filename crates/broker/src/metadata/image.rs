@@ -184,7 +184,7 @@ impl Topic {
             partitions: u32::try_from(self.row.partitions.len()).unwrap_or(u32::MAX),
             message_type: self.produce_config.message_type,
             timestamp_type: self.produce_config.timestamp_type,
-            group_hash: self.row.group_hash(),
+            group_hash: self.row.config.group_hash(),
         }
     }
 
@@ -552,7 +552,6 @@ mod tests {
                 numbers,
                 config,
                 was_compacted: false,
-                created_level: FeatureLevel::LATEST,
                 created: TimestampMs(1),
                 version: 1,
             };
@@ -603,7 +602,6 @@ mod tests {
                 numbers: vec![0],
                 config: config("async"),
                 was_compacted: false,
-                created_level: FeatureLevel::LATEST,
                 created: TimestampMs(0),
                 version,
             };

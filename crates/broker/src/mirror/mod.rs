@@ -14,7 +14,7 @@ use duolog_cluster::InjectedBugs;
 use duolog_state::command::{CatalogCommand, LinkCommand};
 use duolog_state::{Response, reader};
 use duolog_types::link::{Link, Mirror, Promotion};
-use duolog_types::{BrokerGroupId, FeatureLevel, TopicConfig, TopicId, TopicPartition};
+use duolog_types::{BrokerGroupId, TopicConfig, TopicId, TopicPartition};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
@@ -161,7 +161,7 @@ impl MirrorService {
     /// Creates a link, or replaces the one with its [`Link::version`].
     ///
     /// # Errors
-    /// `InvalidRequest` below feature level 2, at the limit of links, or if the link has changed; `RequestTimedOut`.
+    /// `InvalidRequest` at the limit of links, or if the link has changed; `RequestTimedOut`.
     pub fn put_link(&self, link: Link) -> BoxFuture<'_, ItemResult<()>> {
         Box::pin(self.change_link(LinkCommand::Put(Box::new(link))))
     }
@@ -176,9 +176,6 @@ impl MirrorService {
 
     async fn change_link(&self, command: LinkCommand) -> ItemResult<()> {
         let invalid = |reason: &str| Err(BrokerError::InvalidRequest(reason.to_owned()));
-        if self.controller.replicas.cluster.feature_level(BrokerGroupId::SYSTEM) < FeatureLevel::SECOND {
-            return invalid("a link needs feature level 2: run `duolog cluster upgrade`");
-        }
         let deadline = deadline(TIMEOUT);
         match self.controller.propose(CatalogCommand::Link(command), deadline).await? {
             Response::TopicChanged { version } => self.controller.metadata.wait_catalog(version, deadline).await,

@@ -18,7 +18,7 @@ impl Exit {
     pub const FAILURE: u8 = 1;
     /// Invalid command line: `EX_USAGE` of sysexits.h, distinct from the codes of `cluster health`.
     pub const USAGE: u8 = 64;
-    /// Invalid node config, or a build that is too old for its data: `EX_CONFIG` of sysexits.h. A restart does not help.
+    /// Invalid node config, or data of an unsupported feature level: `EX_CONFIG` of sysexits.h. A restart does not help.
     pub const CONFIG: u8 = 78;
 }
 

@@ -13,7 +13,7 @@ use crate::control::calls::{Call, CallOptions, CallResult, Calls};
 use crate::control::placement::balancer::splits::{self, SplitNeed, SplitStatus};
 use crate::control::topology::TopologyError;
 
-/// Returns the split in progress, and whether another is due. The leader of the system group serves it, since level 2.
+/// Returns the split in progress, and whether another is due. The leader of the system group serves it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DescribeSplits;
 

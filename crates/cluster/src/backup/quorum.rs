@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use duolog_raft::util::backoff::Backoff;
-use duolog_types::{BrokerGroupId, FeatureLevel};
+use duolog_types::BrokerGroupId;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
@@ -13,11 +13,8 @@ use crate::control::Shared;
 const WAIT_MIN: Duration = Duration::from_secs(15);
 const ELECTION_TIMEOUTS: u64 = 8;
 
-/// The data groups that get no leader for far longer than an election takes. Level 1 cannot mark a backup as partial, so it has none.
+/// The data groups that get no leader for far longer than an election takes.
 pub(super) async fn groups_without(shared: &Shared) -> Vec<BrokerGroupId> {
-    if shared.system().feature_level() < FeatureLevel::SECOND {
-        return Vec::new();
-    }
     let elections = Duration::from_millis(ELECTION_TIMEOUTS * shared.options.times.election_timeout_max_ms);
     let deadline = Instant::now() + WAIT_MIN.max(elections);
     let await_leader = |group: BrokerGroupId| async move {

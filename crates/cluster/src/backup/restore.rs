@@ -34,7 +34,7 @@ use duolog_raft::util::files;
 use duolog_state::command::{CatalogCommand, Command, SplitCommand, TransactionCommand};
 use duolog_types::bucket::BucketState;
 use duolog_types::topology::{BROKER_GROUPS_MAX, ReplicaId, Topology};
-use duolog_types::{BrokerGroupId, FeatureLevel, Incarnation, LogIndex, ProducerId, Term, TimestampMs};
+use duolog_types::{BrokerGroupId, Incarnation, LogIndex, ProducerId, Term, TimestampMs};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, sleep};
 
@@ -298,10 +298,9 @@ impl Restore<'_> {
             topology.nodes.keys().filter_map(|node| topology.replica_on(id, *node)).map(member).collect();
         let membership = RaftMembership::new(vec![voters], members).map_err(io::Error::other)?;
         let commands: Vec<Command> = if id.is_system() {
-            let pause = (self.plan.feature_level >= FeatureLevel::SECOND)
-                .then_some(CatalogCommand::SetExpiry { is_paused: true });
-            self.catalog_commands(state)?.into_iter().chain(pause).map(Command::Catalog).collect()
-        } else if saved.is_none() && self.plan.feature_level >= FeatureLevel::SECOND {
+            let pause = CatalogCommand::SetExpiry { is_paused: true };
+            self.catalog_commands(state)?.into_iter().chain([pause]).map(Command::Catalog).collect()
+        } else if saved.is_none() {
             // Other groups have offsets and transactions that name its records.
             vec![Command::Rebuild(TimestampMs(self.plan.planned_at_ms.cast_signed()))]
         } else {
@@ -331,7 +330,7 @@ impl Restore<'_> {
         let next = ProducerId(i64::try_from(self.plan.planned_at_ms).unwrap_or(i64::MAX / 2));
         let commands = [
             CatalogCommand::PutTopology(Box::new(topology)),
-            CatalogCommand::put_bucket_state(bucket, self.plan.feature_level),
+            CatalogCommand::PutBucketState(Box::new(bucket)),
             CatalogCommand::SkipProducerIds { next },
         ];
         Ok(switch.map(CatalogCommand::Split).into_iter().chain(commands).collect())

@@ -73,13 +73,10 @@ pub(super) struct Uploaded {
     /// The number of broker groups in the state's topology.
     pub(super) broker_groups: u32,
     /// The splits in that topology.
-    #[serde(default)]
     pub(super) splits: Splits,
     /// The child of the one in progress.
-    #[serde(default)]
     pub(super) new_child: Option<BrokerGroupId>,
     /// The child of this group's last split.
-    #[serde(default)]
     pub(super) last_child: Option<BrokerGroupId>,
     pub(super) warnings: Vec<String>,
 }

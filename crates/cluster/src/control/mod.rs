@@ -20,7 +20,7 @@ use duolog_raft::group::RaftGroup;
 use duolog_raft::local::clock::ClusterClock;
 use duolog_raft::local::disk_space::{DiskMonitor, DiskSpace};
 use duolog_raft::local::fitness::Fitness;
-use duolog_raft::local::identity::{Identity, IdentityError};
+use duolog_raft::local::identity::Identity;
 use duolog_raft::local::power_loss_guard::PowerLossGuard;
 use duolog_raft::storage::fork::Forks;
 use duolog_raft::transport::codec::{self, proto};
@@ -129,7 +129,7 @@ impl Shared {
     /// Stores the level of a peer of this cluster, before anything from that peer. Stops this node if its build is too old.
     pub(crate) fn accept_level(&self, level: FeatureLevel) -> Result<(), String> {
         self.identity.raise_level(level).map_err(|error| {
-            if matches!(error, IdentityError::TooOld(_)) {
+            if level > FeatureLevel::highest() {
                 self.fail(error.to_string());
             }
             error.to_string()

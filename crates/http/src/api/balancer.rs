@@ -11,7 +11,7 @@ use duolog_cluster::admin::{
     BalanceReport, ChangeTopology, DescribeBalance, DescribeSplits, MoveStatus, SplitNeed, SplitStatus, TopologyChange,
 };
 use duolog_types::AclOperation::{Alter, Describe};
-use duolog_types::{BrokerGroupId, FeatureLevel, NodeId};
+use duolog_types::{BrokerGroupId, NodeId};
 use serde_json::json;
 
 use crate::NodeHandles;
@@ -35,7 +35,7 @@ pub(super) fn add(routes: &mut Routes) {
 #[utoipa::path(get, path = "/balancer", responses((status = 200, body = Balance)))]
 async fn describe(node: NodeHandles) -> ApiResult<Json<Balance>> {
     // Moves follow a split. In the other order, both responses could be at rest while the cluster is not.
-    let splits = describe_splits(&node).await?;
+    let splits = node.calls.call_leader(BrokerGroupId::SYSTEM, DescribeSplits).await?;
     Ok(Json(balance(&node.calls.call_leader(BrokerGroupId::SYSTEM, DescribeBalance).await?, splits)))
 }
 
@@ -145,19 +145,12 @@ async fn submit(
 ) -> ApiResult<Json<Balance>> {
     caller.set_preview(dry_run);
     // This comes first, so that nothing fails after the change. A node that has removed itself can make no further call.
-    let splits = describe_splits(node).await?;
+    let splits = node.calls.call_leader(BrokerGroupId::SYSTEM, DescribeSplits).await?;
     let report = node.calls.call_leader(BrokerGroupId::SYSTEM, ChangeTopology { change, dry_run }).await?;
     if !dry_run {
         caller.changed(event);
     }
     Ok(Json(balance(&report, splits)))
-}
-
-async fn describe_splits(node: &NodeHandles) -> ApiResult<SplitStatus> {
-    if node.broker.replication().identity().level() < FeatureLevel::SECOND {
-        return Ok(SplitStatus { is_manual: true, ..SplitStatus::default() });
-    }
-    Ok(node.calls.call_leader(BrokerGroupId::SYSTEM, DescribeSplits).await?)
 }
 
 fn balance(report: &BalanceReport, splits: SplitStatus) -> Balance {

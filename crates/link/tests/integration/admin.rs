@@ -3,19 +3,9 @@
 use duolog_admin_api::{AlterLink, CreateLink, DifferenceKind, RecordDifference};
 use duolog_link::LinkError;
 use duolog_simulator::scenario;
-use duolog_types::{FeatureLevel, TransactionOutcome, feature_level};
+use duolog_types::TransactionOutcome;
 
 use crate::fixture::{LINK, Pair, assert_contains, settle};
-
-#[scenario]
-fn a_link_needs_feature_level_2() {
-    feature_level::limit_thread_to(Some(FeatureLevel::FIRST));
-    let pair = Pair::start();
-    feature_level::limit_thread_to(None);
-    let error = pair.target.run(pair.links[0].create(Pair::request(AlterLink::default()))).unwrap_err();
-    assert_contains(&error.to_string(), "duolog cluster upgrade");
-    assert!(pair.target.mirrors().links().is_empty());
-}
 
 #[scenario]
 fn a_dry_run_stores_nothing_and_a_name_is_used_once() {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use duolog_types::feature_level::BuildTooOld;
+use duolog_types::feature_level::UnsupportedLevel;
 use duolog_types::{FeatureLevel, Incarnation, NodeId};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
@@ -21,8 +21,13 @@ use crate::util::files;
 /// The field that `node.json` and the JSON objects of a backup have at every level. It is read before the others.
 #[derive(Deserialize)]
 pub struct LevelField {
-    /// The level at which the file was written.
+    /// The level at which the file was written; 0 if its build had no levels.
+    #[serde(default = "no_level")]
     pub feature_level: FeatureLevel,
+}
+
+fn no_level() -> FeatureLevel {
+    FeatureLevel(0)
 }
 
 /// Contents of `node.json`.
@@ -52,7 +57,7 @@ pub struct NodeFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback_reported_by: Option<NodeId>,
     /// The incarnations that an operator has declared lost. This node exchanges no vote or entry with them.
-    /// A directory that lists itself does not start. Since level 2.
+    /// A directory that lists itself does not start.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub fenced: BTreeSet<String>,
 }
@@ -64,8 +69,8 @@ impl NodeFile {
     /// Checks that this build supports the level of a data directory, which need not exist. It writes nothing.
     ///
     /// # Errors
-    /// The build is too old. An unreadable file is left to its next reader.
-    pub fn check_level(data_dir: &Path) -> Result<(), BuildTooOld> {
+    /// The level is too low or too high. An unreadable file is left to its next reader.
+    pub fn check_level(data_dir: &Path) -> Result<(), UnsupportedLevel> {
         for path in ["node.json", Self::RESTORING].map(|name| data_dir.join(name)) {
             if let Ok(Some(LevelField { feature_level })) = files::read_json(&path) {
                 feature_level.check(path.display())?;
@@ -123,9 +128,9 @@ pub enum IdentityError {
         /// Cluster name of the config.
         expected: String,
     },
-    /// It has a higher feature level than this build.
+    /// This build does not support its feature level.
     #[error(transparent)]
-    TooOld(#[from] BuildTooOld),
+    Level(#[from] UnsupportedLevel),
     /// It is an older copy of the node's directory.
     #[error(
         "the data directory of node {node} went back in time: node {witness} remembers a later state of it. It may be a restored \
@@ -266,8 +271,8 @@ impl Identity {
 
     /// Durably raises the level of the directory, so that older builds refuse it. Blocks only if `level` is higher.
     pub fn raise_level(&self, level: FeatureLevel) -> Result<(), IdentityError> {
+        level.check("the cluster")?;
         if level > self.level() {
-            level.check("the cluster")?;
             let _writing = self.writing.lock();
             if level > self.level() {
                 self.save(NodeFile { feature_level: level, ..self.get() })?;
@@ -422,6 +427,20 @@ mod tests {
 
     fn identity(dir: &Path, node: u64) -> Identity {
         Identity::open(dir, "c", NodeId(node)).unwrap()
+    }
+
+    #[test]
+    fn directories_and_peers_of_development_builds_are_rejected() {
+        for name in ["node.json", NodeFile::RESTORING] {
+            for text in [r#"{"feature_level": 2}"#, r#"{"node_id": 0}"#] {
+                let dir = tempfile::tempdir().unwrap();
+                std::fs::write(dir.path().join(name), text).unwrap();
+                assert!(matches!(NodeFile::check_level(dir.path()), Err(UnsupportedLevel::Obsolete { .. })), "{text}");
+            }
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let result = identity(dir.path(), 0).raise_level(FeatureLevel(2));
+        assert!(matches!(result, Err(IdentityError::Level(UnsupportedLevel::Obsolete { .. }))));
     }
 
     #[test]

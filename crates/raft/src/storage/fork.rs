@@ -111,7 +111,7 @@ impl Forks {
             index,
             previous_term: Term(previous.term),
             term: Term(entry.term.0 + SKIPPED_TERMS),
-            level: parent.feature_level().max(FeatureLevel::SECOND),
+            level: parent.feature_level(),
         };
         files::write_json(&self.dir(child).join(FORK_FILE), &fork)?;
         tracing::info!(%broker_group, %child, log_index = %index, "forked a replica");

@@ -23,7 +23,7 @@
 //! ```
 //!
 //! Invariants of a parsed entry: the byte ranges are contiguous to the end of the body; a batch slot's base offset,
-//! count and length match the batch's header. The count is that of the batch's offsets. From feature level 2 on, a batch
+//! count and length match the batch's header. The count is that of the batch's offsets. A batch
 //! of a mirror topic may have fewer records, or none.
 //!
 //! A reader rejects an unknown version, and a layout change requires a new version.

@@ -65,7 +65,8 @@ fn values(cluster: &Cluster) -> Vec<String> {
     values
 }
 
-fn modification_times(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
+/// The modification times of a tree, including its directories.
+pub fn modification_times(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
     let below = fs::read_dir(path).into_iter().flatten().flat_map(|entry| modification_times(&entry.unwrap().path()));
     below.chain([(path.to_owned(), path.metadata().unwrap().modified().unwrap())]).collect()
 }

@@ -51,12 +51,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
         CatalogCommand::Link(command) => links::apply(context, command),
         CatalogCommand::Split(command) => split::catalog::apply(context, command),
         CatalogCommand::PutTopology(topology) => put_topology(context, &topology),
-        CatalogCommand::PutBucketStateV1(state) => put_bucket_state(context, &(*state).into()),
         CatalogCommand::PutBucketState(state) => put_bucket_state(context, &state),
-        CatalogCommand::PutBucketStateWithDraft(both) => {
-            let (state, draft) = *both;
-            put_bucket_state(context, &BucketState { draft: Some(draft), ..state })
-        }
         CatalogCommand::SkipProducerIds { next } => {
             let next = reader::next_producer_id(&context.tables)?.max(u64::try_from(next.0).unwrap_or(0));
             context.put(TableId::Catalog, keys::NEXT_PRODUCER_ID.to_vec(), &Counter(next));
@@ -191,16 +186,7 @@ fn create_topic(
     };
     let version = bump_version(context, CatalogChange::Topic(id))?;
     context.put(TableId::Catalog, keys::catalog_name(&name), &NameRow(id));
-    let topic = CatalogTopic {
-        name,
-        partitions,
-        numbers,
-        config,
-        was_compacted: false,
-        created,
-        created_level: context.level,
-        version,
-    };
+    let topic = CatalogTopic { name, partitions, numbers, config, was_compacted: false, created, version };
     context.put(TableId::Catalog, keys::catalog_topic(id), &topic);
     Ok(Response::TopicCreated { id, version })
 }

@@ -1,16 +1,13 @@
 //! Applies the commands of Kafka transactions: the coordinator's rows and pending offsets.
 
 use duolog_record::group::{GroupId, OffsetCommit};
-use duolog_types::{
-    FeatureLevel, ProducerId, TimestampMs, TopicPartition, TransactionError, TransactionMarker, TransactionNumber,
-    TransactionOutcome,
-};
+use duolog_types::{ProducerId, TimestampMs, TopicPartition, TransactionMarker, TransactionNumber, TransactionOutcome};
 
 use super::context::Context;
 use crate::command::{Response, TransactionCommand, TransactionResult, TransactionUpdate};
 use crate::event::StateEvent;
 use crate::keys::transactions as key;
-use crate::rows::{OffsetProducerRow, OffsetRow, PauseRow, PauseState, PendingOffset, PendingOffsetsRow};
+use crate::rows::{OffsetProducerRow, OffsetRow, PendingOffset, PendingOffsetsRow};
 use crate::tables::TableId;
 use crate::{StateError, keys, reader, transaction};
 
@@ -34,21 +31,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: TransactionCommand) -> R
             }
             Ok(Response::Ok)
         }
-        TransactionCommand::Pause { until } => {
-            if reader::transaction_pause(&context.tables)?.is_none_or(|pause| pause.until != until) {
-                put_pause(context, until, PauseState::InForce);
-            }
-            Ok(Response::Ok)
-        }
-        TransactionCommand::Resume { until } => match reader::transaction_pause(&context.tables)? {
-            Some(pause) if pause.until == until && pause.state != PauseState::Expired => {
-                put_pause(context, until, PauseState::Resumed);
-                Ok(Response::Ok)
-            }
-            Some(_) | None => Ok(Response::Unchanged),
-        },
         TransactionCommand::Restore => {
-            context.tables.delete(TABLE, key::PAUSE.to_vec());
             for (id, mut row) in reader::transactions(&context.tables)? {
                 row.restore();
                 context.put(TABLE, key::coordinator(&id), &row);
@@ -58,24 +41,13 @@ pub(super) fn apply(context: &mut Context<'_>, command: TransactionCommand) -> R
     }
 }
 
-fn put_pause(context: &mut Context<'_>, until: TimestampMs, state: PauseState) {
-    context.put(TABLE, key::PAUSE.to_vec(), &PauseRow { until, state });
-}
-
 fn update(context: &mut Context<'_>, update: &TransactionUpdate) -> Result<TransactionResult, StateError> {
-    match reader::transaction_pause(&context.tables)? {
-        Some(pause) if pause.rejects(update.now) => {
-            return Ok(TransactionResult::Rejected(TransactionError::Concurrent));
-        }
-        Some(PauseRow { until, state: PauseState::InForce }) => put_pause(context, until, PauseState::Expired),
-        Some(_) | None => {}
-    }
     let mut row = reader::transaction(&context.tables, &update.id)?;
     let (result, has_changed) = transaction::update(&mut row, update);
     match row {
         Some(row) if has_changed => {
             let is_aborted = row.marker().is_some_and(|marker| marker.outcome == TransactionOutcome::Abort);
-            if is_aborted && !row.participants.is_empty() && context.level >= FeatureLevel::SECOND {
+            if is_aborted && !row.participants.is_empty() {
                 context.put(TABLE, key::last_abort(&update.id), &row.number);
             }
             context.put(TABLE, key::coordinator(&update.id), &row);

@@ -1,16 +1,15 @@
 //! Catalog commands: cluster, topics, producer id blocks, group configs, users and ACLs.
 
 use duolog_record::group::GroupId;
-use duolog_types::bucket::{BucketState, DraftRef};
+use duolog_types::bucket::BucketState;
 use duolog_types::topology::Topology;
 use duolog_types::{
-    Acl, BrokerGroupId, FeatureLevel, GroupConfig, NodeId, ProducerId, QuotaChange, QuotaEntity, Term, TimestampMs,
-    TopicConfig, TopicId, User,
+    Acl, BrokerGroupId, GroupConfig, NodeId, ProducerId, QuotaChange, QuotaEntity, Term, TimestampMs, TopicConfig,
+    TopicId, User,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{LinkCommand, SplitCommand};
-use crate::rows::BucketStateV1;
 
 /// A catalog change. Each successful one increments the catalog version, except those for producer ids, which no node
 /// tracks.
@@ -129,18 +128,14 @@ pub enum CatalogCommand {
         /// The topic version that the decision is based on.
         expected_version: u64,
     },
-    /// [`Self::PutBucketState`] at level 1.
-    PutBucketStateV1(Box<BucketStateV1>),
     /// Replaces the row about the bucket, if the new one has the next version. The catalog version stays.
     PutBucketState(Box<BucketState>),
-    /// Pauses or resumes all expiry by time. It needs feature level 2. The catalog version stays.
+    /// Pauses or resumes all expiry by time. The catalog version stays.
     /// Resuming also releases what a recovery has kept, and is invalid while that recovery is incomplete.
     SetExpiry {
         /// Whether nothing expires.
         is_paused: bool,
     },
-    /// [`Self::PutBucketState`] with [`BucketState::draft`]. It needs feature level 2.
-    PutBucketStateWithDraft(Box<(BucketState, DraftRef)>),
     /// Changes a cluster link.
     Link(LinkCommand),
     /// A step of a split, or the switch of automatic splits.
@@ -154,18 +149,4 @@ pub enum CatalogCommand {
     CompleteCatalogRepair,
     /// Records that all steps of the recovery are taken. Expiry stays paused, and the catalog version stays.
     CompleteRecovery,
-}
-
-impl CatalogCommand {
-    /// [`Self::PutBucketState`] in the form that a level has.
-    #[must_use]
-    pub fn put_bucket_state(state: BucketState, level: FeatureLevel) -> Self {
-        match level {
-            FeatureLevel::FIRST => Self::PutBucketStateV1(Box::new(state.into())),
-            _ => match state.draft {
-                Some(draft) => Self::PutBucketStateWithDraft(Box::new((BucketState { draft: None, ..state }, draft))),
-                None => Self::PutBucketState(Box::new(state)),
-            },
-        }
-    }
 }

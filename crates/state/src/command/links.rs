@@ -1,4 +1,4 @@
-//! Catalog commands for cluster links (ADR 0087). They need feature level 2.
+//! Catalog commands for cluster links (ADR 0087).
 
 use duolog_types::TopicId;
 use duolog_types::link::{Link, Promotion};

@@ -63,11 +63,11 @@ pub enum Command {
     Tier(TierCommand),
     /// To a data group that is below the cluster's level.
     RaiseLevel(FeatureLevel),
-    /// The first command of a broker group that is rebuilt from a survivor, with that node's clock. Since level 2.
+    /// The first command of a broker group that is rebuilt from a survivor, with that node's clock.
     Rebuild(TimestampMs),
-    /// To the parent of a split, which gives up the child's partitions. A repeated one changes nothing. Since level 2.
+    /// To the parent of a split, which gives up the child's partitions. A repeated one changes nothing.
     Split(Box<SplitIntent>),
-    /// The first command of a split's child, which keeps only its partitions. Since level 2.
+    /// The first command of a split's child, which keeps only its partitions.
     BecomeChild(Box<SplitIntent>),
 }
 versioned!(Command);

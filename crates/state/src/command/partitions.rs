@@ -44,7 +44,7 @@ pub enum PartitionCommand {
     },
     /// Changes light queues, in order.
     LightQueues(Vec<LightChange>),
-    /// Stores the origin of a mirror partition. It needs feature level 2.
+    /// Stores the origin of a mirror partition.
     PutMirrorRow {
         /// The partition.
         partition: TopicPartition,

@@ -4,7 +4,7 @@ use duolog_types::split::SplitIntent;
 use duolog_types::{BrokerGroupId, LogIndex};
 use serde::{Deserialize, Serialize};
 
-/// A change of the cluster's splits. Each raises the topology's version, and can be repeated. They need feature level 2.
+/// A change of the cluster's splits. Each raises the topology's version, and can be repeated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SplitCommand {
     /// Decides a split, and reserves the ids of the child's replicas.

@@ -32,18 +32,7 @@ pub enum TransactionCommand {
     },
     /// Deletes the rows of producers without pending offsets whose last transaction is still the one that was seen.
     ExpireOffsetProducers(Vec<(ProducerId, TransactionNumber)>),
-    /// Rejects all updates of transactional ids as `Concurrent`. Only the logs of feature level 1 contain it.
-    /// It replaces another pause. A repeated command changes nothing.
-    Pause {
-        /// The first update from this time on ends the pause. The time also identifies the pause.
-        until: TimestampMs,
-    },
-    /// Ends a pause. The response is `Unchanged` if the pause expired or was replaced.
-    Resume {
-        /// The pause.
-        until: TimestampMs,
-    },
-    /// The first command after a restore. It ends the pause, aborts all ongoing transactions and fences all producers.
+    /// The first command after a restore. It aborts all ongoing transactions and fences all producers.
     Restore,
 }
 
@@ -102,7 +91,7 @@ pub enum TransactionAction {
     Complete,
     /// Deletes the id if it has no transaction and its row was last updated at this time.
     Expire(TimestampMs),
-    /// Aborts an ongoing transaction, before a broker group is rebuilt. The next producer gets a new producer id. Since level 2.
+    /// Aborts an ongoing transaction, before a broker group is rebuilt. The next producer gets a new producer id.
     Fence,
 }
 

@@ -13,8 +13,6 @@ pub const COORDINATOR: u8 = b't';
 pub const OPEN: u8 = b'o';
 /// The tag of [`offset_producer`] keys.
 pub const OFFSET_PRODUCER: u8 = b'p';
-/// The key of the last pause.
-pub const PAUSE: &[u8] = b"z";
 const ABORTED: u8 = b'a';
 const LAST_ABORT: u8 = b'b';
 const PENDING_OFFSETS: u8 = b'c';

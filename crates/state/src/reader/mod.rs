@@ -64,7 +64,7 @@ pub(crate) use times::last_time_row;
 pub use times::{expired_end, find_batch_by_time, max_timestamp_batch, older_end};
 pub use transactions::{
     aborted_transactions, all_open_transactions, has_pending_offsets, last_abort, offset_producer, offset_producers,
-    open_transactions, pending_offsets, transaction, transaction_pause, transactions,
+    open_transactions, pending_offsets, transaction, transactions,
 };
 
 use duolog_types::FeatureLevel;

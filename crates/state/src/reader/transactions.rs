@@ -11,8 +11,8 @@ use super::{for_each, get};
 use crate::codec::Versioned;
 use crate::keys::transactions as key;
 use crate::rows::{
-    AbortedTransaction, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, PauseRow, PendingOffset,
-    PendingOffsetsRow, TransactionRow,
+    AbortedTransaction, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, PendingOffset, PendingOffsetsRow,
+    TransactionRow,
 };
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
@@ -26,7 +26,7 @@ pub fn transaction(tables: &dyn TableReader, id: &TransactionalId) -> Result<Opt
     get(tables, TABLE, &key::coordinator(id))
 }
 
-/// The last transaction of an id that was aborted; 0 for none. It is recorded since level 2.
+/// The last transaction of an id that was aborted; 0 for none.
 pub fn last_abort(tables: &dyn TableReader, id: &TransactionalId) -> Result<TransactionNumber, StateError> {
     Ok(get(tables, TABLE, &key::last_abort(id))?.unwrap_or_default())
 }
@@ -34,11 +34,6 @@ pub fn last_abort(tables: &dyn TableReader, id: &TransactionalId) -> Result<Tran
 /// All transactional ids that this broker group coordinates, in order.
 pub fn transactions(tables: &dyn TableReader) -> Result<Vec<(TransactionalId, TransactionRow)>, StateError> {
     all(tables, key::COORDINATOR, |id| String::from_utf8(id.to_vec()).ok().map(TransactionalId))
-}
-
-/// The last pause of this broker group's transactional ids.
-pub fn transaction_pause(tables: &dyn TableReader) -> Result<Option<PauseRow>, StateError> {
-    get(tables, TABLE, key::PAUSE)
 }
 
 /// The open transactions of a partition, by first offset.

@@ -135,37 +135,8 @@ pub struct OffsetProducerRow {
     pub pending: BTreeSet<(GroupId, TopicPartition)>,
 }
 
-/// The last pause of a broker group's transactional ids.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PauseRow {
-    /// When it expires, by the clock of the node that takes the backup.
-    pub until: TimestampMs,
-    /// Its state.
-    pub state: PauseState,
-}
-
-/// The state of a pause.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum PauseState {
-    /// No transactional id has changed since it began.
-    InForce,
-    /// It was in force until its backup ended it.
-    Resumed,
-    /// An update ended it.
-    Expired,
-}
-
-impl PauseRow {
-    /// Whether an update at this time is rejected.
-    #[must_use]
-    pub fn rejects(self, now: TimestampMs) -> bool {
-        self.state == PauseState::InForce && now < self.until
-    }
-}
-
 versioned!(
     TransactionNumber,
-    PauseRow,
     TransactionRow,
     OpenTransactionsRow,
     AbortedTransaction,

@@ -9,17 +9,12 @@ use duolog_types::{
 struct Catalog {
     machine: Machine<MemoryTables>,
     next: u64,
-    level: FeatureLevel,
 }
 
 impl Catalog {
     /// An initialized catalog, at version 1.
     fn new() -> Self {
-        Self::at(FeatureLevel::LATEST)
-    }
-
-    fn at(level: FeatureLevel) -> Self {
-        let mut catalog = Self { machine: Machine::open(MemoryTables::new()).unwrap(), next: 0, level };
+        let mut catalog = Self { machine: Machine::open(MemoryTables::new()).unwrap(), next: 0 };
         catalog.apply(CatalogCommand::InitCluster {
             cluster_id: "c".to_owned(),
             data_groups: vec![BrokerGroupId(1)],
@@ -29,7 +24,7 @@ impl Catalog {
     }
 
     fn apply(&mut self, command: CatalogCommand) -> Response {
-        let body = Command::Catalog(command).encode(self.level);
+        let body = Command::Catalog(command).encode(FeatureLevel::LATEST);
         let entry = AppliedEntry { index: LogIndex(self.next), term: Term(1), kind: EntryKind::Command, body };
         self.next += 1;
         self.machine.apply(&[entry]).unwrap().responses.pop().unwrap()
@@ -120,15 +115,13 @@ fn quotas_change_per_key_and_an_entity_without_quotas_is_removed() {
 }
 
 #[test]
-fn upgrade_keeps_the_message_group_hash_of_existing_topics() {
-    let mut catalog = Catalog::at(FeatureLevel::FIRST);
-    catalog.create(1, &[]);
-    catalog.level = FeatureLevel::SECOND;
+fn message_groups_are_hashed_like_keys_unless_the_topic_sets_siphash() {
+    let mut catalog = Catalog::new();
     catalog.create(2, &[]);
     catalog.create(3, &[("duolog.message.group.hash", "siphash")]);
     // This writes every row again.
     assert!(matches!(catalog.put_defaults(&[("retention.ms", "5")], 0), Response::TopicChanged { .. }));
     let topics = reader::topics(catalog.machine.tables()).unwrap();
-    let hashes: Vec<_> = topics.iter().map(|(_, topic)| topic.group_hash().name()).collect();
-    assert_eq!(hashes, ["siphash", "murmur2", "siphash"]);
+    let hashes: Vec<_> = topics.iter().map(|(_, topic)| topic.config.group_hash().name()).collect();
+    assert_eq!(hashes, ["murmur2", "siphash"]);
 }

@@ -12,5 +12,4 @@ mod overlay;
 mod queues;
 mod ranges;
 mod retention;
-mod transaction_pause;
 mod transactions;

@@ -262,11 +262,14 @@ impl TopicConfig {
         }
     }
 
-    /// The hash of message groups, if it is set.
+    /// The hash of message groups.
     #[must_use]
-    pub fn group_hash(&self) -> Option<GroupHash> {
-        let name = self.set_value(GroupHash::CONFIG)?;
-        [GroupHash::Murmur2, GroupHash::SipHash].into_iter().find(|hash| hash.name() == name)
+    pub fn group_hash(&self) -> GroupHash {
+        if self.set_value(GroupHash::CONFIG) == Some(GroupHash::SipHash.name()) {
+            GroupHash::SipHash
+        } else {
+            GroupHash::Murmur2
+        }
     }
 
     /// How long a lite topic lives without a new message, in milliseconds; `None` if only retention applies.

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_state::rows::CatalogTopic;
-use duolog_types::{ConfigSource, FeatureLevel, GroupHash, TopicConfig, TopicEnvironment};
+use duolog_types::{ConfigSource, TopicConfig, TopicEnvironment};
 
 use crate::controller::configs::invalid;
 use crate::error::ItemResult;
@@ -35,23 +34,12 @@ pub(super) struct Configs {
     pub(super) notes: Vec<String>,
 }
 
-/// The hash that a copy needs as a config, because a new topic at `level` has another default than its source.
-pub(super) fn kept_group_hash(source: &CatalogTopic, level: FeatureLevel) -> Option<GroupHash> {
-    (source.created_level == FeatureLevel::FIRST && level >= FeatureLevel::SECOND).then(|| source.group_hash())
-}
-
 impl Configs {
     /// `defaults` are this cluster's. Where the backup's cluster had others, the topic gets an explicit config.
-    pub(super) fn new(
-        source: &TopicConfig,
-        hash: Option<GroupHash>,
-        defaults: &TopicConfig,
-        environment: TopicEnvironment,
-    ) -> ItemResult<Self> {
+    pub(super) fn new(source: &TopicConfig, defaults: &TopicConfig, environment: TopicEnvironment) -> ItemResult<Self> {
         let described = source.describe(TopicEnvironment { flush_ms_max: u32::MAX, ..environment });
         let default_values: BTreeMap<&str, &str> = defaults.explicit().collect();
         let mut values: BTreeMap<&str, &str> = source.explicit().collect();
-        values.extend(hash.map(|hash| (GroupHash::CONFIG, hash.name())));
         for config in &described {
             let inherited = (config.source == ConfigSource::ClusterDefault).then_some(config.value.as_str());
             if inherited != default_values.get(config.key.name).copied() {
@@ -88,19 +76,13 @@ mod tests {
     #[test]
     fn the_defaults_of_this_cluster_do_not_change_the_topic() {
         let config = |values: &[(&str, &str)]| TopicConfig::new(values.iter().copied()).unwrap();
-        let source = config(&[("duolog.permission", "1:none")]);
+        let source = config(&[("duolog.permission", "1:none"), ("duolog.message.group.hash", "siphash")]);
         let source = source.inheriting(&config(&[("max.message.bytes", "7"), ("segment.ms", "9")])).unwrap();
         let defaults = config(&[("cleanup.policy", "compact"), ("segment.ms", "9")]);
-        let configs = Configs::new(
-            &source,
-            Some(GroupHash::SipHash),
-            &defaults,
-            TopicEnvironment { replicas: 3, flush_ms_max: 100 },
-        )
-        .unwrap();
+        let configs = Configs::new(&source, &defaults, TopicEnvironment { replicas: 3, flush_ms_max: 100 }).unwrap();
         let expected = [
             ("cleanup.policy", "delete"),
-            (GroupHash::CONFIG, "siphash"),
+            ("duolog.message.group.hash", "siphash"),
             ("max.message.bytes", "7"),
             ("retention.ms", "-1"),
         ];

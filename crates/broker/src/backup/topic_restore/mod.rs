@@ -31,7 +31,7 @@ use duolog_types::{BrokerGroupId, TopicId};
 
 use self::append::{FindEnd, Target};
 use self::checkpoint::Checkpoint;
-use self::configs::{Configs, kept_group_hash};
+use self::configs::Configs;
 use self::journal::{Journal, Saved};
 use self::losses::Losses;
 use self::report::Report;
@@ -87,8 +87,7 @@ pub(super) async fn run(
     let (source_id, source) = found.ok_or_else(not_found)?;
 
     let defaults = service.metadata.catalog().topic_defaults.config.clone();
-    let hash = kept_group_hash(&source, service.replicas.cluster.feature_level(BrokerGroupId::SYSTEM));
-    let configs = Configs::new(&source.config, hash, &defaults, service.replicas.topic_environment())?;
+    let configs = Configs::new(&source.config, &defaults, service.replicas.topic_environment())?;
     let (saved, is_resumed) = match Saved::find(service, request) {
         Some(saved) => (saved, true),
         None => (create(service, request, source.partitions.len(), &configs).await?, false),

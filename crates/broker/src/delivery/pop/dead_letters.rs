@@ -153,7 +153,6 @@ mod tests {
                 numbers,
                 config,
                 was_compacted: false,
-                created_level: FeatureLevel::LATEST,
                 created: TimestampMs(1),
                 version: 1,
             };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use duolog_cluster::{Call, CallOptions, CallResult};
 use duolog_state::command::{CatalogCommand, Command, Response};
-use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, TopicPartition};
+use duolog_types::{BrokerGroupId, FlushPolicy, TopicPartition};
 use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 
@@ -53,15 +53,10 @@ impl Broker {
     /// Pauses or resumes expiry in the whole cluster.
     ///
     /// # Errors
-    /// `InvalidRequest` at feature level 1, or during a recovery; `RequestTimedOut`.
+    /// `InvalidRequest` during a recovery; `RequestTimedOut`.
     pub fn set_expiry_paused(&self, is_paused: bool) -> BoxFuture<'_, ItemResult<()>> {
         Box::pin(async move {
             let (replicas, deadline) = (&self.0.replicas, deadline(TIMEOUT));
-            if replicas.cluster.feature_level(BrokerGroupId::SYSTEM) < FeatureLevel::SECOND {
-                let reason = "the switch of expiry needs feature level 2: run `duolog cluster upgrade`. At level 1, a \
-                              node pauses expiry while its config has bucket.restore";
-                return Err(BrokerError::InvalidRequest(reason.to_owned()));
-            }
             let command = Command::Catalog(CatalogCommand::SetExpiry { is_paused });
             let response = replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await?;
             if let Response::Invalid(reason) = response {

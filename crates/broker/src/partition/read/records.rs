@@ -354,7 +354,6 @@ mod tests {
             numbers: vec![0],
             config,
             was_compacted: false,
-            created_level: duolog_types::FeatureLevel::LATEST,
             created: TimestampMs(1),
             version: 1,
         };

@@ -6,7 +6,7 @@ use std::ops::Range;
 use duolog_state::command::TierCommand;
 use duolog_state::{StateError, reader};
 use duolog_types::bucket::ObjectId;
-use duolog_types::{FeatureLevel, Offset, TopicPartition};
+use duolog_types::{Offset, TopicPartition};
 
 use crate::replica::manager::ReplicaManager;
 use crate::replica::term::LeaderTerm;
@@ -27,11 +27,6 @@ pub(super) async fn run(replicas: &ReplicaManager, term: &LeaderTerm, lost: &BTr
         let turn = replicas.upload_turn.lock().await;
         let (objects, epoch) = replicas.upload_target().await?;
         let key = objects.key(lost);
-        if term.replica.group().feature_level() < FeatureLevel::SECOND {
-            return Err(format!(
-                "object {key} is missing or corrupt, and a new upload needs feature level 2: run `duolog cluster upgrade`"
-            ));
-        }
         let mut object = object::read_again(&term.replica, runs, &mut unreadable).await;
         if object.run_count() == 0 {
             continue;

@@ -6,7 +6,7 @@ use duolog_raft::storage::snapshot::SnapshotSource;
 use duolog_state::reader;
 use duolog_state::rows::RecoveryRow;
 use duolog_types::topology::Member;
-use duolog_types::{BrokerGroupId, FeatureLevel, NodeId, list};
+use duolog_types::{BrokerGroupId, NodeId, list};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -68,13 +68,13 @@ impl<'a> Rebuilder<'a> {
             sleep(CONTACT_AGE_MAX).await;
             (plan, doubt) = draft(calls).await?;
         }
-        doubt.map_or_else(|| request.check(&calls.0, &plan), Err).map_err(rejected)?;
+        doubt.map_or_else(|| request.check(&plan), Err).map_err(rejected)?;
         Ok(Self { shared: &calls.0, calls, plan })
     }
 }
 
 impl Rebuild {
-    fn check(&self, shared: &Shared, plan: &RebuildPlan) -> Result<(), String> {
+    fn check(&self, plan: &RebuildPlan) -> Result<(), String> {
         if let Some(node) = self.lost.iter().find(|node| plan.surviving.contains_key(node)) {
             let remedy = if plan.is_needed { "remove it from --lost" } else { "there is nothing to recover" };
             return Err(format!("node {node} responds with its data, so it is not lost: {remedy}"));
@@ -88,13 +88,6 @@ impl Rebuild {
                 "these nodes do not respond, and may have newer data: {}. Start them, or stop them for good and add them to --lost",
                 list(omitted)
             ));
-        }
-        if shared.identity.level() < FeatureLevel::SECOND {
-            return Err(
-                "a rebuild needs feature level 2, and `duolog cluster upgrade` needs all nodes: restore a backup from \
-                `duolog backup create --with-uncommitted` instead"
-                    .to_owned(),
-            );
         }
         Ok(())
     }

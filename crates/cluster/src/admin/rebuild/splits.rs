@@ -9,7 +9,7 @@ use duolog_state::command::{CatalogCommand, Command, Response, SplitCommand};
 use duolog_state::reader;
 use duolog_types::split::{SplitIntent, SplitReason};
 use duolog_types::topology::Topology;
-use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, NodeId, TopicPartition};
+use duolog_types::{BrokerGroupId, FlushPolicy, NodeId, TopicPartition};
 use tokio::time::Instant;
 
 use super::survey::Survey;
@@ -136,7 +136,7 @@ impl Rebuilder<'_> {
     }
 
     async fn commit(&self, group: BrokerGroupId, child: BrokerGroupId, command: Command) -> Result<(), AdminError> {
-        let command = command.encode(self.shared.system().feature_level().max(FeatureLevel::SECOND));
+        let command = command.encode(self.shared.system().feature_level());
         let deadline = (Instant::now() + STEP_LIMIT).into_std();
         let reason = match self.shared.propose(group, command, FlushPolicy::Now, deadline).await {
             Ok((_, response)) if matches!(response.0, Response::Ok | Response::Unchanged | Response::Split { .. }) => {

@@ -10,7 +10,7 @@ use duolog_raft::types::type_config::Proposal;
 use duolog_raft::util::blocking::blocking;
 use duolog_state::Command;
 use duolog_types::topology::{BROKER_GROUPS_MAX, Member, ReplicaId};
-use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, NodeId, Term};
+use duolog_types::{BrokerGroupId, LogIndex, NodeId, Term};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::rebuild::rules::Survivor;
@@ -150,7 +150,7 @@ impl Call for ForceMembership {
         if group.replica_id() != voter {
             return Err(changed());
         }
-        let command = Command::Rebuild(group.clock().now()).encode(group.feature_level().max(FeatureLevel::SECOND));
+        let command = Command::Rebuild(group.clock().now()).encode(group.feature_level());
         let log_index =
             group.force_membership(term, last, Proposal::command(command), members).await.ok_or_else(changed)?;
         tracing::warn!(broker_group = %id, %term, %log_index, "rebuilt a broker group from this replica");

@@ -132,8 +132,11 @@ async fn step(shared: &Shared, replies: &Replies, attempt: usize, started: Optio
 
 /// Asks a member to admit this node.
 async fn join(shared: &Shared, address: &Address, peer: &proto::ProbeReply) -> Result<(), String> {
+    let level = level_from_wire(peer.stored_level);
+    // With the id of a development build's cluster, this node would stop its members by its higher level.
+    level.check("the cluster").map_err(|error| error.to_string()).inspect_err(|reason| shared.fail(reason.clone()))?;
     shared.identity.adopt(&peer.cluster_id).map_err(|error| error.to_string())?;
-    shared.accept_level(level_from_wire(peer.stored_level))?;
+    shared.accept_level(level)?;
     let mut client = shared.dialer.connect_to(address.clone());
     if !member_cache::exists(&shared.options.data_dir) {
         // The node may have to repair a replica before it has recorded a membership. Only an anonymous probe lists all members.

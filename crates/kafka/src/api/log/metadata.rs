@@ -98,9 +98,7 @@ async fn create_offsets_topic(server: &ServerState, context: &RequestContext, re
     match requested {
         Some(topics) if topics.iter().any(is_offsets_topic) && may_read() => {
             // Metadata has no error messages. After a timeout, the topic is unknown and the client retries.
-            if let Err(error @ BrokerError::InvalidRequest(_)) = create().await {
-                server.offsets_topic_warning.call_once(|| tracing::warn!(%error, "failed to create an internal topic"));
-            }
+            drop(create().await);
         }
         None if !server.offsets_topic_attempt.initialized() && may_read() && controller.has_consumer_groups() => {
             server.offsets_topic_attempt.get_or_init(|| async { drop(create().await) }).await;

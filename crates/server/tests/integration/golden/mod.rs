@@ -7,6 +7,8 @@
 //! killed/     the data directory after SIGKILL: its log is ahead of its state
 //! stopped/    the same after another start and a clean shutdown
 //! ```
+//!
+//! `tests/golden/obsolete.tar.gz` is such an archive of a development build. It must be rejected.
 
 mod contents;
 
@@ -22,6 +24,7 @@ use flate2::write::GzEncoder;
 use tempfile::TempDir;
 
 use crate::common::{Cluster, Layout, duolog, wait_for};
+use crate::upgrades::modification_times;
 use contents::{produce, query, read, run};
 
 /// Nothing expires within 300 years.
@@ -33,6 +36,8 @@ const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\n\
     offsets_retention_check_interval_ms = 200\nproducer_id_expiration_check_interval_ms = 200\n";
 /// With two data groups, the checks also depend on the hash that selects a coordinator.
 const LAYOUT: Layout = Layout { nodes: 1, broker_groups: 3, tables: TABLES };
+const OBSOLETE_ARCHIVE: &str = "tests/golden/obsolete.tar.gz";
+const OBSOLETE_ERROR: &str = "is from an earlier development build (feature level 2)";
 
 #[test]
 fn directory_of_a_killed_node_serves_its_contents() {
@@ -57,16 +62,11 @@ fn backup_is_restored_with_its_contents() {
 }
 
 #[test]
-fn offsets_topic_needs_the_upgrade_and_then_shows_restored_offsets() {
+fn offsets_topic_shows_restored_offsets() {
     let (_, files) = levels().next().unwrap();
     let bucket = files.path().join("bucket");
     let cluster = Cluster::restore(LAYOUT, &bucket, &backup_ids(&bucket)[1]);
     let exists = || cluster.node(0).client().metadata(OFFSETS_TOPIC).unwrap().topics[0].error_code == 0;
-    assert!(!exists());
-    wait_for("the log names the remedy", || {
-        cluster.node(0).output().contains("__consumer_offsets needs feature level 2")
-    });
-    run(&cluster, "cluster upgrade --yes");
     wait_for("the topic exists", exists);
     wait_for("it has records", || {
         // A read of an empty topic to its end may fetch nothing.
@@ -86,6 +86,62 @@ fn backup_of_the_first_level_serves_its_contents_after_the_upgrade_and_splits() 
     let (_, files) = levels().next().unwrap();
     let bucket = files.path().join("bucket");
     upgrade_and_split(Cluster::restore(LAYOUT, &bucket, &backup_ids(&bucket)[1]));
+}
+
+#[test]
+fn directory_of_a_development_build_is_rejected_and_left_untouched() {
+    let files = unpack(&fs::read(OBSOLETE_ARCHIVE).unwrap());
+    for name in ["killed", "stopped"] {
+        let mut cluster = Cluster::down(LAYOUT);
+        let node = cluster.node_mut(0);
+        fs::rename(files.path().join(name), node.data()).unwrap();
+        let before = modification_times(&node.data());
+        node.start();
+        assert_eq!(node.wait_for_end().code(), Some(78));
+        assert!(node.output().contains(OBSOLETE_ERROR), "{}", node.output());
+        assert_obsolete(&["verify", "--data-dir", node.data().to_str().unwrap()]);
+        assert_eq!(modification_times(&node.data()), before);
+    }
+}
+
+#[test]
+fn backup_of_a_development_build_is_rejected_and_left_untouched() {
+    let files = unpack(&fs::read(OBSOLETE_ARCHIVE).unwrap());
+    let mut cluster = Cluster::down(LAYOUT);
+    let bucket = cluster.node(0).bucket_dir();
+    fs::rename(files.path().join("bucket"), &bucket).unwrap();
+    let before = modification_times(&bucket);
+    let summary = fs::read_dir(bucket.join("backups")).unwrap().next().unwrap().unwrap().path();
+    let id = summary.file_stem().unwrap().to_str().unwrap();
+    let error = Cluster::plan_restore(LAYOUT, &bucket, &[id]).err().unwrap();
+    assert!(error.contains(OBSOLETE_ERROR), "{error}");
+    assert_eq!(modification_times(&bucket), before);
+
+    // A new cluster may share the bucket.
+    cluster.node_mut(0).start();
+    cluster.wait_ready();
+    cluster.node(0).back_up(&[]);
+    assert_obsolete(&[
+        "backup",
+        "restore",
+        id,
+        "--topic",
+        "tiered",
+        "--as",
+        "copy",
+        "-b",
+        &cluster.node(0).http_address(),
+    ]);
+    let after = modification_times(&bucket);
+    for (path, time) in before.iter().filter(|(path, _)| !path.is_dir()) {
+        assert_eq!(after.get(path), Some(time), "{}", path.display());
+    }
+}
+
+fn assert_obsolete(command: &[&str]) {
+    let output = duolog(command);
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains(OBSOLETE_ERROR), "{error}");
 }
 
 fn upgrade_and_split(mut cluster: Cluster) {
@@ -143,14 +199,18 @@ fn levels() -> impl Iterator<Item = (u8, TempDir)> {
             fs::write(path(highest), write_archive()).unwrap();
         }
     }
-    (1..=highest).map(move |level| {
+    (FeatureLevel::FIRST.0..=highest).map(move |level| {
         println!("level {level}");
         let archive =
             fs::read(path(level)).expect("every level has an archive: write that of a new level with WRITE_GOLDEN=1");
-        let files = tempfile::tempdir().unwrap();
-        tar::Archive::new(GzDecoder::new(&archive[..])).unpack(&files).unwrap();
-        (level, files)
+        (level, unpack(&archive))
     })
+}
+
+fn unpack(archive: &[u8]) -> TempDir {
+    let files = tempfile::tempdir().unwrap();
+    tar::Archive::new(GzDecoder::new(archive)).unpack(&files).unwrap();
+    files
 }
 
 type Archive = tar::Builder<GzEncoder<Vec<u8>>>;

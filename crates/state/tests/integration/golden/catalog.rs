@@ -8,9 +8,9 @@ use duolog_types::topology::{
     BalancerSettings, Departure, Member, Move, MoveReason, NodeRecord, Placement, ReplicaId, Topology,
 };
 use duolog_types::{
-    Acl, AclOperation, AclPermission, AclResourceType, BrokerGroupId, EncryptedSecret, Endpoint, FeatureLevel,
-    GROUP_CONFIG_KEYS, GroupConfig, GroupHash, NodeId, PatternType, ProducerId, Protocol, QuotaEntity, QuotaKind,
-    QuotaName, ScramMechanism, ScramVerifier, TOPIC_CONFIG_KEYS, TimestampMs, TopicId, User, UserStatus, UserType,
+    Acl, AclOperation, AclPermission, AclResourceType, BrokerGroupId, EncryptedSecret, Endpoint, GROUP_CONFIG_KEYS,
+    GroupConfig, NodeId, PatternType, ProducerId, Protocol, QuotaEntity, QuotaKind, QuotaName, ScramMechanism,
+    ScramVerifier, TOPIC_CONFIG_KEYS, TimestampMs, TopicId, User, UserStatus, UserType,
 };
 
 use super::script::{OBJECT, Script, config, group};
@@ -54,9 +54,7 @@ pub fn topics(script: &mut Script) {
 
 /// Every config key with its default, so that a change of either changes the bytes.
 pub fn configs(script: &mut Script) {
-    let level = script.level;
-    let keys = TOPIC_CONFIG_KEYS.iter().filter(|key| key.name != GroupHash::CONFIG || level >= FeatureLevel::SECOND);
-    let topics = keys.zip(10..).map(|(key, id)| Catalog::CreateTopic {
+    let topics = TOPIC_CONFIG_KEYS.iter().zip(10..).map(|(key, id)| Catalog::CreateTopic {
         name: key.name.into(),
         id: TopicId([id; 16]),
         partitions: vec![DATA],
@@ -70,9 +68,7 @@ pub fn configs(script: &mut Script) {
         expected_version: 0,
     });
     script.command(Command::CatalogBatch(topics.chain(groups).collect()));
-    if level >= FeatureLevel::SECOND {
-        script.command(Command::Catalog(Catalog::SetExpiry { is_paused: true }));
-    }
+    script.command(Command::Catalog(Catalog::SetExpiry { is_paused: true }));
 }
 
 pub fn access(script: &mut Script) {
@@ -175,33 +171,21 @@ pub fn bucket(script: &mut Script) {
         is_adopted: true,
     };
     let policy = BackupPolicy { interval_ms: Some(25), keep_count: Some(26), keep_ms: Some(27) };
-    let state = BucketState { version: 1, epoch: 2, marker: Some(OBJECT), policy, backups: vec![backup], draft: None };
-    script.command(Command::Catalog(Catalog::put_bucket_state(state.clone(), FeatureLevel::FIRST)));
-    if script.level >= FeatureLevel::SECOND {
-        script.command(Command::Catalog(Catalog::put_bucket_state(
-            BucketState { version: 2, ..state.clone() },
-            script.level,
-        )));
-        let draft = Some(DraftRef { object: OBJECT, started_at: state.backups[0].taken_at });
-        script.command(Command::Catalog(Catalog::put_bucket_state(
-            BucketState { version: 3, draft, ..state },
-            script.level,
-        )));
-    }
+    let draft = Some(DraftRef { object: OBJECT, started_at: TimestampMs(29) });
+    let state = BucketState { version: 1, epoch: 2, marker: Some(OBJECT), policy, backups: vec![backup], draft };
+    script.command(Command::Catalog(Catalog::PutBucketState(Box::new(state))));
 }
 
 pub fn rebuild(script: &mut Script) {
-    if script.level >= FeatureLevel::SECOND {
-        script.command(Command::Rebuild(TimestampMs(77)));
-        let begin = Catalog::BeginRecovery { after_term: super::script::TERM };
-        let resume = Catalog::SetExpiry { is_paused: false };
-        script.all(
-            Command::Catalog,
-            [Catalog::CompleteCatalogRepair, Catalog::CompleteRecovery, begin, Catalog::CompleteRecovery, resume],
-        );
-        let mut topology = reader::topology(script.tables()).unwrap();
-        topology.version += 1;
-        topology.departed.insert("third".into(), Departure::Lost);
-        script.command(Command::Catalog(Catalog::PutTopology(Box::new(topology))));
-    }
+    script.command(Command::Rebuild(TimestampMs(77)));
+    let begin = Catalog::BeginRecovery { after_term: super::script::TERM };
+    let resume = Catalog::SetExpiry { is_paused: false };
+    script.all(
+        Command::Catalog,
+        [Catalog::CompleteCatalogRepair, Catalog::CompleteRecovery, begin, Catalog::CompleteRecovery, resume],
+    );
+    let mut topology = reader::topology(script.tables()).unwrap();
+    topology.version += 1;
+    topology.departed.insert("third".into(), Departure::Lost);
+    script.command(Command::Catalog(Catalog::PutTopology(Box::new(topology))));
 }

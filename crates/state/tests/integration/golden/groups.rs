@@ -198,14 +198,8 @@ pub fn transactions(script: &mut Script) {
     let number = begin(script).number;
     update(script, vec![Action::Abort(number)]);
     update(script, vec![Action::Expire(NOW)]);
-    if script.level >= duolog_types::FeatureLevel::SECOND {
-        begin(script);
-        update(script, vec![Action::Fence]);
-    }
     begin(script);
-    let until = TimestampMs(53);
-    script.all(
-        Command::Transactions,
-        [TransactionCommand::Pause { until }, TransactionCommand::Resume { until }, TransactionCommand::Restore],
-    );
+    update(script, vec![Action::Fence]);
+    begin(script);
+    script.command(Command::Transactions(TransactionCommand::Restore));
 }

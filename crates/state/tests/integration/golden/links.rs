@@ -7,16 +7,12 @@ use duolog_state::rows::{MirrorRow, MirrorStop};
 use duolog_state::{Command, reader};
 use duolog_types::link::{Link, LinkLogin, LinkTls, Mirror, Promotion};
 use duolog_types::{
-    BrokerGroupId, Durability, EncryptedSecret, FeatureLevel, LeaderEpoch, Offset, TimestampMs, TopicConfig, TopicId,
-    TopicPartition,
+    BrokerGroupId, Durability, EncryptedSecret, LeaderEpoch, Offset, TimestampMs, TopicConfig, TopicId, TopicPartition,
 };
 
 use super::script::Script;
 
 pub fn mirror(script: &mut Script) {
-    if script.level < FeatureLevel::SECOND {
-        return;
-    }
     let (id, source_id) = (TopicId([0xb1; 16]), Some(TopicId([0xb2; 16])));
     let partition = TopicPartition { topic: id, partition: 0 };
     let config = TopicConfig::default().with_mirror(Some(Mirror { link: "old".into(), source_id, is_fenced: false }));

@@ -163,6 +163,7 @@ fn describe(entry: &AppliedEntry) -> String {
 fn replay(name: &str, level: FeatureLevel, generate: impl FnOnce() -> Vec<AppliedEntry>) -> Vec<AppliedEntry> {
     let path = format!("tests/golden/level-{level}-{name}.gz");
     if level == FeatureLevel::LATEST && std::env::var_os("WRITE_GOLDEN").is_some() && !fs::exists(&path).unwrap() {
+        fs::create_dir_all("tests/golden").unwrap();
         fs::write(&path, encode(&generate())).unwrap();
     }
     let file = fs::read(&path).expect("every level has its logs: write those of a new level with WRITE_GOLDEN=1");

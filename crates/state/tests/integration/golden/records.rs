@@ -10,7 +10,7 @@ use duolog_state::command::{
 use duolog_state::rows::{CompactionRow, Horizon, LightCommit, TieredRunRow};
 use duolog_state::{Command, reader};
 use duolog_types::{
-    Durability, FeatureLevel, LeaderEpoch, Offset, TimestampMs, TopicPartition, TransactionNumber, TransactionOutcome,
+    Durability, LeaderEpoch, Offset, TimestampMs, TopicPartition, TransactionNumber, TransactionOutcome,
 };
 
 use super::script::{COMPACTED, OBJECT, PLAIN, PRODUCER, Script, TERM, TIERED, config, group};
@@ -188,11 +188,9 @@ pub fn tiering(script: &mut Script) {
             TierCommand::AdvanceLocalStart { partition: TIERED, offset: Offset(2) },
         ],
     );
-    if script.level >= FeatureLevel::SECOND {
-        let mut run = TieredRunRow { base_offset: Offset(2), ..run };
-        run.object.id.random += 1;
-        script.command(Command::Tier(TierCommand::ReplaceRuns { lost: OBJECT.id, runs: vec![(TIERED, run)] }));
-    }
+    let mut run = TieredRunRow { base_offset: Offset(2), ..run };
+    run.object.id.random += 1;
+    script.command(Command::Tier(TierCommand::ReplaceRuns { lost: OBJECT.id, runs: vec![(TIERED, run)] }));
 }
 
 pub fn deletions(script: &mut Script) {

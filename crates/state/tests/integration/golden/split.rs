@@ -22,9 +22,6 @@ const MIRROR: TopicPartition = TopicPartition { topic: TopicId([0xb1; 16]), part
 type State = Machine<MemoryTables>;
 
 pub fn split(script: &mut Script) {
-    if script.level < FeatureLevel::SECOND {
-        return;
-    }
     let topology = change_topology(script.tables(), |topology| topology.groups.get_mut(&PARENT).unwrap().complete());
     script.all(|command| command, [topology, catalog(SplitCommand::SetManual(true))]);
     let expected_version = reader::topology(script.tables()).unwrap().version;

@@ -1,7 +1,7 @@
 //! The changes that an operator makes to the topology, and their checks.
 
 use duolog_types::topology::{BROKER_GROUPS_MAX, MoveReason, NodeRecord, REPLICATION_FACTORS, Topology};
-use duolog_types::{BrokerGroupId, FeatureLevel, NodeId, list};
+use duolog_types::{BrokerGroupId, NodeId, list};
 use serde::{Deserialize, Serialize};
 
 use super::status::{ClusterLoad, nodes_of, shared_racks};
@@ -75,13 +75,6 @@ impl TopologyChange {
             Self::CancelMoves(only) => cancel_moves(topology, only),
             Self::Move { group, ref nodes } => move_group(topology, load, group, nodes),
             Self::SetAutoSplit(is_on) => {
-                if topology.feature_level < FeatureLevel::SECOND {
-                    return Err(
-                        "splits need feature level 2: run `duolog cluster upgrade`. No group splits while the \
-                                balancer is paused"
-                            .to_owned(),
-                    );
-                }
                 topology.splits.is_manual = !is_on;
                 Ok(())
             }

@@ -4,7 +4,7 @@
 
 use duolog_types::split::{SplitIntent, SplitReason};
 use duolog_types::topology::{BROKER_GROUPS_MAX, Topology};
-use duolog_types::{BrokerGroupId, FeatureLevel, NodeId, TopicPartition};
+use duolog_types::{BrokerGroupId, NodeId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 use super::status::{ClusterLoad, nodes_of};
@@ -152,9 +152,6 @@ pub(super) fn is_splitting(topology: &Topology, group: BrokerGroupId) -> bool {
 }
 
 fn check_capacity(topology: &Topology, load: &ClusterLoad, group: BrokerGroupId) -> Result<(), String> {
-    if topology.feature_level < FeatureLevel::SECOND {
-        return Err("a split needs feature level 2. Run `duolog cluster upgrade`".to_owned());
-    }
     if topology.groups.len() >= BROKER_GROUPS_MAX as usize {
         return Err(format!("the cluster has {BROKER_GROUPS_MAX} broker groups, which is the limit"));
     }

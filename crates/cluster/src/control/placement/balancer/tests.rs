@@ -2,7 +2,7 @@
 
 use duolog_types::split::{SplitPoint, SplitReason};
 use duolog_types::topology::Placement;
-use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, SplitMix64};
+use duolog_types::{BrokerGroupId, LogIndex, SplitMix64};
 
 use super::splits::{JOIN_WAIT_MS, SplitNeed};
 use super::status::shared_racks;
@@ -48,7 +48,6 @@ impl Model {
     /// Three nodes with three data groups of 16 GiB that can split, and further nodes that have just joined.
     fn grown_by(count: usize) -> Self {
         let mut model = Self::new("---", 3);
-        model.topology.feature_level = FeatureLevel::SECOND;
         model.group_gib = (1..=3).map(|group| (group, 16)).collect();
         model.observed.splittable = model.topology.data_groups().collect();
         model.observed.same_nodes_ms = JOIN_WAIT_MS;
@@ -430,10 +429,9 @@ fn nodes_that_replace_silent_drained_or_leaving_ones_cause_no_split() {
 
 #[test]
 fn replicas_move_if_no_group_can_split() {
-    let obstacles: [fn(&mut Model); 4] = [
+    let obstacles: [fn(&mut Model); 3] = [
         |model| model.change(&TopologyChange::SetAutoSplit(false)).unwrap(),
         |model| model.observed.splittable.clear(),
-        |model| model.topology.feature_level = FeatureLevel(1),
         |model| model.observed.disk_free_bytes_min = 1_000 * GIB,
     ];
     for obstacle in obstacles {
@@ -462,7 +460,6 @@ fn a_split_is_rejected_with_its_reason() {
         assert!(reason.contains(expected), "{reason}");
     };
     check(|model| model.disk_gib = [(2, 50)].into(), "node 2 has 2048 MiB free, and needs 4096 MiB");
-    check(|model| model.topology.feature_level = FeatureLevel(1), "duolog cluster upgrade");
     check(|model| model.change(&TopologyChange::SetBrokerGroups(64)).unwrap(), "the limit");
     check(|model| model.empty_disk(2), "moving");
     check(|model| model.silent_ms = [(1, 5_000), (2, 5_000)].into(), "no quorum");
