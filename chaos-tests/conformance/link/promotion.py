@@ -44,7 +44,7 @@ def running_group(test):
 
 
 def share_group(test):
-    """A backlog prevents the promotion. With --abandon, the group gets its backlog on Duolog, and skips no record."""
+    """A backlog prevents the promotion. The drained group then gets the first record that is written to Duolog."""
     def accept(cluster, last, meanwhile=lambda: None):
         def has_last():
             meanwhile()
@@ -63,10 +63,10 @@ def share_group(test):
     accept(test.source, b"early-0", lambda: test.source.send(test.topic, numbered("early", 1)))
     test.source.send(test.topic, numbered("waiting", 5))
     expect_text("--abandon share-progress", test.link("promote", "--all", "--yes", exit_code=1).stdout)
-    test.link("promote", "--all", "--abandon", "share-progress", "--yes")
+    accept(test.source, b"waiting-4")
+    test.link("promote", "--all", "--yes")
     test.target.send(test.topic, numbered("local", 1))
-    values = [value.decode() for value in accept(test.target, b"local-0") if value != b"early-0"]
-    expect("the group's records", [f"waiting-{number}" for number in range(5)] + ["local-0"], values)
+    expect("the group's records", [b"local-0"], accept(test.target, b"local-0"))
 
 
 def late_writes(test):

@@ -14,7 +14,7 @@ const LIST_GROUPS: Api = api("ListGroups", 0, 5);
 /// Several groups in one request (KIP-709).
 const FETCH_MANY: Api = api("OffsetFetch", 8, 8);
 const FETCH_ONE: Api = api("OffsetFetch", 5, 7);
-const SHARE_OFFSETS: Api = api("DescribeShareGroupOffsets", 0, 0);
+const SHARE_OFFSETS: Api = api("DescribeShareGroupOffsets", 0, 1);
 
 /// A group of any type.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +36,8 @@ pub struct GroupOffset {
     pub partition: i32,
     /// The next offset to consume; negative if there is none.
     pub offset: i64,
+    /// The offsets that a share group has not settled (KIP-1226); `None` if the node does not report them.
+    pub lag: Option<u64>,
     /// Opaque client metadata.
     pub metadata: String,
     /// UNSTABLE_OFFSET_COMMIT while an open transaction commits another offset (KIP-447).
@@ -51,6 +53,7 @@ macro_rules! offsets_of {
                 topic: topic.name.to_string(),
                 partition: partition.partition_index,
                 offset: partition.committed_offset,
+                lag: None,
                 metadata: partition.metadata.as_ref().map(ToString::to_string).unwrap_or_default(),
                 error: ResponseError::try_from_code(partition.error_code),
             }));
@@ -118,6 +121,7 @@ impl Client {
                 topic: topic.topic_name.to_string(),
                 partition: partition.partition_index,
                 offset: partition.start_offset,
+                lag: u64::try_from(partition.lag).ok(),
                 metadata: String::new(),
                 error: ResponseError::try_from_code(partition.error_code),
             }));

@@ -189,6 +189,8 @@ impl Check<'_> {
 
     /// As [`Self::commits`], for share groups.
     async fn shares(&mut self) -> Result<ShareStarts, LinkError> {
+        // A producer changes the lag too.
+        let offsets = |starts: &Starts| Vec::from_iter(starts.iter().map(|(id, start)| (*id, start.offset)));
         let mut all = ShareStarts::new();
         for group in self.before.shares.keys().filter(|group| !self.after.shares.contains_key(*group)) {
             self.findings.groups.add(group, CONSUMES);
@@ -196,7 +198,7 @@ impl Check<'_> {
         for (group, after) in &self.after.shares {
             match (self.before.shares.get(group), after) {
                 (_, Err(reason)) | (Some(Err(reason)), _) => self.findings.groups.add(group, reason),
-                (Some(Ok(before)), Ok(starts)) if before == starts => {
+                (Some(Ok(before)), Ok(starts)) if offsets(before) == offsets(starts) => {
                     let group = GroupId(group.clone());
                     let missing = self.share_group(&group, starts).await?;
                     all.extend((!missing.is_empty()).then_some((group, missing)));
@@ -223,7 +225,7 @@ impl Check<'_> {
         for ((&partition, start), local) in starts.iter().zip(local) {
             // Without bounds, the topic has an obstacle.
             let Some(bounds) = self.bounds_of(partition) else { continue };
-            let start = Offset(start.0.max(bounds.log_start).min(bounds.high_watermark));
+            let start = start.within(&bounds);
             if start.0 < bounds.high_watermark {
                 self.findings.add_uncopied(StateKind::ShareProgress, holder, backlog(&bounds, start.0));
             }

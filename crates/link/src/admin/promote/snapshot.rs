@@ -19,7 +19,26 @@ use crate::sync::commits::{Commits, locate, unreadable_offsets};
 use crate::sync::topics::TOPICS_PER_BATCH;
 
 /// The start offsets of a share group.
-pub(super) type Starts = BTreeMap<TopicPartition, Offset>;
+pub(super) type Starts = BTreeMap<TopicPartition, ShareStart>;
+
+/// The progress of a share group in a partition of the source.
+pub(super) struct ShareStart {
+    pub(super) offset: Offset,
+    /// See [`duolog_kafka_client::GroupOffset::lag`].
+    lag: Option<u64>,
+}
+
+impl ShareStart {
+    /// Where the group continues. The source's end must not have changed since before the lag was read.
+    ///
+    /// Kafka stores a start offset only with the next acknowledgement, so only its lag shows that a group has finished.
+    pub(super) fn within(&self, bounds: &Bounds) -> Offset {
+        match self.lag {
+            Some(0) => Offset(bounds.high_watermark),
+            Some(_) | None => Offset(self.offset.0.max(bounds.log_start).min(bounds.high_watermark)),
+        }
+    }
+}
 
 /// Each error is a whole message.
 pub(super) struct Snapshot {
@@ -63,7 +82,9 @@ async fn read_starts(source: &Source, node: i32, group: &str, topics: &[MirrorTo
         if let Some(code) = offset.error {
             return Err(format!("cannot read a start offset at the source: {code}"));
         }
-        starts.extend((offset.offset >= 0).then_some((partition, Offset(offset.offset))));
+        if offset.offset >= 0 {
+            starts.insert(partition, ShareStart { offset: Offset(offset.offset), lag: offset.lag });
+        }
     }
     Ok(starts)
 }
@@ -93,5 +114,19 @@ fn settled(topic: &MirrorTopic, bounds: Option<Result<TopicBounds, ClientError>>
              their transactions end"
         )),
         None => Ok(bounds.partitions),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Kafka 4.4 reports the first case after a group has accepted the offsets 8 to 12.
+    #[test]
+    fn only_a_lag_of_zero_moves_a_share_group_to_the_end() {
+        let bounds = Bounds { log_start: 2, last_stable: 13, high_watermark: 13 };
+        for (offset, lag, expected) in [(8, Some(0), 13), (7, Some(5), 7), (8, None, 8), (0, None, 2), (20, None, 13)] {
+            assert_eq!(ShareStart { offset: Offset(offset), lag }.within(&bounds), Offset(expected));
+        }
     }
 }
