@@ -1,6 +1,8 @@
 //! The creation, verification and deletion of links.
 
-use duolog_admin_api::{AlterLink, CreateLink, DifferenceKind, RecordDifference};
+use std::time::{Duration, Instant};
+
+use duolog_admin_api::{AlterLink, CreateLink, DifferenceKind, RecordDifference, Verified, VerifyPartition};
 use duolog_link::LinkError;
 use duolog_simulator::scenario;
 use duolog_types::TransactionOutcome;
@@ -51,4 +53,21 @@ fn a_verification_compares_the_copied_records() {
 
     pair.replace_source(&disk, |source| assert_eq!(source.write("t", 0, "c2"), 4));
     assert_eq!(pair.verify("t"), (2, vec![RecordDifference { offset: 4, kind: DifferenceKind::Value }]));
+}
+
+fn verify_once(pair: &Pair) -> Result<Verified, LinkError> {
+    let request = VerifyPartition { topic: "t".to_owned(), partition: 0, cursor: None };
+    pair.target.run(pair.links[0].verify(LINK.to_owned(), request))
+}
+
+#[scenario]
+fn a_verification_names_a_topic_that_the_source_has_deleted() {
+    let pair = Pair::start().mirroring("a");
+    pair.promote("t");
+    pair.source.delete_topic("t");
+    let started_at = Instant::now();
+    let error = verify_once(&pair).unwrap_err().to_string();
+    assert_contains(&error, "was deleted at the source");
+    assert_contains(&error, "name the other topics");
+    assert!(started_at.elapsed() < Duration::from_secs(5));
 }

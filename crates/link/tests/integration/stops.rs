@@ -6,7 +6,7 @@ use duolog_admin_api::{AlterLink, MirrorState};
 use duolog_simulator::{pass, scenario};
 use duolog_test_broker::{TIMEOUT, topic_ref, until};
 
-use crate::fixture::{Cluster, Pair, assert_contains, settle};
+use crate::fixture::{Cluster, Pair, assert_contains, planned, settle};
 
 fn assert_stopped(pair: &Pair, cause: &str) {
     assert_contains(&pair.until_state("t", MirrorState::Stopped).problem.unwrap(), cause);
@@ -38,6 +38,8 @@ fn the_mirror_of_a_deleted_topic_stays_and_can_fail_over() {
     let pair = Pair::start().mirroring("a b");
     pair.source.delete_topic("t");
     assert_stopped(&pair, "deleted");
+    let obstacles = pair.send_promotion(planned(&["t"])).obstacles.join("\n");
+    assert!(obstacles.contains("--accept-loss") && !obstacles.contains("--abandon"), "{obstacles}");
     assert_eq!(pair.fail_over("t").error, None);
     assert_eq!(pair.target.write("t", 0, "c"), 2);
 }

@@ -137,9 +137,12 @@ impl Check<'_> {
 
     fn pending(&mut self) {
         let abandons_all = PendingState::KINDS.iter().all(|kind| self.findings.abandons(*kind));
-        for ((topic, before), after) in self.topics.iter().zip(&self.before.pending).zip(&self.after.pending) {
+        for (index, (before, after)) in self.before.pending.iter().zip(&self.after.pending).enumerate() {
+            let topic = &self.topics[index];
             match (before, after) {
                 (Ok(before), Ok(after)) => self.add_pending(&topic.name, before, after),
+                // Without bounds, the topic has an obstacle that `--abandon` does not remove.
+                _ if self.after.bounds[index].is_err() => {}
                 _ if abandons_all => self.findings.topic_notes.add(&topic.name, "its abandoned state was not counted"),
                 (Err(reason), _) | (_, Err(reason)) => {
                     let kinds = PendingState::KINDS.map(StateKind::name).join(",");

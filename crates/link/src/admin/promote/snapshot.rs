@@ -12,7 +12,9 @@ use duolog_broker::{Broker, MirrorTopic};
 use duolog_kafka_client::{Bounds, ClientError, TopicBounds};
 use duolog_types::link::{PENDING_KEY, PendingState};
 use duolog_types::{Offset, TopicPartition};
+use kafka_protocol::ResponseError;
 
+use crate::copy::with_remedies;
 use crate::error::LinkError;
 use crate::source::{Source, duolog_value};
 use crate::sync::commits::{Commits, locate, unreadable_offsets};
@@ -103,7 +105,10 @@ async fn read_pending(source: &Source, names: &[String]) -> Result<Vec<Result<Ve
 /// The bounds of a mirror's source, unless it has an open transaction.
 fn settled(topic: &MirrorTopic, bounds: Option<Result<TopicBounds, ClientError>>) -> Result<Vec<Bounds>, String> {
     let bounds = bounds.ok_or("the source has not described the topic")?;
-    let bounds = bounds.map_err(|error| format!("source: {error}. --accept-loss promotes the mirror as it is"))?;
+    let bounds = bounds.map_err(|error| match error.code() {
+        Some(ResponseError::UnknownTopicOrPartition) => with_remedies(topic, "the topic was deleted at the source"),
+        _ => format!("source: {error}. --accept-loss promotes the mirror as it is"),
+    })?;
     if topic.mirror.source_id.is_some_and(|id| bounds.id != Some(id)) {
         return Err("the topic was recreated at the source: --accept-loss promotes the old records".to_owned());
     }

@@ -10,6 +10,7 @@ use duolog_cluster::blocking;
 use duolog_kafka_client::{FetchLimits, FetchedBatch, IsolationLevel, OffsetSpec, Position, complete_batches};
 use duolog_record::BatchError;
 use duolog_types::{Offset, TopicId};
+use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep};
 
 use super::comparison::Digest;
@@ -24,6 +25,8 @@ const DIGESTS_MAX: usize = 100_000;
 const RECORD_BYTES_MAX: usize = 128 << 20;
 /// It spans a leader change at the source.
 const RETRY_TIME: Duration = Duration::from_secs(15);
+/// The metadata of one node may be stale, so others are asked for this long before a topic counts as deleted.
+const MISSING_TIME: Duration = Duration::from_secs(2);
 const BACKOFF: Duration = Duration::from_millis(250);
 
 /// What a reader reads.
@@ -129,24 +132,39 @@ impl SourcePartition {
         }
         let mut cluster = self.source.cluster(Some(from_ref(&self.topic))).await?;
         let topic = cluster.topics.remove(&self.topic);
+        if matches!(&topic, Some(Err(error)) if error.code() == Some(ResponseError::UnknownTopicOrPartition)) {
+            return Err(LinkError::NotFound(self.not_comparable("deleted")));
+        }
         let topic =
             topic.ok_or_else(|| LinkError::Source(format!("the source does not list topic {:?}", self.topic)))??;
         if self.topic_id.is_some() && topic.id != self.topic_id {
-            return Err(LinkError::Conflict(format!("topic {:?} was recreated at the source", self.topic)));
+            return Err(LinkError::Conflict(self.not_comparable("recreated")));
         }
         Ok(self.leader.insert(topic.locate(self.partition, 0)?).clone())
     }
 
+    fn not_comparable(&self, event: &str) -> String {
+        format!(
+            "topic {:?} was {event} at the source, so its records cannot be compared: name the other topics after `duolog link verify {}`",
+            self.topic, self.source.link.name
+        )
+    }
+
     /// The log start and the last stable offset, from the current leader.
     async fn bounds(&mut self) -> Result<(i64, i64), LinkError> {
-        let deadline = Instant::now() + RETRY_TIME;
+        let started_at = Instant::now();
         loop {
             self.leader = None;
             let bounds = match self.offset(OffsetSpec::Earliest).await {
                 Ok(start) => self.offset(OffsetSpec::Latest).await.map(|end| (start, end)),
                 Err(error) => Err(error),
             };
-            if !matches!(bounds, Err(LinkError::Source(_))) || Instant::now() >= deadline {
+            let retry_time = match bounds {
+                Err(LinkError::Source(_)) => RETRY_TIME,
+                Err(LinkError::NotFound(_)) => MISSING_TIME,
+                _ => return bounds,
+            };
+            if started_at.elapsed() >= retry_time {
                 return bounds;
             }
             self.source.client.switch_node();
