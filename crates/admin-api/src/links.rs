@@ -288,6 +288,8 @@ pub struct Promotions {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PromotionResult {
     pub topic: String,
+    /// Whether an earlier request has promoted it, or has begun to.
+    pub already_promoted: bool,
     /// Why it does not admit producers yet, or in a fail-over that it has no mirror; null if it is promoted.
     pub error: Option<String>,
     /// The offsets that are not copied, as of the last contact; null if unknown.

@@ -92,8 +92,9 @@ async fn promote(api: &Api, link: &LinkArgs, request: &PromoteTopics) -> anyhow:
 
 fn report(outcome: &Promotions, accept_loss: bool) -> String {
     let mut lines: Vec<String> = outcome.obstacles.iter().map(|obstacle| format!("obstacle: {obstacle}")).collect();
-    lines.extend(outcome.topics.iter().map(|PromotionResult { topic, error, lag }| match error {
+    lines.extend(outcome.topics.iter().map(|PromotionResult { topic, already_promoted, error, lag }| match error {
         Some(error) => format!("topic {topic} was not promoted: {error}"),
+        None if *already_promoted => format!("topic {topic} is already promoted"),
         None if accept_loss => format!("promoted topic {topic}; its lag at the last contact was {}", or_unknown(*lag)),
         None => format!("promoted topic {topic}"),
     }));

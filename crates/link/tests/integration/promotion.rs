@@ -43,7 +43,9 @@ fn producers_are_admitted_only_after_the_promotion() {
     assert_eq!((promoted.error, promoted.lag), (None, Some(0)));
     assert_eq!(write_in_every_way(&pair.target), [None, None, None, None]);
     assert_eq!(pair.target.read("t", 0), "0:a 1:w 2:w 3:w");
-    assert_eq!(pair.promote("t").error, None, "a retry succeeds");
+    let repeated = pair.promote("t");
+    assert_eq!(repeated.error, None, "a retry succeeds");
+    assert!(repeated.already_promoted && !promoted.already_promoted);
 }
 
 #[scenario]

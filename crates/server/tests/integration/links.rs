@@ -192,6 +192,7 @@ fn promote(sites: &Sites) {
     }
     sites.check("link alter old --exclude-topics taken", 0, "altered");
     sites.check("link promote old orders --abandon dead-letters --yes", 0, "promoted topic orders");
+    sites.check("link promote old orders --yes", 0, "topic orders is already promoted");
     sites.check("produce orders", 0, "");
     assert_eq!(sites.check("consume orders --from-beginning --until-end", 0, ""), "a\nb\nc\n".repeat(3));
 

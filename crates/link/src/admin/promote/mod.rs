@@ -184,11 +184,13 @@ impl Job<'_> {
             let error = errors.get(&topic);
             let error = error
                 .map(|error| format!("the promotion has begun, and completes when the cluster is available: {error}"));
-            PromotionResult { topic, error, lag }
+            PromotionResult { topic, already_promoted: false, error, lag }
         };
-        let mut topics: Vec<_> = fenced.into_iter().map(|name| result(name, None)).collect();
+        let mut topics: Vec<_> =
+            fenced.into_iter().map(|name| PromotionResult { already_promoted: true, ..result(name, None) }).collect();
         topics.extend(unknown.into_iter().map(|topic| PromotionResult {
             topic,
+            already_promoted: false,
             error: Some(self.no_mirror()),
             lag: None,
         }));
