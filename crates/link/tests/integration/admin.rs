@@ -71,3 +71,13 @@ fn a_verification_names_a_topic_that_the_source_has_deleted() {
     assert_contains(&error, "name the other topics");
     assert!(started_at.elapsed() < Duration::from_secs(5));
 }
+
+#[scenario]
+fn a_verification_is_incomplete_while_a_paused_link_lacks_records() {
+    let pair = Pair::start().mirroring("a");
+    pair.while_paused(|| {
+        assert!(verify_once(&pair).unwrap().incomplete.is_empty());
+        pair.source.write("t", 0, "b c");
+        assert_contains(&verify_once(&pair).unwrap().incomplete.concat(), "lacks 2 offsets");
+    });
+}

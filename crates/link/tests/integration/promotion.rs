@@ -251,3 +251,17 @@ fn a_mirror_is_copied_and_promoted_after_a_split_of_each_cluster() {
     pair.target.write("t", 0, "d");
     assert_eq!(pair.target.read("t", 0), "0:a 1:b 2:c 3:d");
 }
+
+#[scenario]
+fn a_fail_over_says_if_its_leader_has_never_reached_the_source() {
+    let mut pair = Pair::of_sizes::<1, 3>().mirroring("a");
+    let notes = |pair: &Pair| pair.send_promotion(PromoteTopics { accept_loss: true, ..planned(&[]) }).notes.concat();
+    settle();
+    assert!(!notes(&pair).contains("has not compared"));
+    pair.source.nodes.clear();
+    pair.kill_first_target_node();
+    until("another node leads the catalog", || {
+        pair.target.nodes.iter().flat_map(|node| node.mirrors().terms()).any(|term| term.group().is_system())
+    });
+    assert_contains(&notes(&pair), "has not compared");
+}
