@@ -221,9 +221,9 @@ pub struct MirrorTopicStatus {
     pub state: MirrorState,
     /// The sum of its partitions; null if one is unknown.
     pub lag: Option<i64>,
-    /// For a promoted topic, the offsets that only the source has. Otherwise 0.
-    pub late_offsets: i64,
-    /// Why it has no mirror, or why its configs or its partition count differ from the source's, with the remedy.
+    /// For a promoted topic, the offsets that only the source has; null if unknown. Otherwise 0.
+    pub late_offsets: Option<i64>,
+    /// Why it has no mirror, or why its configs, its partition count or its promoted records differ from the source's, with the remedy.
     pub problem: Option<String>,
     /// By number. A missing topic has none.
     pub partitions: Vec<MirrorPartitionStatus>,

@@ -12,7 +12,6 @@ use prometheus_client::registry::Registry;
 
 use crate::copy::status;
 use crate::links::Links;
-use crate::progress::total;
 
 const LAG_OFFSETS: &str = "duolog_link_lag_offsets";
 const LAG_SECONDS: &str = "duolog_link_lag_seconds";
@@ -93,7 +92,7 @@ impl LinkCollector {
             if let Some(at) = report.commits_at {
                 add(COMMIT_AGE, None, at.elapsed().as_secs().cast_signed());
             }
-            report.late_offsets.iter().for_each(|(topic, offsets)| add(LATE, Some(topic), total(offsets)));
+            report.late_offsets.iter().for_each(|(topic, offsets)| add(LATE, Some(topic), *offsets));
         }
         let mut led = BTreeMap::<TopicId, Vec<MirrorPartitionStatus>>::new();
         for (id, status) in mirrors.terms().iter().flat_map(|term| status::of_term(&self.0, link, term)) {

@@ -96,13 +96,8 @@ pub(crate) struct SyncReport {
     pub(crate) problems: Vec<String>,
     /// A problem of each topic that has no mirror or differs from it, as of the last listing of the source.
     pub(crate) topic_problems: BTreeMap<String, String>,
-    /// By promoted topic and partition, the offsets that only the source had at the last contact.
-    pub(crate) late_offsets: BTreeMap<String, Vec<i64>>,
-    /// The high watermarks of those partitions.
+    /// By promoted topic, the offsets that only the source has. Without contact, only a count above 0 is kept.
+    pub(crate) late_offsets: BTreeMap<String, i64>,
+    /// By promoted topic and partition, the source's high watermarks at the last contact.
     pub(crate) source_ends: BTreeMap<String, Vec<i64>>,
-}
-
-/// The sum of counts that the source has reported.
-pub(crate) fn total(offsets: &[i64]) -> i64 {
-    offsets.iter().copied().fold(0, i64::saturating_add)
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{EncryptedSecret, Offset, TimestampMs, TopicId};
+use crate::{EncryptedSecret, LeaderEpoch, Offset, TimestampMs, TopicId};
 
 /// Maximum links of a cluster.
 pub const LINKS_MAX: usize = 32;
@@ -87,6 +87,10 @@ pub struct Promotion {
     pub source_id: Option<TopicId>,
     /// By partition, the first offset that was not copied.
     pub ends: Vec<Offset>,
+    /// By partition, the source's leader epoch of the last copied batch.
+    pub epochs: Vec<Option<LeaderEpoch>>,
+    /// Whether the source is known to have lost or replaced records below `ends`. It may hide that later.
+    pub has_diverged: bool,
     /// The proposer's clock.
     pub at: TimestampMs,
 }

@@ -174,6 +174,14 @@ impl MirrorService {
         Box::pin(self.change_link(LinkCommand::Delete(name)))
     }
 
+    /// Stores that the source of a promoted topic has lost or replaced copied records.
+    ///
+    /// # Errors
+    /// `RequestTimedOut`.
+    pub fn mark_diverged(&self, link: String, topic: String) -> BoxFuture<'_, ItemResult<()>> {
+        Box::pin(self.change_link(LinkCommand::MarkDiverged { link, topic }))
+    }
+
     async fn change_link(&self, command: LinkCommand) -> ItemResult<()> {
         let invalid = |reason: &str| Err(BrokerError::InvalidRequest(reason.to_owned()));
         let deadline = deadline(TIMEOUT);

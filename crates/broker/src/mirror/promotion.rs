@@ -9,13 +9,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_state::command::{CatalogCommand, LinkCommand};
+use duolog_state::rows::MirrorStop;
 use duolog_state::{Response, reader};
 use duolog_types::link::Promotion;
 use duolog_types::{BrokerGroupId, Offset, TopicId, TopicPartition};
 use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 
-use super::{MirrorService, MirrorTerm, MirrorTopic, TIMEOUT};
+use super::{MirrorPosition, MirrorService, MirrorTerm, MirrorTopic, TIMEOUT};
 use crate::clock::deadline;
 use crate::controller::batch::{self, Plan, Scope, TopicChange};
 use crate::controller::hosting::wait_hosted;
@@ -23,7 +24,7 @@ use crate::controller::unexpected;
 use crate::error::{BrokerError, ItemResult};
 use crate::partition::leader_query::{self, Leader, LeaderQuery};
 
-type Ends = BTreeMap<TopicPartition, Offset>;
+type Ends = BTreeMap<TopicPartition, MirrorPosition>;
 
 impl MirrorService {
     /// Stops the copying of all these mirrors for ever, in one entry of the catalog. Returns false, and fences none, if one is
@@ -78,16 +79,21 @@ impl MirrorService {
 
     fn promotion(&self, topic: &MirrorTopic, ends: &Ends) -> ItemResult<LinkCommand> {
         let missed = i64::from(self.injected_bugs().early_fence_ends());
-        let end = |(group, partition): (&BrokerGroupId, u32)| {
-            let end =
-                ends.get(&TopicPartition { topic: topic.id, partition }).map(|end| Offset((end.0 - missed).max(0)));
-            end.ok_or_else(|| {
+        let position = |(group, partition): (&BrokerGroupId, u32)| {
+            ends.get(&TopicPartition { topic: topic.id, partition }).ok_or_else(|| {
                 BrokerError::RequestTimedOut(format!("broker group {group} has not confirmed the fence yet"))
             })
         };
-        let ends = topic.partitions.iter().zip(0_u32..).map(end).collect::<ItemResult<_>>()?;
-        let at = self.controller.replicas.clock().now();
-        Ok(LinkCommand::Promote(topic.id, Promotion { source_id: topic.mirror.source_id, ends, at }))
+        let positions: Vec<_> = topic.partitions.iter().zip(0_u32..).map(position).collect::<ItemResult<_>>()?;
+        let mut stops = positions.iter().filter_map(|of| of.row.as_ref()?.stop.as_ref());
+        let promotion = Promotion {
+            source_id: topic.mirror.source_id,
+            ends: positions.iter().map(|of| Offset((of.end.0 - missed).max(0))).collect(),
+            epochs: positions.iter().map(|of| Some(of.row.as_ref()?.last_epoch(of.end)?.1)).collect(),
+            has_diverged: stops.any(|stop| matches!(stop, MirrorStop::Diverged(_))),
+            at: self.controller.replicas.clock().now(),
+        };
+        Ok(LinkCommand::Promote(topic.id, promotion))
     }
 
     async fn run(&self, steps: Vec<Step>) -> Vec<ItemResult<()>> {
@@ -122,7 +128,7 @@ impl TopicChange for Step {
     }
 }
 
-/// Returns the log ends of partitions to which the link can no longer append. It omits deleted ones.
+/// Returns the positions of partitions to which the link can no longer append. It omits deleted ones.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct FindFencedEnds(Vec<TopicPartition>);
 
@@ -142,6 +148,6 @@ impl LeaderQuery for FindFencedEnds {
         }
         let term = MirrorTerm { partitions: leader.partitions.clone(), term: leader.term.clone() };
         let positions = term.positions(self.0.clone()).await?;
-        Ok(self.0.into_iter().zip(positions).filter_map(|(partition, found)| Some((partition, found?.end))).collect())
+        Ok(self.0.into_iter().zip(positions).filter_map(|(partition, found)| Some((partition, found?))).collect())
     }
 }

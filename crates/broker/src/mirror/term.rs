@@ -9,6 +9,7 @@ use duolog_state::rows::{MirrorRow, MirrorStop};
 use duolog_state::{StateError, reader};
 use duolog_types::{BrokerGroupId, Durability, Offset, Term, TopicPartition, limits};
 use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::error::{BrokerError, ItemResult};
@@ -32,7 +33,7 @@ pub struct MirrorTerm {
 }
 
 /// How far a mirror partition is copied.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPosition {
     /// Its log end offset.
     pub end: Offset,

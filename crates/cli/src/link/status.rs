@@ -41,7 +41,7 @@ pub(super) async fn run(StatusCommand { link, topic, wait }: StatusCommand) -> a
     };
     link.output.print(&status, report(&status, topic.is_some()).trim_end())?;
     let state = state_of(&status, selected);
-    let differs = status.topics.iter().any(|topic| topic.late_offsets > 0 || topic.problem.is_some());
+    let differs = status.topics.iter().any(|topic| topic.late_offsets > Some(0) || topic.problem.is_some());
     let needs_attention = state >= MirrorState::Failing || differs || (wait && status.link.paused);
     Ok(if needs_attention { Exit::Degraded } else { Exit::Success })
 }
@@ -185,7 +185,7 @@ fn topic_table(topics: &[MirrorTopicStatus]) -> Table {
             or_unknown(topic.lag),
             or_dash((topic.state != MirrorState::Promoted).then(|| behind(std::slice::from_ref(topic)))),
             topic.partitions.iter().map(|partition| partition.skipped).sum::<i64>().to_string(),
-            topic.late_offsets.to_string(),
+            or_unknown(topic.late_offsets),
         ]);
     }
     table

@@ -58,7 +58,10 @@ pub(super) async fn run(VerifyCommand { link, topics }: VerifyCommand) -> anyhow
     let (mut comparisons, mut late) = (Vec::new(), Vec::new());
     let topics = link.status(&api, &topics).await?.topics;
     for topic in &topics {
-        late.extend((topic.late_offsets > 0).then(|| topic.name.clone()));
+        late.extend((topic.late_offsets > Some(0)).then(|| topic.name.clone()));
+        if topic.late_offsets.is_none() {
+            crate::note!("warning: the late writes of topic {} are unknown\n", topic.name);
+        }
         for row in &topic.partitions {
             comparisons.push(Comparison {
                 topic: topic.name.clone(),

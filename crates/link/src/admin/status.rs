@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::copy::status::{collect, total_lag, without_progress};
 use crate::error::LinkError;
 use crate::links::Links;
-use crate::progress::{age_ms, total};
+use crate::progress::age_ms;
 
 impl Links {
     /// The status of all links, by name and without their topics.
@@ -53,7 +53,7 @@ impl Links {
         let statuses = collect(self, &link.name, &mirrors).await;
         let mut topics: Vec<_> =
             mirrors.into_iter().zip(statuses).map(|(topic, all)| of_mirror(&link, topic, all, &report)).collect();
-        topics.extend(promotions.into_iter().map(|(name, promotion)| of_promoted(name, &promotion, &report)));
+        topics.extend(promotions.into_iter().map(|(name, promotion)| of_promoted(&link, name, &promotion, &report)));
         topics.extend(self.missing_topics(&link, &report.topic_problems)?.into_iter().map(of_missing));
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         let own_state = match report {
@@ -68,7 +68,7 @@ impl Links {
                 .problems
                 .push(format!("late writes at the source are not counted: run `duolog link resume {}`", link.name));
         }
-        let mut late = topics.iter().filter(|topic| topic.late_offsets > 0);
+        let mut late = topics.iter().filter(|topic| topic.late_offsets > Some(0));
         if let Some(first) = late.next() {
             report.problems.push(format!(
                 "late writes: the source has records that promoted topic {} lacks (topics affected: {}). Stop the producers \
@@ -115,7 +115,7 @@ impl Links {
 
 fn of_missing((name, problem): (String, String)) -> MirrorTopicStatus {
     let state = MirrorState::Missing;
-    MirrorTopicStatus { name, state, lag: None, late_offsets: 0, problem: Some(problem), partitions: Vec::new() }
+    MirrorTopicStatus { name, state, lag: None, late_offsets: Some(0), problem: Some(problem), partitions: Vec::new() }
 }
 
 fn of_mirror(
@@ -135,20 +135,27 @@ fn of_mirror(
     }
     let state = partitions.iter().map(|partition| partition.state).max().expect("a topic has a partition");
     let problem = report.topic_problems.get(&topic.name).cloned();
-    MirrorTopicStatus { name: topic.name, state, lag: total_lag(&partitions), late_offsets: 0, problem, partitions }
+    MirrorTopicStatus {
+        name: topic.name,
+        state,
+        lag: total_lag(&partitions),
+        late_offsets: Some(0),
+        problem,
+        partitions,
+    }
 }
 
-fn of_promoted(name: String, promotion: &Promotion, report: &Report) -> MirrorTopicStatus {
+fn of_promoted(link: &Link, name: String, promotion: &Promotion, report: &Report) -> MirrorTopicStatus {
     let (state, lag) = (MirrorState::Promoted, Some(0));
     let ends = promotion.ends.iter().zip(0_u32..);
-    let late = report.late_offsets.get(&name).map(Vec::as_slice).unwrap_or_default();
     let source_ends = report.source_ends.get(&name).map(Vec::as_slice).unwrap_or_default();
     let partitions = ends.map(|(end, number)| {
         let source_end = source_ends.get(number as usize).copied();
         MirrorPartitionStatus { end: Some(end.0), source_end, lag, ..without_progress(number, state) }
     });
-    let late_offsets = total(late);
-    MirrorTopicStatus { name, state, lag, late_offsets, problem: None, partitions: partitions.collect() }
+    let late_offsets = report.late_offsets.get(&name).copied().filter(|offsets| *offsets > 0 || !link.is_paused);
+    let problem = report.topic_problems.get(&name).filter(|_| promotion.has_diverged).cloned();
+    MirrorTopicStatus { name, state, lag, late_offsets, problem, partitions: partitions.collect() }
 }
 
 pub(super) fn view(link: &Link) -> LinkView {
@@ -185,7 +192,7 @@ pub(super) struct Report {
     awaited_topics: Vec<String>,
     topic_problems: BTreeMap<String, String>,
     problems: Vec<String>,
-    late_offsets: BTreeMap<String, Vec<i64>>,
+    late_offsets: BTreeMap<String, i64>,
     source_ends: BTreeMap<String, Vec<i64>>,
 }
 

@@ -18,14 +18,14 @@ use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
 use super::commits::{CommitMap, Commits};
-use super::{late_writes, topics};
+use super::late_writes::LateWrites;
+use super::topics;
 use crate::LinkError;
 use crate::copy::status::Mirrors;
 use crate::problems::Problems;
-use crate::progress::total;
 use crate::source::Source;
 
-const BLOCKS: &str = "no newer commit of any group is copied while its mirror is missing or stopped, or was promoted and has late writes, because it may hold their output: repair the mirror, or add it to the pattern of `duolog link alter --exclude-topics`";
+const BLOCKS: &str = "no newer commit of any group is copied while its mirror is missing or stopped, or was promoted and may have late writes, because it may hold their output: repair the mirror, or add it to the pattern of `duolog link alter --exclude-topics`";
 
 pub(crate) struct Candidate {
     commits: Released,
@@ -33,7 +33,7 @@ pub(crate) struct Candidate {
     read_at: Instant,
     /// By topic.
     ends: BTreeMap<String, Ends>,
-    /// The promoted topics of which the source has further records. Those are never copied.
+    /// The promoted topics of which the source may have further records. Those are never copied.
     late: Vec<String>,
 }
 
@@ -82,12 +82,18 @@ impl Awaited {
 }
 
 impl Candidate {
-    pub(crate) async fn read(broker: &Broker, source: &Source, commits: &Commits) -> Result<Self, LinkError> {
+    /// `late` must not have been read before `commits`.
+    pub(crate) async fn read(
+        broker: &Broker,
+        source: &Source,
+        commits: &Commits,
+        late: &mut LateWrites,
+    ) -> Result<Self, LinkError> {
         let advances = commits.advances();
         let bugs = broker.mirrors().injected_bugs();
         let is_free = advances.is_empty() || bugs.early_offset_copies() || bugs.uncapped_offsets();
         let ends = if is_free { BTreeMap::new() } else { read_ends(broker, source).await? };
-        let late = if is_free { Vec::new() } else { read_late(broker, source).await? };
+        let late = if is_free { Vec::new() } else { read_late(broker, source, late).await? };
         let complete_at = commits.failures.is_empty().then_some(commits.read_at);
         Ok(Self { commits: Released { advances, complete_at }, read_at: Instant::now(), ends, late })
     }
@@ -128,23 +134,14 @@ impl Candidate {
     }
 }
 
-async fn read_late(broker: &Broker, source: &Source) -> Result<Vec<String>, LinkError> {
-    let promotions = broker.mirrors().promotions(&source.link.name)?;
-    let names = Vec::from_iter(promotions.keys().filter(|name| source.selects_name(name)).cloned());
-    let mut late = Vec::new();
-    if names.is_empty() {
-        return Ok(late);
-    }
-    for (name, bounds) in source.client.bounds(&names).await? {
-        match (promotions.get(&name), bounds) {
-            (Some(promotion), Ok(of)) if total(&late_writes::beyond(promotion, of.id, &of.partitions)) > 0 => {
-                late.push(name)
-            }
-            (_, Err(error)) if error.code() != Some(ResponseError::UnknownTopicOrPartition) => return Err(error.into()),
-            _ => {}
+async fn read_late(broker: &Broker, source: &Source, late: &mut LateWrites) -> Result<Vec<String>, LinkError> {
+    let mut names = Vec::new();
+    for (name, count) in late.get(broker, source).await? {
+        if source.selects_name(name) && count.as_ref().map_err(LinkError::clone)?.offsets != Some(0) {
+            names.push(name.clone());
         }
     }
-    Ok(late)
+    Ok(names)
 }
 
 async fn read_ends(broker: &Broker, source: &Source) -> Result<BTreeMap<String, Ends>, LinkError> {

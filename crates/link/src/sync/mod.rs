@@ -5,7 +5,7 @@ pub(crate) mod candidate;
 pub(crate) mod commits;
 pub(crate) mod configs;
 pub(crate) mod group_configs;
-mod late_writes;
+pub(crate) mod late_writes;
 pub(crate) mod offsets;
 pub(crate) mod topics;
 
@@ -16,6 +16,7 @@ use duolog_types::link::Link;
 use tokio::time::{Instant, sleep};
 
 use self::commits::Commits;
+use self::late_writes::LateWrites;
 use self::offsets::OffsetCopier;
 use crate::error::LinkError;
 use crate::links::Links;
@@ -51,6 +52,7 @@ async fn run_passes(links: &Links, link: &Arc<Link>) {
     let mut copier = OffsetCopier::default();
     loop {
         let known = std::mem::take(&mut report.problems);
+        report.late_offsets.retain(|_, offsets| *offsets > 0);
         let result = match &source {
             Ok(source) => pass(links, source, &mut copier, &mut report).await,
             Err(error) => Err(error.clone()),
@@ -78,16 +80,17 @@ async fn pass(
     report.topic_problems = topics.problems.by_name();
     let mut results = vec![acls::sync(broker, source).await];
     let mirrors = links.copied_topics(&source.link.name);
+    let mut late = LateWrites::default();
     match Commits::read(broker, source, &mirrors).await {
         Ok(commits) => {
             if topics.is_duolog && !mirrors.is_empty() {
                 results.push(group_configs::sync(broker, source, &commits).await);
             }
-            results.push(copier.sync(links, source, &commits, report).await.map(|()| Vec::new()));
+            results.push(copier.sync(links, source, &commits, &mut late, report).await.map(|()| Vec::new()));
         }
         Err(error) => results.push(Err(error)),
     }
-    results.push(late_writes::count(broker, source, report).await.map(|()| Vec::new()));
+    results.push(late.report(broker, source, report).await.map(|()| Vec::new()));
     if results.iter().all(Result::is_ok) {
         report.synced_at = Some(Instant::now());
     }

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::candidate::{Awaited, Candidate, Released};
 use super::commits::{Commit, Commits, GROUPS_PER_BATCH};
+use super::late_writes::LateWrites;
 use crate::copy::status::Mirrors;
 use crate::problems::Problems;
 use crate::progress::SyncReport;
@@ -52,12 +53,13 @@ impl OffsetCopier {
         links: &Links,
         source: &Source,
         commits: &Commits,
+        late: &mut LateWrites,
         report: &mut SyncReport,
     ) -> Result<(), LinkError> {
         let mirrors = Mirrors::read(links, &source.link.name).await;
         let mut release = Release { mirrors, released: Released::default(), awaited: Awaited::default() };
         // Rewinds and refreshes are stored even if this fails.
-        let result = self.release(links, source, commits, &mut release).await;
+        let result = self.release(links, source, commits, late, &mut release).await;
         let Release { mirrors, released, awaited } = release;
         let refresh = links.broker.settings().offsets_retention / REFRESHES_PER_RETENTION;
         let mut stored = store(&links.broker, commits, &released, &mirrors, refresh).await;
@@ -84,6 +86,7 @@ impl OffsetCopier {
         links: &Links,
         source: &Source,
         commits: &Commits,
+        late: &mut LateWrites,
         release: &mut Release,
     ) -> Result<(), LinkError> {
         if let Some(waiting) = &mut self.waiting {
@@ -94,7 +97,7 @@ impl OffsetCopier {
             }
             self.waiting = None;
         }
-        let mut candidate = Candidate::read(&links.broker, source, commits).await?;
+        let mut candidate = Candidate::read(&links.broker, source, commits, late).await?;
         let deadline = Instant::now() + RELEASE_WAIT;
         while !release.check(&mut candidate) {
             if !release.awaited.is_reachable() || Instant::now() >= deadline {

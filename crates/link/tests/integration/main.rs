@@ -4,6 +4,7 @@ mod admin;
 mod commits;
 mod copy;
 mod fixture;
+mod late_writes;
 mod promotion;
 mod queues;
 mod stops;

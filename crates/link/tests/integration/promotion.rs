@@ -181,7 +181,7 @@ fn late_writes_at_the_source_are_reported_and_never_copied() {
     let pair = Pair::start().mirroring("a");
     assert_eq!(pair.promote("t").error, None);
     pair.source.write("t", 0, "x y");
-    until("they are reported", || pair.status().topics[0].late_offsets == 2);
+    until("they are reported", || pair.status().topics[0].late_offsets == Some(2));
     let partition = &pair.status().topics[0].partitions[0];
     assert_eq!(partition.source_end, partition.end.map(|end| end + 2));
     assert_eq!(pair.target.read("t", 0), "0:a");

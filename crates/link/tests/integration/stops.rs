@@ -72,7 +72,7 @@ fn a_truncation_that_only_the_epochs_show_stops_each_leader() {
 }
 
 /// Mirrors "a b", and restores the source to before "b". It then has the leader epoch of "b" again.
-fn restore_with_the_same_epoch(prepare: impl FnOnce(&Cluster)) -> Pair {
+pub fn restore_with_the_same_epoch(prepare: impl FnOnce(&Cluster)) -> Pair {
     let mut pair = Pair::of_sizes::<1, 3>().mirroring("a");
     let disk = pair.source.copy_disk();
     pair.replace_source(&disk, |source| assert_eq!(source.write("t", 0, "b"), 1));

@@ -19,6 +19,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: LinkCommand) -> Result<R
         LinkCommand::Delete(name) => delete(context, &name),
         LinkCommand::FenceAll(topics) => fence_all(context, topics),
         LinkCommand::Promote(id, promotion) => promote(context, id, &promotion),
+        LinkCommand::MarkDiverged { link, topic } => mark_diverged(context, &link, &topic),
     }
 }
 
@@ -81,6 +82,14 @@ fn promote(context: &mut Context<'_>, id: TopicId, promotion: &Promotion) -> Res
     }
     context.put(TableId::Catalog, keys::links::promotion(&mirror.link, &topic.name), promotion);
     Ok(Response::TopicChanged { version: set_mirror(context, id, topic, None)? })
+}
+
+fn mark_diverged(context: &mut Context<'_>, link: &str, topic: &str) -> Result<Response, StateError> {
+    let key = keys::links::promotion(link, topic);
+    if let Some(promotion) = reader::get::<Promotion>(&context.tables, TableId::Catalog, &key)? {
+        context.put(TableId::Catalog, key, &Promotion { has_diverged: true, ..promotion });
+    }
+    Ok(Response::TopicChanged { version: bump_version(context, CatalogChange::Access)? })
 }
 
 /// Returns the topic's new version.

@@ -15,4 +15,11 @@ pub enum LinkCommand {
     FenceAll(Vec<(TopicId, Option<u64>)>),
     /// Makes a fenced mirror an ordinary topic.
     Promote(TopicId, Promotion),
+    /// Sets [`Promotion::has_diverged`], if the promotion exists.
+    MarkDiverged {
+        /// The name of the link.
+        link: String,
+        /// The name of the promoted topic.
+        topic: String,
+    },
 }

@@ -170,7 +170,8 @@ const topicColumns = (link: string, awaited: string[]): Column<MirrorTopicStatus
     sort: (row) => row.state,
     cell: ({ name, state, late_offsets: late }) => (
       <>
-        <StateBadge state={state} /> {late > 0 && <Badge tone="bad">{plural(late, "offset")} only at the source</Badge>}
+        <StateBadge state={state} /> {!!late && <Badge tone="bad">{plural(late, "offset")} only at the source</Badge>}
+        {late === null && <Badge tone="warn">Late writes unknown</Badge>}
         {awaited.includes(name) && <Badge tone="warn">Group offsets wait for it</Badge>}
       </>
     ),

@@ -19,6 +19,7 @@ use crate::error::LinkError;
 use crate::problems::Problems;
 use crate::source::Source;
 use crate::sync::candidate::{Awaited, Candidate, Released};
+use crate::sync::late_writes::LateWrites;
 use crate::sync::topics::{self, TopicSync};
 use crate::sync::{acls, group_configs, offsets};
 
@@ -47,7 +48,7 @@ pub(super) async fn prepare(
     if synced.is_duolog && !topics.is_empty() {
         job.findings.obstacles.extend(group_configs::sync(broker, source, &before.commits).await?);
     }
-    let mut candidate = Candidate::read(broker, source, &before.commits).await?;
+    let mut candidate = Candidate::read(broker, source, &before.commits, &mut LateWrites::default()).await?;
     sleep(QUIET_TIME).await;
     let mirrors = Mirrors::read(job.links, &source.link.name).await;
     let after = Snapshot::read(broker, source, topics, synced.is_duolog).await?;

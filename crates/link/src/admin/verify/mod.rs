@@ -92,13 +92,15 @@ struct Step {
 }
 
 impl Step {
-    /// Stops the mirror, so that its status and a planned promotion know of the difference.
+    /// Stops the mirror, so that its status and a planned promotion know of the difference. A promoted topic is marked instead.
     async fn stop_if_different(&self, links: &Links, verified: &Verified) -> Result<(), LinkError> {
         // The stable end of a source may go back after an election. The copying finds a real truncation.
         let difference = verified.differences.iter().find(|found| found.kind != DifferenceKind::SourceEnd);
         let Some(difference) = difference else { return Ok(()) };
         let topic = links.copied_topics(&self.link).into_iter().find(|topic| topic.name == self.request.topic);
-        let Some(topic) = topic else { return Ok(()) };
+        let Some(topic) = topic else {
+            return Ok(links.broker.mirrors().mark_diverged(self.link.clone(), self.request.topic.clone()).await?);
+        };
         let partition = TopicPartition { topic: topic.id, partition: self.request.partition };
         let cause = format!("a verification has failed at offset {}: {}", difference.offset, difference.kind);
         let term = links.term(links.broker.metadata().host_of(partition)?)?;

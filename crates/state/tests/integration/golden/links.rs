@@ -50,12 +50,19 @@ pub fn mirror(script: &mut Script) {
     script
         .batches(|entry| gap_batches(Offset(0)..Offset(9), TimestampMs(14)).for_each(|batch| entry.push(meta, &batch)));
     let version = reader::topic_by_id(script.tables(), id).unwrap().map(|topic| topic.version);
-    let promotion = Promotion { source_id, ends: vec![Offset(9)], at: TimestampMs(15) };
+    let promotion = Promotion {
+        source_id,
+        ends: vec![Offset(9)],
+        epochs: vec![Some(LeaderEpoch(16))],
+        has_diverged: false,
+        at: TimestampMs(15),
+    };
     script.all(
         change,
         [
             LinkCommand::FenceAll(vec![(id, version)]),
             LinkCommand::Promote(id, promotion),
+            LinkCommand::MarkDiverged { link: "old".into(), topic: "mirror".into() },
             LinkCommand::Delete("old".into()),
         ],
     );
