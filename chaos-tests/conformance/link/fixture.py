@@ -111,7 +111,7 @@ class Test(Scenario):
     def __exit__(self, *error):
         super().__exit__(*error)
         self.log(self.link("status", exit_code=None).stdout)
-        self.link("delete", "--delete-topics", "--yes", exit_code=None)
+        self.link("delete", "--delete-topics", "--accept-loss", "--yes", exit_code=None)
         # These clients would keep connecting to a stopped Kafka.
         del self.source, self.target
 

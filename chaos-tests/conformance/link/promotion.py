@@ -77,6 +77,7 @@ def late_writes(test):
     test.await_metric("duolog_link_late_offsets", 3)
     expect("the late offsets", 3, test.status()["late_offsets"])
     test.link("status", exit_code=1)
+    expect_text("has late writes", test.link("delete", "--yes", exit_code=1).text)
     expect_writable(test, records)
 
 

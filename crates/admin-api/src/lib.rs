@@ -52,7 +52,7 @@
 //! | `POST /links` | [`CreateLink`] | [`Assessment`] |
 //! | `GET /links/{name}` | | [`LinkStatus`] |
 //! | `PATCH /links/{name}` | [`AlterLink`] | [`LinkView`] |
-//! | `DELETE /links/{name}` | ?[`DeleteLink`] | |
+//! | `DELETE /links/{name}` | ?[`DeleteLink`] | [`DeletedLink`] |
 //! | `POST /links/{name}/verify` | [`VerifyPartition`] | [`Verified`] |
 //! | `POST /links/{name}/promote` | [`PromoteTopics`] | [`Promotions`] |
 //! | `GET /topics` | | [`TopicList`] |

@@ -160,6 +160,15 @@ pub enum AssessmentSeverity {
 pub struct DeleteLink {
     /// Whether its mirror topics are deleted too. Default: false, which requires that it has none.
     pub delete_topics: Option<bool>,
+    /// Whether it is deleted although promoted topics have late writes at the source, or may have. Default: false.
+    pub accept_loss: Option<bool>,
+}
+
+/// The outcome of a link's deletion.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DeletedLink {
+    /// The late writes that stay at the source, and the topics for which they are unknown.
+    pub notes: Vec<String>,
 }
 
 /// All links.

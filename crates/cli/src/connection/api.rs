@@ -91,6 +91,11 @@ impl Api {
         self.call(Method::DELETE, path, None).await
     }
 
+    /// As [`Self::delete`], for a response with a body.
+    pub(crate) async fn delete_returning<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
+        self.call(Method::DELETE, path, None).await
+    }
+
     /// Returns the body that one node has at an absolute path, such as `/metrics`. There is no retry.
     pub(crate) async fn get_text_at(&self, address: &Address, path: &str) -> Result<String, Error> {
         body_of(address, exchange(&self.security, address, &Method::GET, path, None, self.limit).await?)

@@ -1,10 +1,12 @@
 //! `duolog link delete`.
 
 use clap::Args;
+use duolog_admin_api::DeletedLink;
 use serde_json::json;
 
-use super::LinkArgs;
-use crate::terminal::output::count;
+use super::{LinkArgs, with_source_limit};
+use crate::connection::Retry;
+use crate::terminal::output::{count, printable};
 use crate::terminal::run::confirm;
 
 #[derive(Debug, Args)]
@@ -19,12 +21,15 @@ pub struct DeleteCommand {
     /// Also delete the topics that are still mirrors, with their records.
     #[arg(long)]
     delete_topics: bool,
+    /// Delete the link although promoted topics have late writes at the source, or may have.
+    #[arg(long)]
+    accept_loss: bool,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
 }
 
-pub(super) async fn run(DeleteCommand { link, delete_topics, yes }: DeleteCommand) -> anyhow::Result<()> {
+pub(super) async fn run(DeleteCommand { link, delete_topics, accept_loss, yes }: DeleteCommand) -> anyhow::Result<()> {
     let (api, name) = (link.connection.api().await?, &link.name);
     if !yes {
         let mirrors = count(link.status(&api, &[]).await?.mirror_topics as u64, "mirror topic");
@@ -34,6 +39,9 @@ pub(super) async fn run(DeleteCommand { link, delete_topics, yes }: DeleteComman
         };
         confirm(&prompt, "delete")?;
     }
-    api.delete(&format!("{}?delete_topics={delete_topics}", link.path())).await?;
-    link.output.print(&json!({ "deleted": [name] }), &format!("deleted link {name}"))
+    let path = format!("{}?delete_topics={delete_topics}&accept_loss={accept_loss}", link.path());
+    let DeletedLink { notes } = with_source_limit(&api, Retry::Unavailable).delete_returning(&path).await?;
+    let mut lines = vec![format!("deleted link {name}")];
+    lines.extend(notes.iter().map(|note| printable(&format!("note: {note}"))));
+    link.output.print(&json!({ "deleted": [name], "notes": notes }), &lines.join("\n"))
 }

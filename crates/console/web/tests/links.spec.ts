@@ -45,6 +45,9 @@ test("a mirror is paused and promoted, and a late write shows", async ({ page, c
     await cluster.api("DELETE", "/topics/parcels");
 
     await button(page, "Delete").click();
+    await button(page, "Delete link").click();
+    await expect(page.getByRole("dialog")).toContainText("has late writes");
+    await page.getByLabel("Accept the loss").check();
     await submit(page, "Delete link");
     await expect(page.getByText("This cluster has no links")).toBeVisible();
     await cluster.api("DELETE", "/topics/shipments");

@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use axum::response::NoContent;
 use duolog_admin_api::{
-    AlterLink, Assessment, CreateLink, DeleteLink, HealthStatus, LinkList, LinkSource, LinkStatus, LinkView,
-    MirrorState, Problem, PromoteTopics, Promotions, Verified, VerifyPartition,
+    AlterLink, Assessment, CreateLink, DeleteLink, DeletedLink, HealthStatus, LinkList, LinkSource, LinkStatus,
+    LinkView, MirrorState, Problem, PromoteTopics, Promotions, Verified, VerifyPartition,
 };
 use duolog_types::AclOperation::Alter;
 use duolog_types::Action;
@@ -75,18 +74,21 @@ async fn alter(
     Ok(Json(node.links.alter(name, body).await?))
 }
 
-/// Deletes a link. Its promoted topics stay.
-#[utoipa::path(delete, path = "/links/{name}", params(DeleteLink), responses((status = 204)))]
+/// Deletes a link. Its promoted topics stay. It first checks the source for late writes.
+#[utoipa::path(delete, path = "/links/{name}", params(DeleteLink), responses((status = 200, body = DeletedLink)))]
 async fn delete(
     node: NodeHandles,
     caller: Caller,
     Path(Name(name)): Path<Name>,
     Query(query): Query<DeleteLink>,
-) -> ApiResult<NoContent> {
+) -> ApiResult<Json<DeletedLink>> {
     caller.add_body(json!(query));
     let _open = caller.keep_open();
-    node.links.delete(name, query.delete_topics.unwrap_or(false)).await?;
-    Ok(NoContent)
+    let deleted = node.links.delete(name.clone(), query).await?;
+    if !deleted.notes.is_empty() {
+        caller.changed(format!("deleted link {name}; {}", deleted.notes.join("; ")));
+    }
+    Ok(Json(deleted))
 }
 
 /// Compares a part of a partition with the source, record by record. A difference stops the partition's mirror.

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use duolog_admin_api::{AlterLink, CreateLink, DifferenceKind, RecordDifference, Verified, VerifyPartition};
+use duolog_admin_api::{
+    AlterLink, CreateLink, DeleteLink, DifferenceKind, RecordDifference, Verified, VerifyPartition,
+};
 use duolog_link::LinkError;
 use duolog_simulator::scenario;
 use duolog_types::TransactionOutcome;
@@ -26,7 +28,10 @@ fn a_deletion_takes_mirrors_only_on_request_and_never_promoted_topics() {
     assert_eq!(pair.promote("t").error, None);
     pair.source.create_topic("u", 1, &[]);
     pair.catch_up("u", 0);
-    let delete = |deletes_topics| pair.target.run(pair.links[0].delete(LINK.to_owned(), deletes_topics));
+    let delete = |deletes_topics| {
+        let request = DeleteLink { delete_topics: Some(deletes_topics), accept_loss: None };
+        pair.target.run(pair.links[0].delete(LINK.to_owned(), request))
+    };
     assert_contains(&delete(false).unwrap_err().to_string(), "--delete-topics");
     pair.source.write("u", 0, "b");
     pair.catch_up("u", 0);
@@ -36,6 +41,37 @@ fn a_deletion_takes_mirrors_only_on_request_and_never_promoted_topics() {
     assert!(pair.source.has_topic("u") && !pair.target.has_topic("u"));
     assert_eq!(pair.target.read("t", 0), "0:a");
     assert!(matches!(delete(true), Err(LinkError::NotFound(_))));
+}
+
+/// Asserts that a deletion needs `accept_loss`, and that both attempts name the loss.
+fn delete_with_loss(pair: &Pair, loss: &str) {
+    let delete = |accept_loss| {
+        let request = DeleteLink { delete_topics: Some(true), accept_loss };
+        pair.target.run(pair.links[0].delete(LINK.to_owned(), request))
+    };
+    let links = pair.target.mirrors().links();
+    assert_contains(&delete(None).unwrap_err().to_string(), loss);
+    assert_eq!(pair.target.mirrors().links(), links);
+    assert_contains(&delete(Some(true)).unwrap().notes.concat(), loss);
+    assert!(pair.target.mirrors().links().is_empty());
+}
+
+#[scenario]
+fn a_deletion_names_late_writes_that_no_pass_has_seen() {
+    let pair = Pair::start().mirroring("a");
+    pair.promote("t");
+    pair.alter(AlterLink { sync_interval_ms: Some(3_600_000), ..AlterLink::default() });
+    settle();
+    pair.source.write("t", 0, "x y");
+    delete_with_loss(&pair, r#"topic "t" has late writes at the source (offsets: 2)"#);
+}
+
+#[scenario]
+fn a_deletion_without_the_source_names_the_unchecked_topics() {
+    let mut pair = Pair::start().mirroring("a");
+    pair.promote("t");
+    pair.source.nodes.clear();
+    delete_with_loss(&pair, r#"topic "t": its late writes are unknown"#);
 }
 
 #[scenario]

@@ -126,8 +126,10 @@ fn link_is_managed_from_assessment_to_deletion_and_leaks_no_secret() {
     assert!(bundle.contains("copier"), "the bundle lacks the link");
     sites.assert_no_secret(&bundle);
 
-    sites.check("link delete old --yes", 1, "--delete-topics");
-    sites.check("link delete old --delete-topics --yes", 0, "deleted link old");
+    sites.check("link delete old --delete-topics --yes", 1, "--accept-loss");
+    sites.check("link delete old --accept-loss --yes", 1, "--delete-topics");
+    let deleted = sites.check("link delete old --delete-topics --accept-loss --yes", 0, "deleted link old");
+    assert!(deleted.contains("late writes at the source (offsets: 3)"), "{deleted}");
     assert_eq!(sites.json("link list"), json!([]));
     assert!(!sites.check("topic list", 0, "orders").contains("spare"));
 

@@ -73,14 +73,15 @@ export function PromoteTopics({ link, topic }: { link: string; topic?: string })
 
 export function DeleteLink({ status: { link, mirror_topics: mirrors } }: { status: LinkStatus }) {
   async function remove(fields: Fields) {
-    const query = { delete_topics: fields("delete_topics") !== "" };
-    await call(api.DELETE("/api/v1/links/{name}", { params: { ...linkPath(link.name), query } }));
+    const query = { delete_topics: fields("delete_topics") !== "", accept_loss: fields("accept_loss") !== "" };
+    const { notes } = await call(api.DELETE("/api/v1/links/{name}", { params: { ...linkPath(link.name), query } }));
     navigate(href(["links"]));
-    return `Deleted link ${link.name}.`;
+    return `${[`Deleted link ${link.name}`, ...notes].join("; ")}.`;
   }
   return (
     <FormDialog title={`Delete link ${link.name}`} action="Delete link" isDestructive onSubmit={remove}>
       <p>Promoted topics stay. Late writes at the source are no longer detected.</p>
+      <Checkbox label="Accept the loss of late writes" name="accept_loss" />
       {mirrors > 0 && (
         <Checkbox label={`Also delete ${plural(mirrors, "mirror topic")} with all records`} name="delete_topics" />
       )}

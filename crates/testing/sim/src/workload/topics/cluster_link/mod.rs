@@ -10,7 +10,7 @@ use std::fmt::Debug;
 use std::rc::Rc;
 use std::time::Duration;
 
-use duolog_admin_api::{AlterLink, CreateLink, LinkSource};
+use duolog_admin_api::{AlterLink, CreateLink, DeleteLink, LinkSource};
 use duolog_link::{LinkError, Links};
 use duolog_simulator::{Random, host};
 use tokio::time::{Instant, sleep, timeout};
@@ -76,9 +76,11 @@ impl Operator {
 
     async fn delete_link(&self) -> Result<(), String> {
         let delete = |links: Links| async move {
-            match links.delete(LINK.to_owned(), false).await {
+            // The fail-overs have left late writes.
+            let request = DeleteLink { accept_loss: Some(true), ..DeleteLink::default() };
+            match links.delete(LINK.to_owned(), request).await {
                 Err(LinkError::NotFound(_)) => Ok(()),
-                result => result,
+                result => result.map(drop),
             }
         };
         self.persist("the deletion of the link", async || self.call(delete).await).await
