@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_broker::resources::{Client, PoolKind, Reservation};
 use duolog_broker::{Broker, BrokerError, CallOptions, CallService, MirrorTerm, MirrorTopic};
+use duolog_kafka_client::{ClientError, FetchLimits, Fetched, FetchedBatch, Position};
 use duolog_net::Network;
 use duolog_scheduler::RateLimiter;
 use duolog_types::BrokerGroupId;
@@ -17,12 +19,18 @@ use crate::progress::{GroupProgress, SyncReport};
 use crate::source::Source;
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// A fetch waits only for this much memory. It is within the allowance of a client, so others cannot starve the links.
+const FETCH_BYTES_MIN: usize = 4 << 10;
+/// The pool has room for at least this many fetches.
+const FETCHES_MIN: usize = 16;
 
 /// The links of a node; a clone is a handle. Its operations work on any node.
 #[derive(Clone)]
 pub struct Links {
     pub(crate) broker: Broker,
     pub(crate) network: Network,
+    /// All links are one client of the memory pools.
+    pub(crate) memory: Client,
     /// By the name of the link.
     pub(crate) locals: Arc<Mutex<BTreeMap<String, Arc<Local>>>>,
 }
@@ -37,6 +45,14 @@ pub(crate) struct Local {
     pub(crate) progress: Mutex<BTreeMap<BrokerGroupId, GroupProgress>>,
     /// Set while this node leads the system group.
     pub(crate) report: Mutex<Option<SyncReport>>,
+}
+
+/// The response to a fetch from a source.
+pub(crate) struct FetchResponse {
+    /// One result per position.
+    pub(crate) results: Result<Vec<Result<Fetched, ClientError>>, ClientError>,
+    /// It has the size of the batches, and must live as long as they do.
+    pub(crate) memory: Reservation,
 }
 
 impl Links {
@@ -64,6 +80,28 @@ impl Links {
 
     pub(crate) fn local(&self, link: &str) -> Arc<Local> {
         self.locals.lock().entry(link.to_owned()).or_default().clone()
+    }
+
+    /// Fetches from a node of a source, as much of `limits` as the pool of responses allows.
+    ///
+    /// An append reserves nothing in that pool, so the holder of a response never waits for it again.
+    pub(crate) async fn fetch(
+        &self,
+        source: &Source,
+        node: i32,
+        positions: &[Position],
+        limits: FetchLimits,
+    ) -> FetchResponse {
+        let mut memory = self.memory.reserve(PoolKind::Responses, FETCH_BYTES_MIN).await;
+        memory.grow_to((limits.bytes_max as usize).min(self.memory.limit_bytes(PoolKind::Responses) / FETCHES_MIN));
+        let limits = FetchLimits { bytes_max: memory.bytes() as i32, ..limits };
+        let results = source.client.fetch_at(node, positions, limits).await;
+        // The first batch may exceed the limit.
+        let batches = results.iter().flatten().flatten().flat_map(|fetched| &fetched.batches);
+        memory.resize(
+            batches.map(|(FetchedBatch::Records(batch) | FetchedBatch::Skipped(batch))| batch.size_bytes()).sum(),
+        );
+        FetchResponse { results, memory }
     }
 
     /// Waits until the link's throttle on this node has paid for bytes that were fetched.

@@ -21,7 +21,7 @@ impl Links {
     /// Starts the links of a node on the current runtime. They connect to their sources through `network`.
     #[must_use]
     pub fn start(broker: Broker, network: Network) -> Self {
-        let links = Self { broker, network, locals: Arc::default() };
+        let links = Self { memory: broker.resources().unlisted(), broker, network, locals: Arc::default() };
         let service = Arc::new(links.clone());
         copy::status::register(&service);
         admin::register(&service);

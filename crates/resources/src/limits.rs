@@ -9,7 +9,7 @@ pub enum PoolKind {
     SlowRequests,
     /// RocketMQ's pulls, pops and receives, while they wait.
     LongPolls,
-    /// Responses, from the read of their records until they are written.
+    /// Responses, from the read of their records until they are written. Also those that links fetch.
     Responses,
     /// The state of the codecs that validate or recompress produced batches.
     Codecs,

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use duolog_broker::{MirrorAppend, MirrorPosition, MirrorTerm};
-use duolog_kafka_client::{ClientError, FetchLimits, Fetched, FetchedBatch, IsolationLevel, OffsetSpec};
+use duolog_kafka_client::{ClientError, FetchLimits, Fetched, IsolationLevel, OffsetSpec};
 use duolog_types::{Offset, TimestampMs};
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep_until};
 
 use super::batches::{Continuation, inject_bugs};
 use super::partition::{Partition, Step, failing};
-use crate::links::Links;
+use crate::links::{FetchResponse, Links};
 use crate::progress::Problem;
 use crate::source::Source;
 
@@ -18,6 +18,8 @@ use crate::source::Source;
 const FETCHED_BYTES_MAX: usize = 24 << 20;
 /// The limits for the share of one round.
 const ROUND_BYTES: (usize, usize) = (16 << 10, 8 << 20);
+/// The limit of a round without a backlog. It holds that memory while it waits for records.
+const TAIL_BYTES: usize = 1 << 20;
 const FETCH_WAIT: Duration = Duration::from_millis(500);
 /// The shortest round that fetches less than [`SMALL_BYTES`]. At the tail, it shares a request and a flush among many batches.
 const SMALL_ROUND: Duration = Duration::from_millis(20);
@@ -142,10 +144,10 @@ impl Round<'_> {
         offsets
     }
 
-    fn limits(&self) -> FetchLimits {
+    fn limits(&self, has_backlog: bool) -> FetchLimits {
         let per_second = Some(self.source.link.throttle_bytes_per_second as usize).filter(|rate| *rate > 0);
         let share = FETCHED_BYTES_MAX.min(per_second.unwrap_or(usize::MAX)) / self.rounds.max(1);
-        let bytes_max = share.clamp(ROUND_BYTES.0, ROUND_BYTES.1) as i32;
+        let bytes_max = share.clamp(ROUND_BYTES.0, if has_backlog { ROUND_BYTES.1 } else { TAIL_BYTES }) as i32;
         FetchLimits { bytes_max, partition_bytes_max: bytes_max, wait: FETCH_WAIT }
     }
 
@@ -156,16 +158,15 @@ impl Round<'_> {
         }
         let request: Vec<_> = partitions.iter().map(|partition| partition.position()).collect();
         let sent_at = Instant::now();
-        let response = self.source.client.fetch_at(self.node, &request, self.limits()).await;
-        let (mut all, mut out_of_range, mut size_bytes) = (Vec::new(), Vec::new(), 0);
-        for (partition, result) in paired(partitions, response) {
+        let has_backlog = partitions.iter().any(|of| of.progress.source.is_some_and(|(_, end)| end > of.stored.end));
+        let FetchResponse { results, memory } =
+            self.links.fetch(self.source, self.node, &request, self.limits(has_backlog)).await;
+        let size_bytes = memory.bytes();
+        let mut all = Vec::new();
+        let mut out_of_range = Vec::new();
+        for (partition, result) in paired(partitions, results) {
             match result.map_err(|error| (error.code(), error)) {
-                Ok(fetched) => {
-                    for FetchedBatch::Records(batch) | FetchedBatch::Skipped(batch) in &fetched.batches {
-                        size_bytes += batch.size_bytes();
-                    }
-                    all.push((partition, fetched));
-                }
+                Ok(fetched) => all.push((partition, fetched)),
                 Err((Some(ResponseError::OffsetOutOfRange), _)) => out_of_range.push(partition),
                 Err((Some(ResponseError::InvalidRecord), error)) => partition.fail(Problem::Blocked(format!(
                     "the source's offset {} is unreadable: {error}. If the topic has records in the formats before Kafka 0.11, \
@@ -177,6 +178,7 @@ impl Round<'_> {
         }
         self.links.throttle(&self.source.link, size_bytes).await;
         self.store(all, sent_at).await;
+        drop(memory);
         self.check_ends(out_of_range).await;
         size_bytes
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::api::{EpochCheck, Fetch, FetchPartition, OffsetQuery, TopicRef};
+use duolog_broker::resources::Reservation;
 use duolog_cluster::blocking;
 use duolog_kafka_client::{FetchLimits, FetchedBatch, IsolationLevel, OffsetSpec, Position, complete_batches};
 use duolog_record::BatchError;
@@ -14,6 +15,7 @@ use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep};
 
 use super::comparison::Digest;
+use crate::links::FetchResponse;
 use crate::source::Source;
 use crate::{LinkError, Links};
 
@@ -100,9 +102,14 @@ impl Reader {
     /// Fetches once. It advances `next` unless it fails.
     async fn read(&mut self) -> Result<(), LinkError> {
         let from = self.next;
-        let (side, batches) = match &mut self.side {
-            Side::Source(partition) => ("source", partition.fetch(&self.links, from).await?),
-            Side::Mirror(topic, partition) => ("mirror", fetch_mirror(&self.links, *topic, *partition, from).await?),
+        let (side, batches, _memory) = match &mut self.side {
+            Side::Source(partition) => {
+                let (batches, memory) = partition.fetch(&self.links, from).await?;
+                ("source", batches, Some(memory))
+            }
+            Side::Mirror(topic, partition) => {
+                ("mirror", fetch_mirror(&self.links, *topic, *partition, from).await?, None)
+            }
         };
         let digested = blocking(move || digest(&batches, from).map_err(std::io::Error::other)).await;
         let (digests, next) = digested.map_err(|error| unreadable(side, from, error))?;
@@ -180,17 +187,15 @@ impl SourcePartition {
             .ok_or_else(|| LinkError::Source(format!("the source reports no offset of topic {:?}", self.topic)))
     }
 
-    async fn fetch(&mut self, links: &Links, offset: i64) -> Result<Vec<FetchedBatch>, LinkError> {
+    async fn fetch(&mut self, links: &Links, offset: i64) -> Result<(Vec<FetchedBatch>, Reservation), LinkError> {
         let (node, position) = self.locate().await?;
-        let fetched = self.source.client.fetch_at(node, &[Position { offset, ..position }], LIMITS).await?.remove(0)?;
-        let mut bytes = 0_usize;
-        for FetchedBatch::Records(batch) | FetchedBatch::Skipped(batch) in &fetched.batches {
-            bytes += batch.size_bytes();
-        }
+        let FetchResponse { results, memory } =
+            links.fetch(&self.source, node, &[Position { offset, ..position }], LIMITS).await;
+        let fetched = results?.remove(0)?;
         // The throttle may have changed.
         let link = links.find(&self.source.link.name)?;
-        links.throttle(&link, bytes).await;
-        Ok(fetched.batches)
+        links.throttle(&link, memory.bytes()).await;
+        Ok((fetched.batches, memory))
     }
 }
 
