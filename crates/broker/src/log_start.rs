@@ -66,7 +66,8 @@ pub(crate) async fn advance(
 /// As [`advance`] for the log starts of several partitions, with one entry per step.
 async fn advance_together(term: &LeaderTerm, mut starts: Vec<(TopicPartition, Offset)>) -> Result<(), ProposeError> {
     while !starts.is_empty() {
-        let (mut commands, mut unfinished) = (Vec::new(), Vec::new());
+        let mut commands = Vec::new();
+        let mut unfinished = Vec::new();
         let plan = || -> Result<(), StateError> {
             for &(partition, offset) in &starts {
                 let step = step_end(&*term.replica.unchecked_tables(), partition, LATE_MAX / starts.len())?;

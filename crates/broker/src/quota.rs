@@ -114,7 +114,8 @@ struct Buckets {
 impl Buckets {
     /// The bucket of a quota, refilled until now.
     fn current(&mut self, quota: Quota, now: Instant) -> &mut Bucket {
-        let (rate, mut key) = (quota.amount_per_second(), quota.bucket);
+        let rate = quota.amount_per_second();
+        let mut key = quota.bucket;
         if self.by_key.len() >= BUCKETS_MAX && !self.by_key.contains_key(&key) {
             if self.swept.is_none_or(|swept| now.duration_since(swept) >= SWEEP_INTERVAL) {
                 // A full bucket equals a new one.
@@ -291,7 +292,8 @@ mod tests {
 
     #[test]
     fn throttle_time_repays_the_bytes_beyond_the_burst() {
-        let (mut buckets, start) = (Buckets::default(), Instant::now());
+        let mut buckets = Buckets::default();
+        let start = Instant::now();
         let mut charge = |rate, bytes, second| {
             let quota = Quota { kind: QuotaKind::Produce, rate, bucket: 7 };
             buckets.charge(quota, bytes, start + Duration::from_secs(second)).as_millis()
@@ -305,7 +307,8 @@ mod tests {
 
     #[test]
     fn rejected_reservation_is_not_counted() {
-        let (mut buckets, now) = (Buckets::default(), Instant::now());
+        let mut buckets = Buckets::default();
+        let now = Instant::now();
         let quota = Quota { kind: QuotaKind::Produce, rate: 1_000, bucket: 7 };
         let [none, one, two] = [0, 1, 2].map(Duration::from_secs);
         let waits = [11_000, 1_000, 1_000, 1_000].map(|bytes| buckets.reserve(quota, bytes, one, now));
@@ -314,7 +317,9 @@ mod tests {
 
     #[test]
     fn new_client_ids_neither_grow_memory_nor_evade_the_quota() {
-        let (limiter, mut buckets, now) = (limiter(&[("-", "*", 1_000)]), Buckets::default(), Instant::now());
+        let limiter = limiter(&[("-", "*", 1_000)]);
+        let mut buckets = Buckets::default();
+        let now = Instant::now();
         let of = |id: usize| quota(&limiter, "u", &id.to_string());
         let throttled = (0..BUCKETS_MAX + 5_000).filter(|id| !buckets.charge(of(*id), 10_000, now).is_zero()).count();
         assert!(throttled >= 5_000 - OVERFLOW_BUCKETS as usize, "{throttled}");
@@ -325,7 +330,9 @@ mod tests {
 
     #[test]
     fn request_time_has_a_short_throttle_and_a_limited_debt() {
-        let (mut buckets, now, kind) = (Buckets::default(), Instant::now(), QuotaKind::Request);
+        let mut buckets = Buckets::default();
+        let now = Instant::now();
+        let kind = QuotaKind::Request;
         let quota = Quota { kind, rate: kind.rate_of(0.5).unwrap(), bucket: 7 };
         let throttles = [50_000, 1_000, 9_000_000].map(|micros| buckets.charge(quota, micros, now).as_millis());
         assert_eq!(throttles, [0, 200, 1_000]);

@@ -71,7 +71,9 @@ impl<'a> DraftSaver<'a> {
     }
 
     async fn save(&mut self) -> Result<(), BackupError> {
-        let (replicas, epoch, version) = (&self.service.replicas, self.epoch, self.draft.version());
+        let replicas = &self.service.replicas;
+        let epoch = self.epoch;
+        let version = self.draft.version();
         if version == self.saved_version {
             return Ok(());
         }

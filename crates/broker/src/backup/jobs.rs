@@ -83,7 +83,8 @@ impl BucketService {
 
     /// Registers a job. Returns its progress unless the token is known.
     pub(super) fn begin_job(&self, token: u64, request: JobRequest) -> (Job, Option<Arc<Progress>>) {
-        let (node, started_at) = (self.replicas.node_id, self.replicas.clock().now());
+        let node = self.replicas.node_id;
+        let started_at = self.replicas.clock().now();
         let (id, mut jobs) = (format!("{node}-{token:016x}"), self.local.jobs.lock());
         if let Some((known, _)) = jobs.iter().find(|(job, _)| job.id == id) {
             return (known.clone(), None);
@@ -119,7 +120,8 @@ impl BucketService {
 
     /// Checks a request, and returns its work.
     async fn prepare(&self, request: JobRequest) -> Result<Work, BackupError> {
-        let (service, bucket) = (self.clone(), self.bucket()?.clone());
+        let service = self.clone();
+        let bucket = self.bucket()?.clone();
         Ok(match request {
             JobRequest::Backup { with_uncommitted: true } => {
                 work(|progress| async move { Ok(service.write_uncommitted(progress).await?.into()) })
@@ -185,7 +187,8 @@ impl Call for StartJob {
         }
         let (job, progress) = service.begin_job(self.token, self.request);
         if let Some(progress) = progress {
-            let (owner, job) = (service.clone(), job.clone());
+            let owner = service.clone();
+            let job = job.clone();
             service.replicas.cluster.tasks().spawn("bucket-job", None, async move {
                 owner.end_job(&job, work(progress).await);
             });

@@ -24,7 +24,8 @@ pub use service::BucketService;
 impl BucketService {
     /// Registers the calls of the service and starts its tasks.
     pub(crate) fn start(&self) {
-        let (cluster, service) = (&self.replicas.cluster, Arc::new(self.clone()));
+        let cluster = &self.replicas.cluster;
+        let service = Arc::new(self.clone());
         let calls = cluster.calls();
         calls.register::<FindMarker>(&self.replicas);
         calls.register::<epoch::GetTurn>(&service);

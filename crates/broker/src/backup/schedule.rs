@@ -103,7 +103,8 @@ impl BucketService {
     }
 
     async fn expire_backups(&self) -> Result<(), BackupError> {
-        let (state, now) = (self.state()?, self.replicas.clock().confirmed());
+        let state = self.state()?;
+        let now = self.replicas.clock().confirmed();
         let (Some(newest), Ok(bucket)) = (state.own_backups().next_back(), self.bucket()) else { return Ok(()) };
         // Its writer may have failed after the commit. The older backups are then the only ones that a restore finds.
         if newest.manifest.id.epoch > self.local.published_epoch.load(Ordering::Relaxed) {
@@ -157,8 +158,11 @@ pub(crate) fn last_complete(state: &BucketState) -> Option<&BackupSummary> {
 /// The backups that have expired, oldest first. Age counts only with a confirmed time. A partial backup replaces only partial ones.
 /// The last complete backup stays, because it may have the only copy of what the later ones lack.
 fn expired(state: &BucketState, now: Option<TimestampMs>) -> Vec<BackupSummary> {
-    let (BackupPolicy { keep_count, keep_ms, .. }, kept) = (state.policy, last_complete(state));
-    let (mut later_whole, mut later_partial, mut expired) = (0, 0, Vec::new());
+    let BackupPolicy { keep_count, keep_ms, .. } = state.policy;
+    let kept = last_complete(state);
+    let mut later_whole = 0;
+    let mut later_partial = 0;
+    let mut expired = Vec::new();
     for backup in state.own_backups().rev() {
         let successors = later_whole + if backup.is_partial() { later_partial } else { 0 };
         let is_surplus = keep_count.is_some_and(|count| successors >= count as usize)

@@ -41,8 +41,11 @@ impl BucketService {
     pub fn status(&self) -> BoxFuture<'_, Result<BucketStatus, BackupError>> {
         Box::pin(async move {
             let reports = self.replicas.cluster.calls().call_each(self.live_nodes(), GetReport).await;
-            let (mut state, mut jobs, mut problems) = (self.state()?, Vec::new(), Vec::new());
-            let (mut verified, mut outages) = (Vec::new(), Vec::new());
+            let mut state = self.state()?;
+            let mut jobs = Vec::new();
+            let mut problems = Vec::new();
+            let mut verified = Vec::new();
+            let mut outages = Vec::new();
             for report in reports.responses.into_values() {
                 state = std::cmp::max_by_key(state, report.state, |state| state.version);
                 jobs.extend(report.jobs);
@@ -101,7 +104,8 @@ impl BucketService {
 
     /// Why this node cannot serve stored records, one sentence each.
     fn outages(&self) -> Vec<String> {
-        let (node, unreadable) = (self.replicas.node_id, self.unreadable_partitions());
+        let node = self.replicas.node_id;
+        let unreadable = self.unreadable_partitions();
         let reads = unreadable.first().map(|first| {
             format!(
                 "consumers are stuck at unreadable records on node {node} (partitions: {}): {first}",

@@ -50,7 +50,8 @@ impl Traces {
 impl BucketService {
     /// Looks for another writer. It must precede each raise of the epoch, which would explain that writer's traces.
     pub(super) async fn check_writers(&self) -> Result<Traces, BackupError> {
-        let (mut backups, prefix) = (backup::list_except(self.bucket()?, &self.state()?.backups).await?, self.prefix());
+        let mut backups = backup::list_except(self.bucket()?, &self.state()?.backups).await?;
+        let prefix = self.prefix();
         backups.retain(|backup| prefix.as_ref() == Some(&backup.prefix));
         self.compare_traces(backups).await
     }

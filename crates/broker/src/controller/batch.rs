@@ -84,7 +84,8 @@ pub(crate) async fn run<T: TopicChange>(scope: Scope<'_>, changes: Vec<T>) -> Ve
     let mut results = Vec::with_capacity(changes.len());
     let mut pending: VecDeque<usize> = (0..changes.len()).collect();
     loop {
-        let (mut batch, mut planned) = (CommandBatch::new(Command::CatalogBatch), Vec::new());
+        let mut batch = CommandBatch::new(Command::CatalogBatch);
+        let mut planned = Vec::new();
         while !batch.is_full()
             && let Some(at) = pending.pop_front()
         {

@@ -100,7 +100,8 @@ fn altered<C: Configs>(config: &C, changes: &[ConfigChange]) -> ItemResult<C> {
                 (key.as_str(), Some(list.join(",")))
             }
             ConfigChange::Subtract(key, less) => {
-                let (mut list, less) = (current(key)?, items(less));
+                let mut list = current(key)?;
+                let less = items(less);
                 list.retain(|item| !less.contains(item));
                 (key.as_str(), Some(list.join(",")))
             }

@@ -100,7 +100,8 @@ async fn elect_group(
     deadline: Instant,
 ) -> ItemResult<Elected> {
     let route = controller.replicas.cluster.route(group);
-    let (leader, preferred) = (route.leader, route.replicas.first().copied());
+    let leader = route.leader;
+    let preferred = route.replicas.first().copied();
     match (election, leader) {
         (Election::Unclean, Some(_)) => Ok(Elected::NotNeeded),
         // Raft elects a leader as soon as it can. A client must not force one that lacks committed entries.

@@ -130,7 +130,9 @@ impl TopicChange for Growth {
 
 /// Validates a request. Returns the existing partitions, followed by those that it assigns manually.
 fn assigned(topic: &Topic, request: &NewPartitions, groups: &[Voters]) -> ItemResult<Vec<BrokerGroupId>> {
-    let (name, old, max) = (&topic.row.name, topic.row.partitions.len(), limits::PARTITIONS_PER_TOPIC_MAX);
+    let name = &topic.row.name;
+    let old = topic.row.partitions.len();
+    let max = limits::PARTITIONS_PER_TOPIC_MAX;
     let rejected = |reason: String| Err(BrokerError::InvalidPartitions(reason));
     let count = match u32::try_from(request.count) {
         Ok(count) if count as usize == old => return rejected(format!("topic {name} has {old} partitions already")),

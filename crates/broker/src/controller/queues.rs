@@ -91,7 +91,8 @@ async fn converge(
     next: &(dyn Fn(&Topic) -> Step + Sync),
     timeout: Duration,
 ) -> ItemResult<()> {
-    let (metadata, deadline) = (&controller.metadata, deadline(timeout));
+    let metadata = &controller.metadata;
+    let deadline = deadline(timeout);
     metadata.catch_up_catalog(deadline).await?;
     // A topic that is recreated meanwhile is not the one that the client means.
     let id = metadata.topic_named(name)?.id;
@@ -123,11 +124,14 @@ async fn converge(
 
 /// The configs change first, so that a new partition never has a wider permission than the requested one.
 fn next_to_set(controller: &Controller, topic: &Topic, group: BrokerGroupId, settings: QueueSettings) -> Step {
-    let (id, expected_version, config) = (topic.id, topic.row.version, &topic.row.config);
+    let id = topic.id;
+    let expected_version = topic.row.version;
+    let config = &topic.row.config;
     let mut brokers: BTreeMap<BrokerGroupId, u32> = topic.broker_counts().collect();
     let old = brokers.get(&group).copied().unwrap_or(0);
     let new = settings.open_count().max(old).max(1);
-    let (missing, max) = ((new - old) as usize, limits::PARTITIONS_PER_TOPIC_MAX);
+    let missing = (new - old) as usize;
+    let max = limits::PARTITIONS_PER_TOPIC_MAX;
     if missing > 0 {
         topic.check_no_mirror()?;
     }
@@ -147,7 +151,9 @@ fn next_to_set(controller: &Controller, topic: &Topic, group: BrokerGroupId, set
 }
 
 fn next_to_delete(topic: &Topic, group: BrokerGroupId) -> Step {
-    let (id, expected_version, config) = (topic.id, topic.row.version, &topic.row.config);
+    let id = topic.id;
+    let expected_version = topic.row.version;
+    let config = &topic.row.config;
     if config.is_protected() {
         return Err(BrokerError::TopicProtected(topic.row.name.clone()));
     }

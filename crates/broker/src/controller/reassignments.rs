@@ -92,7 +92,8 @@ impl Controller {
         named: &BTreeSet<TopicPartition>,
         deadline: Instant,
     ) -> ItemResult<Reassigned> {
-        let (group, topology) = (*group, self.replicas.cluster.topology());
+        let group = *group;
+        let topology = self.replicas.cluster.topology();
         let placement = topology.groups.get(&group).ok_or(BrokerError::LeaderNotAvailable)?;
         let change = match replicas {
             None if placement.moving.is_none() => return Ok(Reassigned::NotMoving),

@@ -66,7 +66,8 @@ fn missing(
             hosted.chain(catalog.topics().map(|topic| topic.id)).collect()
         }
     };
-    let (mut commands, mut upserts) = (Vec::new(), Vec::new());
+    let mut commands = Vec::new();
+    let mut upserts = Vec::new();
     for topic_id in ids {
         let hosted_version = match reader::hosted_topic(&*tables, topic_id)? {
             Some(TopicRow::Live { catalog_version, .. }) => Some(catalog_version),

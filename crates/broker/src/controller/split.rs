@@ -27,7 +27,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Runs until the term ends.
 pub(crate) async fn run(controller: Controller, term: Arc<LeaderTerm>) {
-    let (mut topology, mut pause) = (controller.replicas.cluster.watch_topology(), POLL_INTERVAL);
+    let mut topology = controller.replicas.cluster.watch_topology();
+    let mut pause = POLL_INTERVAL;
     loop {
         let intent = topology.borrow_and_update().splits.intent.clone();
         let result = match intent.filter(|intent| intent.parent == term.replica.id()) {
@@ -47,7 +48,8 @@ pub(crate) async fn run(controller: Controller, term: Arc<LeaderTerm>) {
 }
 
 async fn split(controller: &Controller, term: &LeaderTerm, intent: SplitIntent) -> ItemResult<()> {
-    let (child, last) = (intent.child, reader::last_split(&*term.replica.tables())?);
+    let child = intent.child;
+    let last = reader::last_split(&*term.replica.tables())?;
     let index = match last {
         Some(last) if last.intent == intent => last.index,
         // The local catalog is behind.
@@ -76,7 +78,9 @@ fn lacks_earlier_split(controller: &Controller, intent: &SplitIntent, last: Opti
 }
 
 async fn commit(controller: &Controller, term: &LeaderTerm, intent: SplitIntent) -> ItemResult<LogIndex> {
-    let (replica, child, partitions) = (&term.replica, intent.child, intent.partitions.len());
+    let replica = &term.replica;
+    let child = intent.child;
+    let partitions = intent.partitions.len();
     if !intent.partitions.iter().all(|partition| replica.is_fenced(*partition)) {
         controller.replicas.cluster.prepare_split(intent.parent).await;
         replica.fence(term.number, intent.partitions.clone()).await?;

@@ -47,13 +47,16 @@ pub(super) fn former_groups(controller: &Controller, name: &str) -> ItemResult<V
 
 /// Places a new topic with an equal share of `count` on each broker. The share of a broker without a quorum is omitted.
 pub(super) fn on_all_brokers(controller: &Controller, name: &str, count: usize) -> ItemResult<Vec<BrokerGroupId>> {
-    let (mut by_broker, mut chosen) = (Counts::new(), Vec::new());
-    let (available, catalog) = (counts(&controller.metadata), controller.metadata.catalog());
+    let mut by_broker = Counts::new();
+    let mut chosen = Vec::new();
+    let available = counts(&controller.metadata);
+    let catalog = controller.metadata.catalog();
     for (group, partitions) in available {
         *by_broker.entry(catalog.splits.root(group)).or_default() += partitions;
     }
     let brokers = catalog.brokers().count();
-    let (share, omitted) = (count / brokers, brokers.saturating_sub(by_broker.len()));
+    let share = count / brokers;
+    let omitted = brokers.saturating_sub(by_broker.len());
     let former = former_groups(controller, name)?.into_iter().map(|group| catalog.splits.root(group)).collect();
     extend(&mut by_broker, &Leaders::new(), name, &mut chosen, count - share * omitted, &within_share(former, share));
     on_brokers(controller, name, &[], chosen)
@@ -70,10 +73,13 @@ pub(super) fn on_brokers(
     if splits.children.is_empty() {
         return Ok(brokers);
     }
-    let (available, former) = (counts(&controller.metadata), former_groups(controller, name)?);
-    let (mut partitions, leaders) = (existing.to_vec(), controller.metadata.preferred_leaders());
+    let available = counts(&controller.metadata);
+    let former = former_groups(controller, name)?;
+    let mut partitions = existing.to_vec();
+    let leaders = controller.metadata.preferred_leaders();
     for run in brokers.chunk_by(|a, b| a == b) {
-        let (mut hosts, count) = (available.clone(), partitions.len() + run.len());
+        let mut hosts = available.clone();
+        let count = partitions.len() + run.len();
         hosts.retain(|group, _| splits.root(*group) == run[0]);
         if hosts.is_empty() {
             hosts.insert(run[0], 0);
@@ -109,7 +115,8 @@ fn extend(
     count: usize,
     former: &[BrokerGroupId],
 ) {
-    let (order, mut own) = (alternate_leaders(by_preference(counts, name), leaders), Counts::new());
+    let order = alternate_leaders(by_preference(counts, name), leaders);
+    let mut own = Counts::new();
     for group in &*partitions {
         *own.entry(*group).or_default() += 1;
     }

@@ -101,7 +101,8 @@ fn check_manual(topic: &NewTopic) -> ItemResult<()> {
         (Some(count), _) => rejected("the number of partitions", count),
         (None, Some(factor)) => rejected("the replication factor", i32::from(factor)),
         (None, None) if topic.assignments.len() > limits::PARTITIONS_PER_TOPIC_MAX as usize => {
-            let (max, found) = (limits::PARTITIONS_PER_TOPIC_MAX, topic.assignments.len());
+            let max = limits::PARTITIONS_PER_TOPIC_MAX;
+            let found = topic.assignments.len();
             Err(BrokerError::InvalidPartitions(format!(
                 "a topic has at most {max} partitions, found {found} assignments"
             )))
@@ -319,7 +320,8 @@ impl TopicChange for Creation {
                 wait_hosted(controller, found.id, found.row.version, deadline).await?;
                 return Err(BrokerError::TopicExists(topic.name));
             }
-            let (id, count) = (TopicId(*uuid::Uuid::new_v4().as_bytes()), topic.partitions as usize);
+            let id = TopicId(*uuid::Uuid::new_v4().as_bytes());
+            let count = topic.partitions as usize;
             let mut partitions = placement::assigned(&topic.assignments, 0, &placement::voters(controller))?;
             match &self.hosts {
                 Hosts::Any(spread) => {

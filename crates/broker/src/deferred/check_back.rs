@@ -96,7 +96,8 @@ fn find_due(service: &DeferredService, term: &LeaderTerm, now: TimestampMs) -> I
         _ => reader::timers_from(&*tables, TimerKind::InDoubt, from, ROUND_RECORDS_MAX),
     };
     let may_park = service.replicas.expiry_time().is_some();
-    let (mut due, mut bytes) = (Vec::new(), 0);
+    let mut due = Vec::new();
+    let mut bytes = 0;
     let oldest = term.timers.in_doubt.scan(read)?;
     let read = |from| reader::timers_from(&*tables, TimerKind::InDoubt, from, TURN_ROWS);
     let turns = term.timers.in_doubt.take_turns(oldest.get(ROUND_RECORDS_MAX - 1), now, TURNS_MAX, read)?;
@@ -145,7 +146,8 @@ async fn check_or_park(
 
 impl Due {
     fn reschedule(&self, outcome: CheckOutcome, now: TimestampMs) -> CheckBack {
-        let (config, checks) = (&self.topic.row.config, self.row.state.checks());
+        let config = &self.topic.row.config;
+        let checks = self.row.state.checks();
         let wait_ms = match outcome {
             CheckOutcome::Sent => config.check_interval_ms(checks.saturating_add(1)),
             // Failures are not counted per record, so they back off by its age.

@@ -56,7 +56,8 @@ async fn decide(service: &DeferredService, handle: DeferredHandle, resolution: R
         Resolution::Rollback => Verdict::Rollback,
     };
     let now = replica.clock().now();
-    let (deferred, mut builder) = (steps::of_verdict(id, verdict, now), BatchBuilder::new());
+    let deferred = steps::of_verdict(id, verdict, now);
+    let mut builder = BatchBuilder::new();
     builder.push(now, None, None).expect("an empty record fits");
     let part = Part {
         batch: builder.build().expect("it has a record"),

@@ -129,7 +129,8 @@ impl Task {
     }
 
     fn submit(&mut self, timer: &Timer) -> ItemResult<()> {
-        let (partition, address) = (timer.partition, timer.address);
+        let partition = timer.partition;
+        let address = timer.address;
         // The message was just recalled.
         let Some(row) = reader::deferred(&*self.term.replica.unchecked_tables(), partition, address)? else {
             return Ok(());

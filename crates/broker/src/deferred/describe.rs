@@ -161,7 +161,8 @@ impl DeferredService {
             due.extend(next_due(&replica, topic_id, limit)?.into_iter().map(|timer| (replica.clone(), timer)));
         }
         due.sort_by_key(|(_, timer)| timer.time);
-        let (catalog, mut shown) = (self.metadata.catalog(), Vec::new());
+        let catalog = self.metadata.catalog();
+        let mut shown = Vec::new();
         for (replica, Timer { time, partition, address }) in due.into_iter().take(limit) {
             let row = reader::deferred(&*replica.unchecked_tables(), partition, address)?;
             let row = row.filter(|row| matches!(row.state, DeferredState::Delayed { .. }));
@@ -176,7 +177,8 @@ impl DeferredService {
 
     /// The topic of each half message that would be rolled back or parked for its age at `now`. Blocks on disk reads.
     pub(crate) fn overdue(&self, replica: &Arc<Replica>, now: TimestampMs) -> ItemResult<Vec<String>> {
-        let (catalog, mut topics) = (self.metadata.catalog(), Vec::new());
+        let catalog = self.metadata.catalog();
+        let mut topics = Vec::new();
         for (partition, address) in waiting(replica, &[TimerKind::CheckBack, TimerKind::InDoubt], OVERDUE_READS_MAX)? {
             let Ok(Some(half)) = self.transaction_at(replica, partition, address) else { continue };
             let is_overdue = match (half.state, catalog.by_id(partition.topic)) {

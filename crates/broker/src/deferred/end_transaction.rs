@@ -119,7 +119,8 @@ pub(super) fn submit_end(
     handle: &DeferredHandle,
     end: DeferredEnd,
 ) -> ItemResult<PendingResponse> {
-    let ((durability, flush), now) = (location.durability(), replica.clock().now());
+    let (durability, flush) = location.durability();
+    let now = replica.clock().now();
     let kept_ms = if end == DeferredEnd::GiveUp { GIVEN_UP_KEPT_MS } else { OUTCOME_KEPT_MS };
     let item = EndItem {
         waiter: replica.inbox().waiter(),

@@ -44,9 +44,11 @@ async fn run_round(term: &LeaderTerm) -> ItemResult<()> {
 }
 
 fn submit_committed(term: &LeaderTerm) -> ItemResult<Vec<PendingResponse>> {
-    let (tables, now) = (term.replica.unchecked_tables(), term.replica.clock().now());
+    let tables = term.replica.unchecked_tables();
+    let now = term.replica.clock().now();
     let read = |from| reader::timers_from(&*tables, TimerKind::Publication, from, ROUND_RECORDS_MAX);
-    let (mut items, mut predecessors) = (Vec::new(), BTreeMap::new());
+    let mut items = Vec::new();
+    let mut predecessors = BTreeMap::new();
     for reader::Timer { partition, address, .. } in term.timers.publications.scan(read)? {
         // Its topic was just deleted.
         let Some(row) = reader::deferred(&*tables, partition, address)? else { continue };

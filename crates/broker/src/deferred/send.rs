@@ -81,7 +81,8 @@ impl DeferredService {
 /// Stores a retry or a dead letter. After a split, its queue may have another leader than the original.
 pub(crate) async fn send_copy(service: &PartitionService, message: SendMessage) -> ItemResult<Sent> {
     let location = service.metadata.locate(&message.topic, message.partition)?;
-    let (partition, broker) = (location.partition, location.topic.broker_of(location.partition.partition));
+    let partition = location.partition;
+    let broker = location.topic.broker_of(location.partition.partition);
     if service.metadata.hosts_of(broker).len() == 1 {
         return service.confirm(send_one(service, message, Writer::Broker, TIMEOUT).await?);
     }
@@ -111,7 +112,8 @@ impl Call for SendCopy {
         let Self { partition, batch, delivery } = self;
         // The caller may have just created the queue.
         service.reader_by_id(partition).map_err(|_| BrokerError::LeaderNotAvailable)?;
-        let (topic, partition) = (TopicRef::Id(partition.topic), partition.partition.cast_signed());
+        let topic = TopicRef::Id(partition.topic);
+        let partition = partition.partition.cast_signed();
         let message = SendMessage { topic, partition, batch, delivery, has_light_queues: false };
         let sent = service.confirm(send_one(service, message, Writer::Broker, TIMEOUT).await?)?;
         Ok((sent.offset, sent.handle))
@@ -139,7 +141,8 @@ async fn send_one(
         Writer::Broker => ValidationRules::default(),
     };
     // A message's batch is not compressed, so only the topic's codec can be costly.
-    let (mut turn, mut reservation) = (None, None);
+    let mut turn = None;
+    let mut reservation = None;
     if rules.compression.is_some() {
         turn = Some(service.codecs.turn(location.partition).await);
         let cost = CodecCost::of(&message.batch, location.topic.produce_config.compression);
@@ -158,7 +161,8 @@ async fn send_one(
     }
     let light_flags = light_flags::of_message(&location, &batch, message.has_light_queues)?;
     let extra_replicas = ExtraReplicas::required(&location, &replica)?;
-    let (acks, volume) = (Acks::All { timeout }, Volume::of_batch(batch.bytes()));
+    let acks = Acks::All { timeout };
+    let volume = Volume::of_batch(batch.bytes());
     let part = Part { batch, deferred, split_position: None, batch_steps: None, light_flags };
     let submit = || submit_batch(&location, &replica, part, acks, None);
     let response = match message.has_light_queues {
@@ -211,7 +215,8 @@ mod tests {
 
     #[test]
     fn due_message_is_not_deferred_and_delay_is_limited() {
-        let (now, max) = (TimestampMs(1_000), limits::DELAY_MS_MAX);
+        let now = TimestampMs(1_000);
+        let max = limits::DELAY_MS_MAX;
         let estimate = TimeEstimate { time: now, uncertainty_ms: 0 };
         for due in [Delivery::Now, Delivery::At(TimestampMs(-5)), Delivery::At(now)] {
             assert_eq!(deferred(due, estimate), Ok(None), "{due:?}");

@@ -148,7 +148,9 @@ async fn of_group(service: &DeferredService, term: &LeaderTerm) -> ItemResult<Ve
     let claimed = propose(term, claims, |due| DeferredCommand::Claim { due }).await?;
     let mut numbers = 0_u32..;
     due.retain(|_| numbers.next().is_some_and(|number| claimed.binary_search(&number).is_ok()));
-    let (mut due_checks, mut too_old, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
+    let mut due_checks = Vec::new();
+    let mut too_old = Vec::new();
+    let mut unreadable = Vec::new();
     for due in due {
         match disk_read::cold(|| record(&term.replica, due.handle, &due.row)).await {
             Ok(record) if service.replicas.expiry_time().is_some_and(|now| is_too_old(&record, now)) => {
@@ -188,7 +190,9 @@ fn due(term: &LeaderTerm, now: TimestampMs) -> ItemResult<Vec<Due>> {
 
 /// The open half messages of the first timers, up to the byte limit. Also returns the number of these timers.
 fn with_rows(tables: &dyn TableReader, timers: &[reader::Timer], now: TimestampMs) -> ItemResult<(Vec<Due>, usize)> {
-    let (mut due, mut bytes, mut count) = (Vec::new(), 0, 0);
+    let mut due = Vec::new();
+    let mut bytes = 0;
+    let mut count = 0;
     for timer in timers.iter().take_while(|timer| timer.time <= now) {
         count += 1;
         let row = reader::deferred(tables, timer.partition, timer.address)?;
@@ -198,7 +202,8 @@ fn with_rows(tables: &dyn TableReader, timers: &[reader::Timer], now: TimestampM
         if bytes > SCAN_BYTES_MAX && !due.is_empty() {
             return Ok((due, count - 1));
         }
-        let (partition, address) = (timer.partition, timer.address);
+        let partition = timer.partition;
+        let address = timer.address;
         let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
         due.push(Due { handle, row, checks });
     }

@@ -85,7 +85,8 @@ impl LockService {
         owner: String,
         partitions: Vec<TopicPartition>,
     ) -> ItemResult<Vec<TopicPartition>> {
-        let (mut granted, deadline) = (Vec::new(), Instant::now() + TIMEOUT);
+        let mut granted = Vec::new();
+        let deadline = Instant::now() + TIMEOUT;
         for (broker_group, partitions) in self.served(partitions).await? {
             let (reply, response) = oneshot::channel();
             let request = LockRequest { operation, group: group.clone(), owner: owner.clone(), partitions, reply };
@@ -184,7 +185,8 @@ impl Driver {
     /// Returns the partitions that are granted.
     fn decide(&mut self, request: &LockRequest) -> Vec<TopicPartition> {
         let LockRequest { operation, group, owner, partitions, .. } = request;
-        let (mut granted, now_ms) = (Vec::new(), self.term.replica.now_ms());
+        let mut granted = Vec::new();
+        let now_ms = self.term.replica.now_ms();
         for &partition in partitions {
             match operation {
                 Operation::Unlock => self.table.unlock(partition, group, owner),

@@ -83,7 +83,8 @@ impl GroupCoordinator {
     }
 
     pub(crate) fn register_calls(&self, partitions: &Arc<PartitionService>) {
-        let (calls, service) = (self.replicas.cluster.calls(), Arc::new(self.clone()));
+        let calls = self.replicas.cluster.calls();
+        let service = Arc::new(self.clone());
         calls.register::<FetchOffsets>(&service);
         calls.register::<CommitOffsets>(&service);
         calls.register::<AlterShareOffsets>(&service);

@@ -98,7 +98,9 @@ impl LeaderQuery for FindBounds {
     type Response = (LeaderEpoch, Vec<EpochBound>);
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
-        let (current, mut bounds, mut is_applied) = (leader.term.number.leader_epoch(), Vec::new(), false);
+        let current = leader.term.number.leader_epoch();
+        let mut bounds = Vec::new();
+        let mut is_applied = false;
         for (partition, offset, epoch) in self.0 {
             let read = || EpochBound::read(&*leader.replica.tables(), partition, epoch);
             let mut bound = read()?;

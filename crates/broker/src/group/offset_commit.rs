@@ -89,7 +89,9 @@ async fn commit_known(
     for (location, commit) in locations.iter().zip(request.partitions) {
         let Ok(location) = location else { continue };
         let partition = location.partition;
-        let (offset, leader_epoch, metadata) = (commit.offset, commit.leader_epoch, commit.metadata);
+        let offset = commit.offset;
+        let leader_epoch = commit.leader_epoch;
+        let metadata = commit.metadata;
         let commit = PartitionCommit { partition, offset, leader_epoch, is_epoch_stale: false, metadata };
         // The last commit of a partition wins.
         commits.insert(partition, (location.group, commit));

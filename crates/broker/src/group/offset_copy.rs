@@ -175,7 +175,8 @@ async fn store(
 }
 
 fn admitted(service: &GroupCoordinator, copies: Vec<OffsetCopy>) -> Vec<Progress> {
-    let (catalog, now) = (service.metadata.catalog(), service.replicas.clock().now());
+    let catalog = service.metadata.catalog();
+    let now = service.replicas.clock().now();
     let mut progress = Vec::new();
     for OffsetCopy { partition, seen, offset, metadata } in copies {
         let mirror = catalog.by_id(partition.topic).and_then(|topic| topic.row.config.mirror());

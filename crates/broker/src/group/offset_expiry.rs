@@ -96,7 +96,8 @@ pub(crate) async fn overdue_offsets(
     now: TimestampMs,
     retention: Duration,
 ) -> ItemResult<Vec<(GroupId, u64)>> {
-    let (context, mut counts) = (Arc::new(ScanContext::new(service, coordinator, now, retention)), Vec::new());
+    let context = Arc::new(ScanContext::new(service, coordinator, now, retention));
+    let mut counts = Vec::new();
     for group in list(coordinator).await? {
         let context = context.clone();
         let event = coordinator.inspect(move |machine| context.check(machine, &group)).await??;
@@ -115,7 +116,8 @@ async fn list(coordinator: &Coordinator) -> ItemResult<Vec<GroupId>> {
 
 impl ScanContext {
     fn new(service: &GroupCoordinator, coordinator: &Coordinator, now: TimestampMs, retention: Duration) -> Self {
-        let (system, own) = (service.replicas.system().tables(), coordinator.replica.tables());
+        let system = service.replicas.system().tables();
+        let own = coordinator.replica.tables();
         Self { catalog: service.metadata.catalog(), system, own, now, retention, is_periodic: false }
     }
 

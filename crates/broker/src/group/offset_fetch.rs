@@ -34,7 +34,8 @@ pub(super) struct HostedOffset {
 /// partitions, committed through another coordinator. Reporting "no committed offset" would reset the consumer to the
 /// start or the end.
 fn check_catalog(service: &GroupCoordinator, tables: &dyn TableReader, group: &GroupId) -> ItemResult<()> {
-    let (catalog, system) = (service.metadata.catalog(), service.replicas.system().tables());
+    let catalog = service.metadata.catalog();
+    let system = service.replicas.system().tables();
     for (partition, committed) in reader::committed_offsets(tables, group)? {
         let is_known = match catalog.by_id(partition.topic) {
             Some(topic) => (partition.partition as usize) < topic.row.partitions.len(),

@@ -35,7 +35,8 @@ pub(super) async fn check(
         // A consumer may commit, after the check, an offset that it read before the loss.
         let (partition_term, may_be_lost) = match service.replicas.voter(offset.host) {
             Some(hosting) => {
-                let (tables, term) = (hosting.tables(), hosting.leadership().term);
+                let tables = hosting.tables();
+                let term = hosting.leadership().term;
                 let loss = check_hosted(&*tables, offset.partition)
                     .and_then(|()| Ok(beyond_end(&*tables, offset.partition, &offset.committed, term)?));
                 match loss {
@@ -89,7 +90,8 @@ impl LeaderQuery for FindLosses {
     type Response = (Term, Vec<Option<(Offset, Option<LeaderEpoch>)>>);
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
-        let (tables, mut losses) = (leader.replica.tables(), Vec::new());
+        let tables = leader.replica.tables();
+        let mut losses = Vec::new();
         for (partition, committed) in self.0 {
             check_hosted(&*tables, partition)?;
             losses.push(beyond_end(&*tables, partition, &committed, leader.term.number)?);
@@ -168,7 +170,8 @@ fn compare(
 
 /// Proposes the truncation and returns the resulting offset, which a concurrent commit may have changed.
 async fn truncate_offset(term: &LeaderTerm, truncation: OffsetTruncation) -> ItemResult<CommittedOffset> {
-    let (group, partition) = (truncation.group.clone(), truncation.partition);
+    let group = truncation.group.clone();
+    let partition = truncation.partition;
     match term.propose(&Command::Groups(GroupCommand::TruncateOffset(truncation))).await {
         Ok(Response::Ok) => _ = term.replica.counters.truncated_offsets.inc(),
         Ok(_) => {}
@@ -198,7 +201,8 @@ mod tests {
     const TP: TopicPartition = TopicPartition { topic: TopicId([3; 16]), partition: 0 };
 
     fn batch_of_term(term: u64, base_offset: i64, records: usize) -> [(Term, EntryKind, bytes::Bytes); 2] {
-        let (term, run) = (Term(term), 0);
+        let term = Term(term);
+        let run = 0;
         let mut batch = BatchBuilder::new();
         for _ in 0..records {
             batch.push(TimestampMs(1), None, Some(b"value")).unwrap();
@@ -268,7 +272,8 @@ mod tests {
 
     #[test]
     fn offset_from_before_a_rebuild_is_truncated_without_an_epoch() {
-        let (tables, unknown) = (tables(), TopicPartition { partition: 1, ..TP });
+        let tables = tables();
+        let unknown = TopicPartition { partition: 1, ..TP };
         for (partition, offset, expected) in
             [(TP, 10, None), (TP, 12, Some(10)), (TP, 99, Some(10)), (unknown, 3, Some(0))]
         {
@@ -303,7 +308,8 @@ mod tests {
     #[test]
     fn check_is_valid_per_group_and_partition_term() {
         let checked = CheckedOffsets::default();
-        let (group, other) = (GroupId("g".into()), GroupId("h".into()));
+        let group = GroupId("g".into());
+        let other = GroupId("h".into());
         checked.insert(&group, TP, Term(7));
         assert!(checked.contains(&group, TP, Term(7)));
         assert!(!checked.contains(&group, TP, Term(8)));

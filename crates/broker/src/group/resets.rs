@@ -87,7 +87,8 @@ impl GroupCoordinator {
         let (holders, redirects) = holders_of(group, running);
         let metadata = CommittedOffset::reset_metadata(redirects);
         Box::pin(async move {
-            let (mut resets, mut coordinators) = (Vec::new(), BTreeSet::new());
+            let mut resets = Vec::new();
+            let mut coordinators = BTreeSet::new();
             for group in &holders {
                 coordinators.insert(self.metadata.coordinating_group(&group.0)?);
                 let call = ResetOffsets { group: group.clone(), offsets: offsets.clone(), metadata: metadata.clone() };
@@ -157,13 +158,15 @@ impl GroupCoordinator {
         position: PullPosition<'a>,
     ) -> BoxFuture<'a, ItemResult<Option<Redirect>>> {
         Box::pin(async move {
-            let (deadline, partition) = (Instant::now() + PARK_MAX, position.partition);
+            let deadline = Instant::now() + PARK_MAX;
+            let partition = position.partition;
             while Instant::now() < deadline {
                 let query = ReadOffsets(vec![(position.group.clone(), partition)]);
                 let stored = ask(&self.replicas, coordinator, query, deadline).await?.swap_remove(0);
                 let Some(seen) = stored.committed else { return Ok(None) };
                 let Some(redirects) = seen.redirects() else { return Ok(None) };
-                let (to, redirect) = (seen.offset, redirect_of(seen.offset, redirects, position.offset));
+                let to = seen.offset;
+                let redirect = redirect_of(seen.offset, redirects, position.offset);
                 let command = Command::Groups(change(position, seen, redirect.map(|_| redirects + 1)));
                 let response = self.replicas.propose(coordinator, &command, FlushPolicy::Now, deadline).await?;
                 if response == Response::Unchanged {
@@ -180,7 +183,8 @@ impl GroupCoordinator {
     }
 
     pub(super) fn register_reset_calls(&self) {
-        let (calls, service) = (self.replicas.cluster.calls(), Arc::new(self.clone()));
+        let calls = self.replicas.cluster.calls();
+        let service = Arc::new(self.clone());
         calls.register::<ResetOffsets>(&service);
         calls.register::<WakePulls>(&service);
     }
@@ -218,7 +222,8 @@ pub(crate) fn redirect_of(to: Offset, redirects: u32, pulled: Offset) -> Option<
 
 /// The command that stores a new number of redirects, or with `None` ends the reset.
 fn change(position: PullPosition<'_>, seen: CommittedOffset, redirects: Option<u32>) -> GroupCommand {
-    let (group, partition) = (position.group.clone(), position.partition);
+    let group = position.group.clone();
+    let partition = position.partition;
     let metadata = match redirects {
         Some(redirects) => CommittedOffset::reset_metadata(redirects),
         None if position.broadcasting_client.is_none() => CommittedOffset::PULL_METADATA.to_owned(),

@@ -94,7 +94,8 @@ impl ReservedHeaders<'_> {
 }
 
 fn split_headers(record: &Record) -> (ReservedHeaders<'_>, HashMap<String, String>) {
-    let (mut reserved, mut properties) = (Vec::with_capacity(record.headers.len()), HashMap::new());
+    let mut reserved = Vec::with_capacity(record.headers.len());
+    let mut properties = HashMap::new();
     for header in &record.headers {
         let Ok(name) = std::str::from_utf8(&header.key) else { continue };
         let value = header.value.as_deref().unwrap_or_default();

@@ -63,7 +63,9 @@ pub fn read_deferred(text: &str) -> Result<(DeferredHandle, String), InvalidHand
     let bytes = bytes.ok_or_else(|| invalid_handle(text))?;
     let mut rest = &bytes[1..];
     let partition = get_partition(&mut rest);
-    let (index, slot, term) = (LogIndex(rest.get_u64()), rest.get_u32(), Term(rest.get_u64()));
+    let index = LogIndex(rest.get_u64());
+    let slot = rest.get_u32();
+    let term = Term(rest.get_u64());
     let handle = DeferredHandle { partition, index, slot, term };
     let message_id = String::from_utf8(rest.to_vec()).map_err(|_| invalid_handle(text))?;
     Ok((handle, message_id))

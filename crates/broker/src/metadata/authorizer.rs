@@ -196,7 +196,9 @@ mod tests {
         name: &str,
         permission: AclPermission,
     ) -> Acl {
-        let (name, principal, host) = (name.to_owned(), Acl::principal_of(user), Acl::WILDCARD.to_owned());
+        let name = name.to_owned();
+        let principal = Acl::principal_of(user);
+        let host = Acl::WILDCARD.to_owned();
         Acl { resource_type, pattern, name, principal, host, operation: AclOperation::Read, permission }
     }
 

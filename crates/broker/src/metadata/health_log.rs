@@ -94,7 +94,9 @@ impl HealthLog {
 }
 
 fn update_quorum(quorum: &mut Outage, metadata: &MetadataCache, replica: &Replica, now: Instant) {
-    let (broker_group, leader, own) = (replica.id(), replica.leadership().leader, metadata.replicas.node_id);
+    let broker_group = replica.id();
+    let leader = replica.leadership().leader;
+    let own = metadata.replicas.node_id;
     match quorum.update(metadata.replicas.cluster.leader_missed(broker_group) == 0, now) {
         Some(Change::Began) => {
             let voters = replica.group().voters_by_preference();
@@ -145,7 +147,8 @@ mod tests {
 
     #[test]
     fn only_lasting_outages_are_logged_and_only_once() {
-        let (mut outage, start) = (Outage::default(), Instant::now());
+        let mut outage = Outage::default();
+        let start = Instant::now();
         for (second, is_present, expected) in [
             // The other node starts later.
             (0, false, None),

@@ -112,7 +112,8 @@ impl Topic {
         let access = restrictions(&row, &queues);
         let written = access.iter().zip(0_u32..).filter(|(access, _)| access.rocketmq.may_write);
         let write_partitions = (!access.is_empty()).then(|| written.map(|(_, partition)| partition).collect());
-        let (produce_config, mirror) = (ProduceConfig::new(&row.config), row.config.mirror());
+        let produce_config = ProduceConfig::new(&row.config);
+        let mirror = row.config.mirror();
         Self {
             id,
             name: row.name.as_str().into(),
@@ -543,9 +544,12 @@ mod tests {
 
     /// A catalog of topics with one partition, given by id, name and partition number.
     fn tables(topics: &[(u8, &str, u32)]) -> MemoryTables {
-        let (mut tables, mut rows) = (MemoryTables::new(), WriteSet::default());
+        let mut tables = MemoryTables::new();
+        let mut rows = WriteSet::default();
         for &(id, name, number) in topics {
-            let (partitions, numbers, config) = (vec![BrokerGroupId(1)], vec![number], TopicConfig::default());
+            let partitions = vec![BrokerGroupId(1)];
+            let numbers = vec![number];
+            let config = TopicConfig::default();
             let row = CatalogTopic {
                 name: name.into(),
                 partitions,
@@ -586,7 +590,8 @@ mod tests {
     fn newer_state_of_hosting_group_overrides_catalog() {
         let config = |mode: &str| TopicConfig::new([("duolog.replication", mode)]).unwrap();
         let id = TopicId([1; 16]);
-        let (partitions, catalog_version) = (vec![0], 5);
+        let partitions = vec![0];
+        let catalog_version = 5;
         let upsert =
             PartitionCommand::UpsertTopic { topic_id: id, catalog_version, partitions, config: config("sync") };
         let body = Command::Partitions(upsert).encode(FeatureLevel::LATEST);

@@ -18,8 +18,10 @@ const DISK_STATE_TTL: Duration = Duration::from_secs(30);
 /// Follows the probes. The results keep metadata from pointing to dead nodes, feed the readiness check and the
 /// health log, and stop a leader from filling the disks of its quorum.
 pub(crate) async fn watch(metadata: Arc<MetadataCache>) {
-    let (cluster, own) = (&metadata.replicas.cluster, metadata.replicas.node_id);
-    let (mut silent, mut health_log) = (cluster.watch_silent(), HealthLog::default());
+    let cluster = &metadata.replicas.cluster;
+    let own = metadata.replicas.node_id;
+    let mut silent = cluster.watch_silent();
+    let mut health_log = HealthLog::default();
     while silent.changed().await.is_ok() {
         metadata.set_unreachable(silent.borrow_and_update().clone());
         let reports = cluster.reports();

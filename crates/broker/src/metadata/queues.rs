@@ -69,7 +69,8 @@ impl MetadataCache {
     /// The partition that takes the place of `chosen` for a message with light message queues. A broker's first group has those
     /// queues, and indexes only its own records. `None` if the topic has no write queue that stays there.
     pub fn light_queue_partition(&self, chosen: TopicPartition) -> Option<TopicPartition> {
-        let (topology, catalog) = (self.replicas.cluster.topology(), self.catalog());
+        let topology = self.replicas.cluster.topology();
+        let catalog = self.catalog();
         let topic = catalog.by_id(chosen.topic)?;
         let hosted = topic.hosted_by(topic.queue_of(chosen.partition)?.broker)?;
         let moving = topology.splits.intent.as_ref().map(|intent| intent.partitions.as_slice()).unwrap_or_default();

@@ -23,7 +23,8 @@ pub(super) struct Readiness {
 impl MetadataCache {
     /// The reasons why this node is not ready; empty if it is.
     pub(crate) fn unready(&self) -> Vec<String> {
-        let (cluster, own) = (&self.replicas.cluster, self.replicas.node_id);
+        let cluster = &self.replicas.cluster;
+        let own = self.replicas.node_id;
         if cluster.is_stopping() {
             return vec!["this node is stopping".to_owned()];
         }

@@ -66,7 +66,8 @@ impl MetadataCache {
 
     /// Updates the history with the current leaderships.
     pub(super) fn observe_routes(&self) -> RouteAges {
-        let (cluster, catalog) = (&self.replicas.cluster, self.catalog());
+        let cluster = &self.replicas.cluster;
+        let catalog = self.catalog();
         let mut history = self.route_history.lock();
         let leaders = catalog.data_groups.iter().map(|group| cluster.leader_of(*group));
         let leaderships = leaders
@@ -115,7 +116,8 @@ mod tests {
 
     #[test]
     fn node_is_unlisted_while_it_is_drained_and_another_keeps_leading() {
-        let (mut history, start) = (RouteHistory::default(), Instant::now());
+        let mut history = RouteHistory::default();
+        let start = Instant::now();
         // Each state lasts ten seconds. This is node 0.
         let steps = [
             (false, 1, Some(1), [0, 0]),

@@ -96,7 +96,8 @@ impl MetadataCache {
     /// # Errors
     /// `CoordinatorLoading` if no node is known to list those of another broker group.
     pub(crate) fn coordinating_replicas(&self) -> ItemResult<Vec<Arc<Replica>>> {
-        let (groups, mut replicas) = (self.coordinating_groups(), Vec::new());
+        let groups = self.coordinating_groups();
+        let mut replicas = Vec::new();
         for &group in &groups {
             match self.replicas.voter(group) {
                 Some(replica) => replicas.push(replica),

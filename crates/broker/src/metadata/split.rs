@@ -75,7 +75,8 @@ impl MetadataCache {
     }
 
     async fn hold(&self, since: Instant, redirect: &(dyn Fn() -> Option<BrokerError> + Sync)) -> Option<BrokerError> {
-        let (mut catalog, mut routes) = (self.subscribe_catalog(), self.replicas.cluster.watch_routes());
+        let mut catalog = self.subscribe_catalog();
+        let mut routes = self.replicas.cluster.watch_routes();
         loop {
             if let Some(error) = redirect() {
                 return Some(error);

@@ -116,7 +116,8 @@ impl MirrorService {
         let catalog = self.controller.metadata.catalog();
         let topics = catalog.topics().filter_map(|topic| {
             let mirror = topic.mirror.as_ref().filter(|mirror| mirror.link == link)?.clone();
-            let (id, row) = (topic.id, topic.row.clone());
+            let id = topic.id;
+            let row = topic.row.clone();
             Some(MirrorTopic {
                 id,
                 name: row.name,

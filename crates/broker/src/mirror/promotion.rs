@@ -67,7 +67,8 @@ impl MirrorService {
                 );
             }
             let query = |indexes: &[usize]| FindFencedEnds(indexes.iter().map(|at| partitions[*at]).collect());
-            let (replicas, metadata) = (&self.controller.replicas, &self.controller.metadata);
+            let replicas = &self.controller.replicas;
+            let metadata = &self.controller.metadata;
             let responses = leader_query::ask_hosts(replicas, metadata, &partitions, &query, deadline(TIMEOUT)).await;
             let ends: Ends = responses.into_iter().flat_map(|(_, ends)| ends.unwrap_or_default()).collect();
             let steps =

@@ -178,7 +178,8 @@ impl MirrorTerm {
     fn submit(&self, MirrorAppend { partition, batches, .. }: MirrorAppend) -> ItemResult<Submitted> {
         check_writable(&self.partitions, &self.term.replica)?;
         let location = self.partitions.metadata.locate_by_id(partition)?;
-        let (mut volume, mut flags) = (Volume::default(), 0);
+        let mut volume = Volume::default();
+        let mut flags = 0;
         for batch in &batches {
             if batch.size_bytes() > limits::KAFKA_FRAME_BYTES_MAX {
                 return Err(BrokerError::MessageTooLarge {
@@ -189,9 +190,11 @@ impl MirrorTerm {
             flags = light_flags::of_message(&location, batch, false)?;
             volume = volume.plus(Volume::of_batch(batch.bytes()));
         }
-        let (mut batches, mut responses) = (batches.into_iter().peekable(), Vec::new());
+        let mut batches = batches.into_iter().peekable();
+        let mut responses = Vec::new();
         while let Some(first) = batches.next() {
-            let (mut size_bytes, mut item) = (first.size_bytes(), vec![first]);
+            let mut size_bytes = first.size_bytes();
+            let mut item = vec![first];
             while let Some(batch) = batches.next_if(|batch| size_bytes + batch.size_bytes() <= ITEM_BYTES) {
                 size_bytes += batch.size_bytes();
                 item.push(batch);
@@ -207,8 +210,10 @@ impl MirrorTerm {
         batches: Vec<RecordBatch>,
         light_flags: u8,
     ) -> ItemResult<PendingResponse> {
-        let (replica, size_bytes) = (&self.term.replica, batches.iter().map(RecordBatch::size_bytes).sum());
-        let (waiter, arrival) = (replica.inbox().waiter(), replica.clock().now());
+        let replica = &self.term.replica;
+        let size_bytes = batches.iter().map(RecordBatch::size_bytes).sum();
+        let waiter = replica.inbox().waiter();
+        let arrival = replica.clock().now();
         submit(replica, Item::Mirror(MirrorItem { waiter, partition, batches, light_flags, arrival }), size_bytes)
     }
 

@@ -210,7 +210,8 @@ fn queue_of(broker: &Broker, message: &DirectMessage) -> ItemResult<Queue> {
 }
 
 fn no_message(message: &DirectMessage) -> BrokerError {
-    let (partition, offset) = (message.partition.partition, message.offset.0);
+    let partition = message.partition.partition;
+    let offset = message.offset.0;
     BrokerError::InvalidRequest(format!("partition {partition} has no message at offset {offset}"))
 }
 
@@ -266,7 +267,8 @@ impl Call for Encode {
     }
 
     async fn serve(self, front_ends: &FrontEnds) -> CallResult<Self> {
-        let (Self(protocol, message), broker) = (self, &front_ends.broker);
+        let Self(protocol, message) = self;
+        let broker = &front_ends.broker;
         let record = broker.partitions().message_at(message.partition, message.offset).await?;
         let record = record.ok_or_else(|| no_message(&message))?;
         Ok(front_ends.get(protocol)?.encode(&record, &queue_of(broker, &message)?, message.store_host))

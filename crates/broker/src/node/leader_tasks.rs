@@ -48,8 +48,10 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
     term.spawn_optional("local-retention", |term| local_retention::run(replicas.clone(), term, interval));
 
     term.every("consumer-expiry", offset_sync::EXPIRY_INTERVAL, pop, offset_sync::expire_idle);
-    let (interval, age_max) = (settings.producer_id_expiration_check_interval, settings.producer_id_expiration);
+    let interval = settings.producer_id_expiration_check_interval;
+    let age_max = settings.producer_id_expiration;
     term.spawn_optional("producer-expiry", |term| producer_expiry::run(replicas.clone(), term, interval, age_max));
-    let (interval, age_max) = (settings.offsets_retention_check_interval, settings.offsets_retention);
+    let interval = settings.offsets_retention_check_interval;
+    let age_max = settings.offsets_retention;
     term.spawn_optional("offset-expiry", |term| group::expire(groups.clone(), term, interval, age_max));
 }

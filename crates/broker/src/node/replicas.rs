@@ -27,7 +27,8 @@ pub(super) fn prepare(
     lite: Arc<LiteSubscriptions>,
     cached_producers_max: usize,
 ) -> (PrepareReplica, mpsc::UnboundedReceiver<OpenReplica>) {
-    let (store, (sender, opened)) = (Arc::new(store), mpsc::unbounded_channel());
+    let store = Arc::new(store);
+    let (sender, opened) = mpsc::unbounded_channel();
     let prepare: PrepareReplica = Box::new(move |id| {
         let (replica, sequencer_events) = Replica::new(id, node_id, lite.clone());
         let sender = sender.clone();
@@ -53,9 +54,10 @@ impl OpenReplica {
     pub(super) fn start(self, broker: &Broker) {
         let Self { replica, sequencer_events } = self;
         broker.0.replicas.add(&replica);
-        let (producers_max, linger_max) =
-            (broker.0.settings.cached_producers_max, broker.0.settings.produce_linger_max);
-        let (broker, runtime) = (broker.clone(), tokio::runtime::Handle::current());
+        let producers_max = broker.0.settings.cached_producers_max;
+        let linger_max = broker.0.settings.produce_linger_max;
+        let broker = broker.clone();
+        let runtime = tokio::runtime::Handle::current();
         let start_tasks: StartTasks = Box::new(move |term, receivers| {
             let _runtime = runtime.enter();
             leader_tasks::start(&broker.0, term, receivers);
@@ -64,7 +66,8 @@ impl OpenReplica {
             "sequencer",
             sequencer::run(replica.clone(), sequencer_events, start_tasks, producers_max, linger_max),
         );
-        let (tasks, id) = (replica.group().tasks(), Some(replica.id()));
+        let tasks = replica.group().tasks();
+        let id = Some(replica.id());
         tasks.spawn("state-corruption", id, scrubber::watch(replica.clone()));
         tasks.spawn_optional("state-scrubber", id, scrubber::verify(replica.clone()));
     }

@@ -212,7 +212,8 @@ impl Broker {
     }
 
     fn serve_calls(&self) {
-        let (calls, broker) = (self.calls(), Arc::new(self.clone()));
+        let calls = self.calls();
+        let broker = Arc::new(self.clone());
         calls.register::<ListRanges>(&broker);
         calls.register::<crate::node::reports::lag::ListCommitted>(&broker);
         calls.register::<ListGroups>(&broker);

@@ -84,7 +84,8 @@ fn part(batch: &RecordBatch, record: &Record, position: u32, deferred: Option<De
         let own_sequence = sequence::advance(view.base_sequence(), position);
         builder = builder.producer(view.producer_id(), view.producer_epoch(), own_sequence);
     }
-    let (key, value) = (record.key.as_deref(), record.value.as_deref());
+    let key = record.key.as_deref();
+    let value = record.value.as_deref();
     let built = builder.push_with_headers(record.timestamp, key, value, &record.headers).map(|_| ());
     let batch = built.and_then(|()| builder.build()).map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
     Ok(Part { batch, deferred, split_position: Some(position), batch_steps: None, light_flags: 0 })
@@ -110,7 +111,8 @@ fn deferred(value: &[u8], now: TimeEstimate) -> Result<Option<Deferred>, String>
 /// # Errors
 /// The delay exceeds the limit.
 pub(crate) fn delayed(time: TimestampMs, now: TimeEstimate) -> Result<Option<Deferred>, String> {
-    let (max, found) = (limits::DELAY_MS_MAX, time.0.saturating_sub(now.time.0));
+    let max = limits::DELAY_MS_MAX;
+    let found = time.0.saturating_sub(now.time.0);
     if found > max + now.uncertainty_ms {
         return Err(format!("a message can be delayed for {max} ms at most, found {found}"));
     }

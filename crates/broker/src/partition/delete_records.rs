@@ -32,7 +32,8 @@ impl PartitionService {
         let reader = self.reader(&topic, partition)?;
         let high_watermark = reader.check_leader().await?.high_watermark;
         reader.topic.check_no_mirror()?;
-        let (name, config) = (&reader.topic.row.name, &reader.topic.row.config);
+        let name = &reader.topic.row.name;
+        let config = &reader.topic.row.config;
         if config.compacts() && !config.deletes() {
             return Err(BrokerError::PolicyViolation(format!(
                 "records of topic {name} cannot be deleted by offset: set its cleanup.policy to compact,delete"

@@ -93,7 +93,8 @@ pub(crate) fn ask_hosts<'a, Q: LeaderQuery>(
 ) -> BoxFuture<'a, Responses<Q::Response>> {
     Box::pin(async move {
         loop {
-            let (mut by_host, mut results) = (BTreeMap::<BrokerGroupId, Vec<usize>>::new(), Vec::new());
+            let mut by_host = BTreeMap::<BrokerGroupId, Vec<usize>>::new();
+            let mut results = Vec::new();
             let mut hosts = Vec::new();
             for (at, &partition) in partitions.iter().enumerate() {
                 match metadata.host_of(partition) {

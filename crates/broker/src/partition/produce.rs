@@ -158,7 +158,8 @@ impl ValidBatch {
     pub(crate) fn new(service: &PartitionService, request: ProducePartition) -> ItemResult<Self> {
         let location = service.metadata.locate(&request.topic, request.partition)?;
         let location = location.check_write(Writer::Kafka)?;
-        let (replica, config) = (service.replicas.get(location.group)?, &location.topic.produce_config);
+        let replica = service.replicas.get(location.group)?;
+        let config = &location.topic.produce_config;
         let now = replica.clock().estimate();
         let rules = kafka_rules(&location.topic.row.name, config, now);
         let batch = validate_batch(service, &replica, request.records, &rules)?;
@@ -198,7 +199,8 @@ impl ValidBatch {
             }
             Acks::All { .. } | Acks::Leader => (ExtraReplicas::NONE, WAIT_MAX),
         };
-        let (is_split, volume) = (split.is_some(), Volume::of_batch(batch.bytes()));
+        let is_split = split.is_some();
+        let volume = Volume::of_batch(batch.bytes());
         let (durability, _) =
             effective_durability(&location, acks, transaction.is_some() || has_steps(split.as_deref()));
         let submit = |part| submit_batch(&location, &replica, part, acks, transaction);
@@ -253,7 +255,8 @@ impl PendingBatch {
         }
         drop(memory);
         self.extra_replicas.wait(&self.replica, last_entry, deadline).await?;
-        let (counters, took) = (&self.topic.counters, started_at.elapsed());
+        let counters = &self.topic.counters;
+        let took = started_at.elapsed();
         service.counters.count_produced(counters, self.replica.id(), self.volume, self.durability, took);
         Ok(Unconfirmed::new(kept.expect("a valid batch has a record"), last_lease))
     }
@@ -275,7 +278,8 @@ impl ExtraReplicas {
         };
         // During a move, the quorums of the old and the new voters may be the same nodes.
         let voters = replica.group().voting_replicas().iter().map(|voters| voters.len()).max().unwrap_or(0);
-        let (needed, found) = (required.min(voters), replica.group().in_sync_replicas().len());
+        let needed = required.min(voters);
+        let found = replica.group().in_sync_replicas().len();
         match needed > voters / 2 + 1 {
             false => Ok(Self::NONE),
             true if found < needed && !replica.accepts_requests() => Err(replica.not_leader()),
@@ -349,8 +353,9 @@ pub(crate) fn submit_batch(
     acks: Acks,
     transaction: Option<TransactionalWrite>,
 ) -> ItemResult<PendingResponse> {
-    let (Part { batch, deferred, split_position, batch_steps, light_flags }, config, arrival) =
-        (part, &location.topic.produce_config, replica.clock().now());
+    let Part { batch, deferred, split_position, batch_steps, light_flags } = part;
+    let config = &location.topic.produce_config;
+    let arrival = replica.clock().now();
     let (durability, flush) = effective_durability(location, acks, transaction.is_some() || batch_steps.is_some());
     let size_bytes = batch.size_bytes();
     let item = ProduceItem {

@@ -33,7 +33,8 @@ type NextScans = BTreeMap<TopicPartition, TimestampMs>;
 /// Runs until the term ends.
 pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, interval: Duration, age_max: Duration) {
     let mut tick = term.ticks(interval);
-    let (mut is_first, mut next_scans) = (true, NextScans::new());
+    let mut is_first = true;
+    let mut next_scans = NextScans::new();
     loop {
         tick.tick().await;
         let Some(now) = replicas.expiry_time() else { continue };

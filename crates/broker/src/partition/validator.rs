@@ -11,8 +11,8 @@ use crate::metadata::produce_config::ProduceConfig;
 /// The rules for a Kafka producer's batch that arrives at `now`.
 pub(crate) fn kafka_rules(topic: &str, config: &ProduceConfig, now: TimeEstimate) -> ValidationRules {
     let (before_ms, after_ms) = config.timestamp_window_ms;
-    let (before_ms, after_ms) =
-        (before_ms.saturating_add(now.uncertainty_ms), after_ms.saturating_add(now.uncertainty_ms));
+    let before_ms = before_ms.saturating_add(now.uncertainty_ms);
+    let after_ms = after_ms.saturating_add(now.uncertainty_ms);
     let has_create_time = config.timestamp_type == TimestampType::CreateTime;
     ValidationRules {
         batch_bytes_max: config.max_message_bytes,

@@ -83,7 +83,8 @@ impl AppendHook {
         drop(validator);
         let event = match verdict {
             Ok(Verdict::Accepted { skipped_slots }) => {
-                let (now_ms, arrival) = (self.0.now_ms(), view.arrival());
+                let now_ms = self.0.now_ms();
+                let arrival = view.arrival();
                 let accepted = || {
                     let slots = slots.iter().zip(0_u32..);
                     slots.filter(|(_, number)| skipped_slots.binary_search(number).is_err()).map(|(slot, _)| slot)
@@ -132,7 +133,8 @@ impl AppendHook {
 
 fn deferred_exposure(index: LogIndex, slot: &Slot, appended_ms: u64) -> Option<ExposedBatch> {
     let is_deferred = matches!(slot.kind, SlotKind::Deferred(_));
-    let (records, bytes) = (slot.record_count, slot.end - slot.start);
+    let records = slot.record_count;
+    let bytes = slot.end - slot.start;
     is_deferred.then_some(ExposedBatch { index, records, bytes, durability: slot.durability, appended_ms })
 }
 

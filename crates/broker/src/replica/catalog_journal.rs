@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn old_changes_and_those_before_a_gap_are_forgotten() {
-        let (mut journal, last) = (CatalogJournal::default(), CHANGES_MAX as u64 + 1);
+        let mut journal = CatalogJournal::default();
+        let last = CHANGES_MAX as u64 + 1;
         (1..=last).for_each(|version| journal.record(version, CatalogChange::Access));
         assert!(journal.since(0).is_none() && journal.since(1).is_some());
         journal.record(last + 2, CatalogChange::Access);

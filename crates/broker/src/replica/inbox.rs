@@ -178,7 +178,8 @@ mod tests {
 
     #[test]
     fn a_full_round_does_not_wait() {
-        let (inbox, held) = (Inbox::default(), only(AckPoint::Committed));
+        let inbox = Inbox::default();
+        let held = only(AckPoint::Committed);
         inbox.hold(held);
         submit(&inbox, Durability::SYNC_SYNC, ROUND_BYTES - ITEM_BYTES_MIN);
         assert!(inbox.changed().now_or_never().is_none() && !inbox.hold(held));
@@ -190,7 +191,8 @@ mod tests {
 
     #[test]
     fn a_round_starts_when_the_expected_items_are_back() {
-        let (inbox, held) = (Inbox::default(), only(AckPoint::Committed));
+        let inbox = Inbox::default();
+        let held = only(AckPoint::Committed);
         inbox.hold(held);
         submit(&inbox, Durability::SYNC_SYNC, 1);
         inbox.expect(2);

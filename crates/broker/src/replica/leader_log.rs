@@ -71,7 +71,9 @@ impl TailBatch {
 
     fn exposed(&self) -> ExposedBatch {
         let records = u32::try_from(self.end_offset.0 - self.base_offset.0).unwrap_or(0);
-        let (index, durability, appended_ms) = (self.index, self.durability, self.appended_ms);
+        let index = self.index;
+        let durability = self.durability;
+        let appended_ms = self.appended_ms;
         ExposedBatch { index, records, bytes: self.end - self.start, durability, appended_ms }
     }
 

@@ -96,7 +96,8 @@ impl ReplicaManager {
 
     /// Like [`Self::local`], for a read of state that may lag. It leaves out a replica that is still being filled, or was removed.
     pub(crate) fn voter(&self, id: BrokerGroupId) -> Option<Arc<Replica>> {
-        let (replica, topology) = (self.local(id)?, self.cluster.topology());
+        let replica = self.local(id)?;
+        let topology = self.cluster.topology();
         let is_placed =
             topology.groups.get(&id).is_some_and(|group| group.replicas.contains(&replica.group().replica_id()));
         (is_placed || replica.leadership().is_self).then_some(replica)

@@ -207,7 +207,8 @@ mod tests {
     #[test]
     fn poll_is_woken_only_by_its_partitions_until_dropped() {
         let purgatory = FetchPurgatory::default();
-        let (first, second) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+        let first = Arc::new(Notify::new());
+        let second = Arc::new(Notify::new());
         let registration = purgatory.register(vec![partition(0), partition(1)], None, &first);
         let _other = purgatory.register(vec![partition(1)], None, &second);
         purgatory.wake(&[partition(0)]);
@@ -224,7 +225,8 @@ mod tests {
 
     #[test]
     fn every_wakeup_names_its_partitions() {
-        let (purgatory, poll) = (FetchPurgatory::default(), Arc::new(Notify::new()));
+        let purgatory = FetchPurgatory::default();
+        let poll = Arc::new(Notify::new());
         let registration = purgatory.register(vec![partition(0), partition(1)], None, &poll);
         purgatory.wake(&[partition(1), partition(2)]);
         assert_eq!(registration.take_changed(), BTreeSet::from([partition(1)]));

@@ -31,7 +31,8 @@ impl BatchRef {
             start: batch.start,
             size_bytes: batch.end - batch.start,
         };
-        let (base_offset, leader_epoch) = (batch.base_offset, term.leader_epoch());
+        let base_offset = batch.base_offset;
+        let leader_epoch = term.leader_epoch();
         let stored = match batch.reference {
             Some(_) => StoredBatch { location, base_offset: NO_OFFSET, leader_epoch: None },
             None => StoredBatch { location, base_offset, leader_epoch: Some(leader_epoch) },
@@ -78,7 +79,8 @@ pub(crate) fn read_all(replica: &Replica, batches: &[BatchRef]) -> impl Iterator
 }
 
 fn verify(replica: &Replica, batch: &StoredBatch, read: BatchRead) -> ItemResult<RecordBatch> {
-    let (partition, index) = (batch.location.partition, batch.location.index);
+    let partition = batch.location.partition;
+    let index = batch.location.index;
     let missing = || BrokerError::storage_failed(format!("log entry {index} of {partition} is not in this node's log"));
     let bytes = read.map_err(BrokerError::storage_failed)?.filter(|bytes| !bytes.is_empty()).ok_or_else(missing)?;
     batch.verify(bytes).map_err(|found| {

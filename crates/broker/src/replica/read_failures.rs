@@ -57,7 +57,8 @@ mod tests {
 
     #[test]
     fn only_repeated_and_recent_failures_are_reported() {
-        let (failures, start) = (ReadFailures::default(), Instant::now());
+        let failures = ReadFailures::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         for (seconds, expected) in [(0, (false, 0)), (60, (false, 0)), (65, (true, 1)), (95, (false, 1))] {
             let has_begun = failures.record(TopicPartition { topic: TopicId([1; 16]), partition: 0 }, "", at(seconds));

@@ -40,7 +40,8 @@ pub(crate) async fn verify(replica: Arc<Replica>) {
 async fn verify_tables(replica: &Arc<Replica>, pass: &mut ScrubPass<'_>) -> io::Result<()> {
     let mut position = pass.begin().await;
     while let Some(&table) = TableId::ALL.get(position.index as usize) {
-        let (ScrubPosition { index, key }, owner) = (position, replica.clone());
+        let ScrubPosition { index, key } = position;
+        let owner = replica.clone();
         // If a snapshot has replaced the tables, the pass continues on the new ones.
         let read =
             blocking(move || owner.unchecked_tables().verify(table, &key, CHUNK_BYTES).map_err(io::Error::other));

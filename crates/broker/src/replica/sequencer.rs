@@ -93,7 +93,9 @@ pub(crate) async fn run(
     linger_max: Duration,
 ) {
     let group = replica.group();
-    let (mut leadership, mut watermarks, applied) = (group.leadership(), group.watermarks(), group.applied());
+    let mut leadership = group.leadership();
+    let mut watermarks = group.watermarks();
+    let applied = group.applied();
     let mut transferring_leadership = group.transferring_leadership();
     let mut suspension = group.suspension();
     let mut task = Task {

@@ -154,7 +154,8 @@ fn view(
         row.complete(marker);
     }
     let catalog = service.metadata.catalog();
-    let (mut partitions, mut groups) = (Vec::new(), Vec::new());
+    let mut partitions = Vec::new();
+    let mut groups = Vec::new();
     for (_, participant) in row.participants {
         match participant {
             Participant::Partition(at) => {

@@ -74,7 +74,8 @@ impl<'a> Driver<'a> {
         }
         drop(tables);
         let expiry_interval = self.service.settings.producer_id_expiration_check_interval;
-        let (mut ticks, mut scans) = (interval(TICK_INTERVAL), self.term.ticks(expiry_interval));
+        let mut ticks = interval(TICK_INTERVAL);
+        let mut scans = self.term.ticks(expiry_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut updates = Vec::new();
         // An idle coordinator does not wake up.
@@ -114,7 +115,8 @@ impl<'a> Driver<'a> {
     }
 
     fn on_outcome(&mut self, (waiters, results): Outcome) -> Result<(), StateError> {
-        let (tables, mut results) = (self.term.replica.tables(), results.into_iter());
+        let tables = self.term.replica.tables();
+        let mut results = results.into_iter();
         for (id, reply) in waiters {
             if let Some(result) = results.next() {
                 // The connection may be closed.
@@ -131,7 +133,9 @@ impl<'a> Driver<'a> {
         let known = self.active.remove(&id).and_then(|row| row.marker());
         let Some(row) = row.filter(TransactionRow::is_active) else { return };
         if let Some(marker) = row.marker().filter(|marker| Some(*marker) != known) {
-            let (service, term, participants) = (self.service, self.term, row.participants.clone());
+            let service = self.service;
+            let term = self.term;
+            let participants = row.participants.clone();
             let coordinator_epoch = term.number.leader_epoch();
             self.markers.push(Box::pin(async move {
                 markers::send(service, marker, coordinator_epoch, participants).await;
@@ -168,7 +172,8 @@ impl<'a> Driver<'a> {
 
     /// Expires idle transactional ids, and the idle producers of pending offsets.
     async fn expire(&mut self) -> Result<(), StateError> {
-        let (term, tables) = (self.term, self.term.replica.tables());
+        let term = self.term;
+        let tables = self.term.replica.tables();
         let Some(now) = self.service.replicas.expiry_time() else { return Ok(()) };
         let settings = &self.service.settings;
         let is_older = |time, age| now.since(time) >= Some(age);

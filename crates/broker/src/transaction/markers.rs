@@ -24,7 +24,8 @@ pub(super) async fn send(
     coordinator_epoch: LeaderEpoch,
     participants: Participants,
 ) {
-    let (mut partitions, mut offsets) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+    let mut partitions = BTreeMap::<_, Vec<_>>::new();
+    let mut offsets = BTreeSet::new();
     for (group, participant) in participants {
         match participant {
             Participant::Partition(partition) => partitions.entry(group).or_default().push(partition),
@@ -56,7 +57,8 @@ async fn send_to_hosts(service: &TransactionService, mut request: WriteMarkers) 
         service.metadata.host_of(partition).map_or(added_in, |host| host.max(added_in))
     };
     while let Some(&first) = request.partitions.first() {
-        let (mut catalog, group) = (service.metadata.subscribe_catalog(), host(first));
+        let mut catalog = service.metadata.subscribe_catalog();
+        let group = host(first);
         let (hosted, others): (Vec<TopicPartition>, Vec<TopicPartition>) =
             request.partitions.iter().copied().partition(|partition| host(*partition) == group);
         let attempt = WriteMarkers { group, partitions: hosted.clone(), ..request };
@@ -103,7 +105,8 @@ pub(super) async fn append(service: &TransactionService, request: WriteMarkers) 
             responses.push(submit(&replica, Item::Marker(item), MARKER_BATCH_BYTES)?);
         }
     }
-    let (deadline, mut last) = (Instant::now() + CALL_TIMEOUT, None);
+    let deadline = Instant::now() + CALL_TIMEOUT;
+    let mut last = None;
     for response in responses {
         last = last.max(wait(&replica, response, deadline).await?.entry);
     }

@@ -31,7 +31,8 @@ impl Target {
     pub(super) async fn find_ends(&mut self, partitions: usize) -> ItemResult<()> {
         for number in 0..partitions as u32 {
             let partition = TopicPartition { topic: self.topic, partition: number };
-            let (replicas, metadata) = (&self.partitions.replicas, &self.partitions.metadata);
+            let replicas = &self.partitions.replicas;
+            let metadata = &self.partitions.metadata;
             let query = |_: &[usize]| FindEnd(partition);
             let (_, end) =
                 leader_query::ask_hosts(replicas, metadata, &[partition], &query, deadline(RETRY_TIME)).await.remove(0);

@@ -74,15 +74,18 @@ pub(super) async fn run(
     request: &RestoreTopic,
     progress: &Progress,
 ) -> Result<Vec<String>, BackupError> {
-    let (manifest, objects) = (backup::read_manifest(bucket, backup).await?, bucket.objects(&backup.prefix));
+    let manifest = backup::read_manifest(bucket, backup).await?;
+    let objects = bucket.objects(&backup.prefix);
     let losses = Losses::new(request.accept_loss);
     manifest.describe_partial().map_or(Ok(()), |cause| losses.accept(cause))?;
     let not_found = || {
-        let (id, topic) = (&backup.id, &request.topic);
+        let id = &backup.id;
+        let topic = &request.topic;
         BackupError::NotFound(format!("backup {id} has no topic {topic}: choose a backup from a time when it existed"))
     };
     let system = manifest.group(BrokerGroupId::SYSTEM).ok_or_else(not_found)?;
-    let (catalog, name) = (Checkpoint::download(&service.replicas, &objects, system).await?, request.topic.clone());
+    let catalog = Checkpoint::download(&service.replicas, &objects, system).await?;
+    let name = request.topic.clone();
     let found = catalog.read(move |tables| Ok(reader::topic_by_name(tables, &name)?)).await?;
     let (source_id, source) = found.ok_or_else(not_found)?;
 
@@ -130,7 +133,8 @@ pub(super) async fn run(
     if can_continue && let Err(error) = &result {
         // An older position is valid too.
         let _ = restorer.journal.save().await;
-        let (node, name) = (service.replicas.node_id, &request.new_name);
+        let node = service.replicas.node_id;
+        let name = &request.new_name;
         return Err(BackupError::Failed(format!(
             "{error}; repeat the restore on node {node} to continue, or delete the incomplete topic {name}"
         )));

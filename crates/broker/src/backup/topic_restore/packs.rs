@@ -44,7 +44,8 @@ impl MergedRows {
         tables: &dyn TableReader,
         bytes_max: usize,
     ) -> io::Result<Vec<(TopicPartition, Batch)>> {
-        let (mut window, mut bytes) = (Vec::new(), 0);
+        let mut window = Vec::new();
+        let mut bytes = 0;
         while bytes < bytes_max
             && let Some(((_, partition), mut rows)) = self.0.pop_first()
         {
@@ -75,7 +76,8 @@ pub(super) async fn load(
     losses: &Losses,
 ) -> Result<BTreeMap<TopicPartition, Vec<SourceBatch>>, BackupError> {
     window.sort_by_key(|(_, batch)| batch.row.index);
-    let (mut loaded, mut rest) = (BTreeMap::<_, Vec<_>>::new(), &window[..]);
+    let mut loaded = BTreeMap::<_, Vec<_>>::new();
+    let mut rest = &window[..];
     while let Some(index) = rest.first().map(|(_, batch)| batch.row.index) {
         let pack = group.pack_of(index).ok_or_else(|| {
             let group = group.broker_group;
@@ -88,7 +90,8 @@ pub(super) async fn load(
         for (partition, batch) in rows {
             let found = batches.as_ref().map(|batches| find_batch(batches, &StoredBatch::of_row(*partition, batch)));
             let records = found.transpose().or_else(|cause| {
-                let (key, offset) = (objects.key(pack.object.id), batch.base_offset);
+                let key = objects.key(pack.object.id);
+                let offset = batch.base_offset;
                 losses.accept(format!("object {key} lacks offset {offset} of {partition} ({cause})")).map(|()| None)
             })?;
             loaded

@@ -86,13 +86,15 @@ impl PartitionCopy {
                 }
                 continue;
             };
-            let (view, id) = (batch.view(), batch.view().producer_id());
+            let view = batch.view();
+            let id = batch.view().producer_id();
             let last_begun = uncommitted.range((id, Offset(0))..=(id, offsets.start)).next_back();
             if view.is_transactional() && last_begun.is_some_and(|(_, end)| offsets.start < *end) {
                 self.uncommitted_records += i64::from(view.record_count());
             } else if !view.is_control() {
                 self.copy_records(offsets.start, &batch, &mut output).map_err(|error| {
-                    let (offset, number) = (offsets.start, self.source.partition);
+                    let offset = offsets.start;
+                    let number = self.source.partition;
                     io::Error::other(format!(
                         "the batch at offset {offset} of partition {number} cannot be copied: {error}"
                     ))
@@ -106,8 +108,8 @@ impl PartitionCopy {
 
     fn copy_records(&mut self, base_offset: Offset, batch: &RecordBatch, output: &mut Output) -> io::Result<()> {
         // The header of a deferred message has no offset.
-        let (stored_offset, codec) =
-            (batch.view().base_offset(), batch.view().compression().map_err(io::Error::other)?);
+        let stored_offset = batch.view().base_offset();
+        let codec = batch.view().compression().map_err(io::Error::other)?;
         for record in batch.stream_records(stored_offset, limits::KAFKA_FRAME_BYTES_MAX).map_err(io::Error::other)? {
             let record = record.map_err(io::Error::other)?;
             let offset = base_offset.plus(record.offset.0 - stored_offset.0);
@@ -151,7 +153,8 @@ impl Output {
     }
 
     fn end_batch(&mut self) -> io::Result<()> {
-        let (count, sequence) = (self.builder.record_count(), (self.base_offset.0 & i64::from(i32::MAX)) as i32);
+        let count = self.builder.record_count();
+        let sequence = (self.base_offset.0 & i64::from(i32::MAX)) as i32;
         if count > 0 {
             let builder = std::mem::take(&mut self.builder).producer(self.producer.id, self.producer.epoch, sequence);
             self.built.push((self.base_offset, builder.build().map_err(io::Error::other)?));

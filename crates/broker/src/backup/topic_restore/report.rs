@@ -59,7 +59,9 @@ impl Report {
 
 fn describe_missing(copy: &PartitionCopy) -> impl Iterator<Item = String> {
     copy.missing.iter().map(|offsets| {
-        let (number, first, last) = (copy.source.partition, offsets.start, offsets.end.0 - 1);
+        let number = copy.source.partition;
+        let first = offsets.start;
+        let last = offsets.end.0 - 1;
         format!("partition {number}: offsets {first} to {last} are MISSING from the backup")
     })
 }
@@ -71,6 +73,8 @@ fn describe_offsets(copy: &PartitionCopy) -> Option<String> {
         true => format!("subtract {}", old.start),
         false => "their gaps are closed, so find a position by its timestamp".to_owned(),
     };
-    let (number, first, last) = (copy.source.partition, old.start, old.end.0 - 1);
+    let number = copy.source.partition;
+    let first = old.start;
+    let last = old.end.0 - 1;
     Some(format!("partition {number}: offsets {first} to {last} are now 0 to {}; {rule}", copy.records - 1))
 }

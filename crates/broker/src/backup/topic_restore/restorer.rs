@@ -105,7 +105,8 @@ impl Restorer<'_> {
 
     async fn copy_runs(&self, state: &Checkpoint, copy: &mut PartitionCopy) -> Result<(), BackupError> {
         while copy.next < copy.local_start {
-            let (source, next) = (copy.source, copy.next);
+            let source = copy.source;
+            let next = copy.next;
             let mut runs =
                 state.clone().read(move |tables| Ok(reader::runs_from(tables, source, next, RUNS_MAX)?)).await?;
             runs.retain(|run| run.base_offset < copy.local_start);
@@ -154,7 +155,8 @@ impl Restorer<'_> {
         source: TopicPartition,
         batches: &mut [SourceBatch],
     ) -> Result<(), BackupError> {
-        let (mut loaded, mut loaded_end) = (Vec::<SourceBatch>::new(), Offset(0));
+        let mut loaded = Vec::<SourceBatch>::new();
+        let mut loaded_end = Offset(0);
         for batch in batches {
             let offset = batch.offsets.start;
             if batch.records.is_none() && offset >= loaded_end {
@@ -186,7 +188,8 @@ impl Restorer<'_> {
             // A resumed job keeps the bounds of the windows, because new batches end there.
             let next: BTreeMap<_, _> = copies.iter().map(|copy| (copy.source, copy.next)).collect();
             window.retain(|(partition, batch)| batch.end_offset() > next[partition]);
-            let (mut loaded, mut steps) = (packs::load(&self.objects, group, window, &self.losses).await?, Vec::new());
+            let mut loaded = packs::load(&self.objects, group, window, &self.losses).await?;
+            let mut steps = Vec::new();
             for copy in copies.iter_mut() {
                 if let Some(mut batches) = loaded.remove(&copy.source) {
                     self.fill_from_runs(state, copy.source, &mut batches).await?;
@@ -209,7 +212,8 @@ impl Restorer<'_> {
             .flat_map(|batch| &batch.records)
             .map(RecordBatch::size_bytes)
             .sum();
-        let (mut advanced, producer) = (copy.clone(), self.target.producer);
+        let mut advanced = copy.clone();
+        let producer = self.target.producer;
         let built;
         (built, *copy) =
             state.clone().read(move |tables| Ok((advanced.convert(tables, producer, batches)?, advanced))).await?;
@@ -233,7 +237,8 @@ fn survey(
     numbers: &[u32],
 ) -> io::Result<(Vec<PartitionCopy>, MergedRows, u64)> {
     let partitions: Vec<_> = numbers.iter().map(|&partition| TopicPartition { topic, partition }).collect();
-    let (mut copies, mut bytes) = (Vec::new(), 0);
+    let mut copies = Vec::new();
+    let mut bytes = 0;
     for &partition in &partitions {
         copies.push(PartitionCopy::new(tables, partition)?);
         bytes += reader::tier_sizes(tables, partition)?.map_or(0, |sizes| sizes.remote_bytes + sizes.pending_bytes);

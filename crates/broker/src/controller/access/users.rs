@@ -162,7 +162,8 @@ impl Controller {
     /// # Errors
     /// `Unknown`, `Broker`.
     pub async fn delete_user(&self, name: &str) -> Result<(), UserError> {
-        let (deadline, catalog) = (Instant::now() + TIMEOUT, self.metadata.catalog());
+        let deadline = Instant::now() + TIMEOUT;
+        let catalog = self.metadata.catalog();
         let command = CatalogCommand::DeleteUser { name: name.to_owned() };
         match self.change_user(command, deadline).await {
             // Deleted by this request, whose first response was lost, or by a concurrent one.

@@ -113,7 +113,8 @@ pub(super) fn progress(
     queue: &mut Queue,
     committed: Option<&CommittedOffset>,
 ) -> ItemResult<Option<Offset>> {
-    let (catalog, partition) = (service.metadata.catalog(), queue.pop.partition());
+    let catalog = service.metadata.catalog();
+    let partition = queue.pop.partition();
     let (_, config) = consumers::configured(&catalog, queue.pop.group());
     if catalog.by_id(partition.topic).is_none_or(|topic| Binding::of(&config, topic) != Binding::Subscribed) {
         return Ok(None);
@@ -138,7 +139,8 @@ pub(super) fn add_offsets(partitions: &[PartitionReader], messages: &mut [Delive
         let partition = partitions.iter().find(|known| known.partition == message.partition);
         let (Some(partition), Some(name)) = (partition, text(&message.record, LITE_TOPIC_HEADER)) else { continue };
         let topic = LightQueue::lite(message.partition, name);
-        let (tables, likely) = (partition.replica.tables(), next_offsets.get(&topic).copied());
+        let tables = partition.replica.tables();
+        let likely = next_offsets.get(&topic).copied();
         message.lite_offset = find_offset(&*tables, &topic, message.record.offset, likely)?;
         if let Some(offset) = message.lite_offset {
             next_offsets.insert(topic, offset.plus(1));

@@ -221,7 +221,8 @@ impl PopService {
         let (replica, _) = led(self, broker_group).await?;
         let row = reader::light_queue(&*replica.tables(), queue)?;
         let Some(seen) = row.filter(|row| (Offset(0)..=row.end).contains(&offset)) else { return Ok(()) };
-        let (now, retention) = (replica.clock().now(), self.settings.offsets_retention);
+        let now = replica.clock().now();
+        let retention = self.settings.offsets_retention;
         let fresh_from = now - REFRESH_INTERVAL.min(retention / 4);
         let known = committed(&*replica.tables(), queue, group)?;
         if known.is_some_and(|known| known.offset == offset && known.at >= fresh_from) {
@@ -456,7 +457,8 @@ fn fill(
     filter: &CompiledFilter,
     pulled: &mut LightPulled,
 ) -> ReadResult<()> {
-    let (tables, limit) = (replica.tables(), (pull.count_max as usize).clamp(1, ROWS_MAX));
+    let tables = replica.tables();
+    let limit = (pull.count_max as usize).clamp(1, ROWS_MAX);
     let mut pulled_bytes = 0;
     for (queue_offset, row) in reader::light_messages(&*tables, &pull.queue, pulled.next_offset, limit)? {
         // The index outlives deleted records until the next retention check.

@@ -56,7 +56,9 @@ async fn check_all(service: &PopService, term: &LeaderTerm) -> ItemResult<()> {
 
 /// The first queue of each page, and the number of all queues.
 async fn list_pages(replica: &Replica) -> Result<(Vec<LightQueue>, usize), StateError> {
-    let (mut from, mut page_starts, mut count) = (LightQueue { parent: None, name: String::new() }, Vec::new(), 0);
+    let mut from = LightQueue { parent: None, name: String::new() };
+    let mut page_starts = Vec::new();
+    let mut count = 0;
     loop {
         let read = disk_read::cold(|| reader::light_queues(&*replica.unchecked_tables(), &from, LISTED_QUEUES));
         let listed = replica.group().scheduler().step(Work::Expiry, read).await?;
@@ -73,7 +75,8 @@ pub(crate) fn overdue_lite_topics(
     replica: &Replica,
     now: TimestampMs,
 ) -> Result<BTreeMap<TopicPartition, u64>, StateError> {
-    let (mut from, mut counts) = (LightQueue { parent: None, name: String::new() }, BTreeMap::new());
+    let mut from = LightQueue { parent: None, name: String::new() };
+    let mut counts = BTreeMap::new();
     loop {
         let page = reader::light_queues(&*replica.unchecked_tables(), &from, PAGE_QUEUES)?;
         let Some((last, _)) = page.last() else { return Ok(counts) };

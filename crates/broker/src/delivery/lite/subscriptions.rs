@@ -288,7 +288,8 @@ impl Group {
     }
 
     pub(super) fn subscribe(&mut self, client_id: &str, name: &str) {
-        let (order, seen) = (order_of(name.as_bytes()), Instant::now());
+        let order = order_of(name.as_bytes());
+        let seen = Instant::now();
         let new = |id: &Arc<str>| Client { id: id.clone(), names: BTreeMap::new(), backlogs: BTreeMap::new(), seen };
         let client = self.clients.entry(client_id.into()).or_insert_with_key(new);
         client.seen = seen;
@@ -352,7 +353,8 @@ mod tests {
 
     #[test]
     fn backlog_holds_only_lite_topics_with_work_until_the_subscriber_expires() {
-        let (subscriptions, group) = (LiteSubscriptions::default(), GroupId("g".to_owned()));
+        let subscriptions = LiteSubscriptions::default();
+        let group = GroupId("g".to_owned());
         for name in ["a", "b"] {
             subscriptions.with_group(PARTITION.topic, &group, |group| group.subscribe("c", name));
         }

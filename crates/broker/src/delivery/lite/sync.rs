@@ -197,7 +197,8 @@ async fn reset(
     start: LiteStart,
 ) -> ItemResult<()> {
     let reader = service.partitions.reader_by_id(partition)?;
-    let (replica, term) = (&reader.replica, reader.leader_term().await?);
+    let replica = &reader.replica;
+    let term = reader.leader_term().await?;
     let ends = reader.leader_offsets(term.number)?;
     if names.is_empty() {
         return Ok(());

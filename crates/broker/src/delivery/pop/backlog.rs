@@ -8,11 +8,13 @@ use crate::delivery::PopService;
 impl PopService {
     /// Sets the shares of the loaded queues. It is a task of the node.
     pub(crate) async fn limit_backlog(self) {
-        let (deliveries_max, mut was_full) = (self.settings.deliveries_max, false);
+        let deliveries_max = self.settings.deliveries_max;
+        let mut was_full = false;
         loop {
             tokio::time::sleep(self.settings.consumer_offset_interval).await;
             let queues: Vec<_> = self.replicas.terms().flat_map(|term| term.queues.all()).collect();
-            let (mut deliveries, mut holders) = (0_usize, 0_usize);
+            let mut deliveries = 0_usize;
+            let mut holders = 0_usize;
             for handle in &queues {
                 let count = handle.lock().await.pop.deliveries().len();
                 deliveries += count;

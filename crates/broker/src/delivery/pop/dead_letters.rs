@@ -130,7 +130,8 @@ pub(crate) fn copy(record: Record, now: TimestampMs) -> ItemResult<Bytes> {
     }
     let invalid = |error: BuildError| BrokerError::InvalidRecord(error.to_string());
     let mut builder = BatchBuilder::new();
-    let (key, value) = (record.key.as_deref(), record.value.as_deref());
+    let key = record.key.as_deref();
+    let value = record.value.as_deref();
     builder.push_with_headers(now, key, value, &headers).map_err(invalid)?;
     Ok(builder.build().map_err(invalid)?.into_bytes())
 }
@@ -144,9 +145,12 @@ mod tests {
     use super::*;
 
     fn catalog(names: impl Iterator<Item = String>) -> MetadataImage {
-        let (mut tables, mut rows) = (MemoryTables::new(), WriteSet::default());
+        let mut tables = MemoryTables::new();
+        let mut rows = WriteSet::default();
         for (name, number) in names.zip(0_u128..) {
-            let (partitions, numbers, config) = (vec![BrokerGroupId(1)], vec![number as u32], TopicConfig::default());
+            let partitions = vec![BrokerGroupId(1)];
+            let numbers = vec![number as u32];
+            let config = TopicConfig::default();
             let row = CatalogTopic {
                 name,
                 partitions,

@@ -61,7 +61,8 @@ pub(crate) async fn publish(service: PopService, term: Arc<LeaderTerm>, reset_ap
         let mut is_seeking = false;
         for (handle, stored) in with_stored_offsets(&service, term.queues.all()).await {
             let mut queue = handle.lock().await;
-            let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
+            let group = queue.pop.group().clone();
+            let partition = queue.pop.partition();
             let has_members = stored.has_members;
             match sync_queue(&service, &term, &mut queue, stored) {
                 Ok(Some((seen, offset))) => {
@@ -110,7 +111,9 @@ async fn with_stored_offsets(service: &PopService, queues: Vec<QueueHandle>) -> 
             by_coordinator.entry(coordinator).or_default().insert(key, handle.clone());
         }
     }
-    let (deadline, mut handles, mut queries) = (Instant::now() + PARK_MAX, Vec::new(), Vec::new());
+    let deadline = Instant::now() + PARK_MAX;
+    let mut handles = Vec::new();
+    let mut queries = Vec::new();
     for (coordinator, queues) in by_coordinator {
         for chunk in Vec::from_iter(queues).chunks(QUERY_QUEUES_MAX) {
             let (keys, asked): (Vec<_>, Vec<_>) = chunk.iter().cloned().unzip();
@@ -148,7 +151,8 @@ fn sync_queue(
         }
         queue.seeking = None;
     }
-    let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
+    let group = queue.pop.group().clone();
+    let partition = queue.pop.partition();
     if has_members {
         return Ok(None);
     }

@@ -144,7 +144,8 @@ impl PopService {
                 undelivered.disarm();
                 count(self, &readers, &request.consumer.group, &popped.delivered);
                 for message in &popped.delivered {
-                    let (consumer, attempt) = (&request.consumer, message.attempt);
+                    let consumer = &request.consumer;
+                    let attempt = message.attempt;
                     let kind = || TraceKind::Delivered { client_id: consumer.client_id.clone(), attempt };
                     self.trace(&consumer.group, message.receipt, kind);
                 }
@@ -191,7 +192,8 @@ fn led_partitions(service: &PopService, request: &Receive) -> ItemResult<Vec<Par
         return Ok(vec![reader]);
     }
     let first = service.metadata.locate(&request.topic, 0)?;
-    let (mut readers, mut is_readable) = (Vec::new(), false);
+    let mut readers = Vec::new();
+    let mut is_readable = false;
     for (partition, _) in (0..).zip(&first.topic.row.partitions) {
         let at = service.metadata.locate_by_id(TopicPartition { topic: first.topic.id, partition })?;
         if at.topic.access(partition).rocketmq.may_read {
@@ -335,7 +337,8 @@ async fn pop_partition(
     undelivered: &mut Undelivered<'_>,
 ) -> ItemResult<()> {
     let PopRequest { group, request, .. } = *pop_request;
-    let (replica, partition) = (&reader.replica, reader.partition);
+    let replica = &reader.replica;
+    let partition = reader.partition;
     let term = reader.leader_term().await?;
     let handle = start_position::queue(service, reader, &term, group, popped.parked_until).await?;
     let mut queue = handle.lock().await;
@@ -368,7 +371,8 @@ async fn pop_partition(
             return Ok(());
         }
     }
-    let (capacity, now) = (count_max(request) - popped.count(), replica.clock().now());
+    let capacity = count_max(request) - popped.count();
+    let now = replica.clock().now();
     let first = match subscriber {
         Some(subscriber) if !service.lite.has_ready(subscriber, lite_scan::is_ready(&queue, now, popped)) => {
             return Ok(());
@@ -525,7 +529,8 @@ impl QueueScan<'_> {
             let (reached, page) = scan.read(from, acquisition.room())?;
             queue.pop.skip_to(reached);
             for record in page {
-                let (offset, is_match) = (record.offset, request.filter.matches(&reader.topic.row.config, &record));
+                let offset = record.offset;
+                let is_match = request.filter.matches(&reader.topic.row.config, &record);
                 let order = ordering_key(&reader.topic.row.config, request, &record);
                 if queue.pop.offer(acquisition, offset, order, is_match) == Offer::Full {
                     return Ok(());
@@ -578,7 +583,8 @@ fn read_again(
     stable_end: Offset,
     before: DeliveryId,
 ) -> ReadResult<Option<(DeliveryId, Vec<DeliveredMessage>)>> {
-    let (delivery, partition) = (DeliveryId(rand::random()), reader.partition);
+    let delivery = DeliveryId(rand::random());
+    let partition = reader.partition;
     let mut again = Vec::new();
     for message in queue.pop.delivery(before) {
         if let Some(record) = reader.record_at(message.offset, stable_end)? {

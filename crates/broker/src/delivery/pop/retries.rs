@@ -81,7 +81,8 @@ impl PopService {
     /// # Errors
     /// `InvalidRequest` at the limit of retry topics; `InvalidTopicName`, `LeaderNotAvailable`, `RequestTimedOut`.
     pub async fn ensure_retry_topic(&self, group: &GroupId) -> ItemResult<()> {
-        let (catalog, deadline) = (self.metadata.catalog(), deadline(TIMEOUT));
+        let catalog = self.metadata.catalog();
+        let deadline = deadline(TIMEOUT);
         if let Ok(topic) = catalog.by_name(&retry_topic(group))
             && topic.queue_counts().count() == catalog.brokers().count()
         {
@@ -105,7 +106,8 @@ impl PopService {
         let SendBack { group, partition, offset, delay_level, retries_max } = request;
         let origin = self.partitions.reader_by_id(partition)?;
         let Some(mut record) = self.partitions.message_at(partition, offset).await? else {
-            let (start, end) = (origin.log_start()?, origin.check_leader().await?.last_stable_offset);
+            let start = origin.log_start()?;
+            let end = origin.check_leader().await?.last_stable_offset;
             return Err(BrokerError::OffsetOutOfRange { found: offset.0, start: start.0, end_inclusive: end.0 });
         };
         // In any other topic, a producer may have set the header.
@@ -125,7 +127,8 @@ impl PopService {
         };
         let now = self.replicas.clock().now();
         let delivery = level.map_or(Delivery::Now, |level| Delivery::At(TimestampMs(now.0 + levels.delay_ms(level))));
-        let (catalog, volume) = (self.metadata.catalog(), Volume::of_record(&record));
+        let catalog = self.metadata.catalog();
+        let volume = Volume::of_record(&record);
         let original = text(&record, ORIGIN_TOPIC_HEADER).and_then(|name| catalog.by_name(name).ok());
         send_copy(
             &self.partitions,

@@ -43,7 +43,8 @@ impl Drop for Undelivered<'_> {
     fn drop(&mut self) {
         let receipts = std::mem::take(&mut self.receipts);
         let (false, Ok(runtime)) = (receipts.is_empty(), tokio::runtime::Handle::try_current()) else { return };
-        let (service, group) = (self.service.clone(), self.group.clone());
+        let service = self.service.clone();
+        let group = self.group.clone();
         runtime.spawn(async move {
             // In reverse, so that no remaining message follows a released one.
             for (receipt, invisible_ms) in receipts.into_iter().rev() {

@@ -25,7 +25,8 @@ type Replies = Vec<oneshot::Sender<()>>;
 
 /// Runs until the term ends.
 pub(crate) async fn run(term: Arc<LeaderTerm>, mut submitted: mpsc::UnboundedReceiver<QueueUpdate>) {
-    let (queues, mut left_over) = (&term.queues, None);
+    let queues = &term.queues;
+    let mut left_over = None;
     while let Some(first) = next(&mut left_over, &mut submitted).await {
         let queue_epoch = first.queue_epoch;
         let (updates, mut replies) = gather(first, &mut left_over, &mut submitted);
@@ -85,7 +86,8 @@ fn gather(
     submitted: &mut mpsc::UnboundedReceiver<QueueUpdate>,
 ) -> (Vec<PopUpdate>, Replies) {
     let queue_epoch = first.queue_epoch;
-    let (mut updates, mut replies) = (vec![first.update], vec![first.reply]);
+    let mut updates = vec![first.update];
+    let mut replies = vec![first.reply];
     while updates.len() < UPDATES_MAX {
         match submitted.try_recv() {
             Ok(more) if more.queue_epoch == queue_epoch => {

@@ -56,7 +56,8 @@ async fn open(
     group: &GroupId,
     deadline: Instant,
 ) -> ItemResult<QueueHandle> {
-    let (replica, partition) = (&reader.replica, reader.partition);
+    let replica = &reader.replica;
+    let partition = reader.partition;
     let coordinator = service.metadata.coordinating_group(&group.0)?;
     let read = |deadline| ask(&service.replicas, coordinator, ReadOffsets(vec![(group.clone(), partition)]), deadline);
     let stored = if reader::pop_cursor(&*replica.tables(), partition, group)?.is_none() {
@@ -178,7 +179,9 @@ fn start_offset(
     start: ConsumptionStart,
     latest: Option<Offset>,
 ) -> ItemResult<BoxFuture<'static, ItemResult<(TopicPartition, Offset)>>> {
-    let (replica, partition, log_start) = (&reader.replica, reader.partition, reader.log_start()?);
+    let replica = &reader.replica;
+    let partition = reader.partition;
+    let log_start = reader.log_start()?;
     let end = reader::log_end(&*replica.tables(), partition)?.unwrap_or_default();
     let open = reader::open_transactions(&*replica.tables(), partition)?;
     let stable_end = open.first().map_or(end, |transaction| transaction.first_offset.clamp(log_start.min(end), end));
@@ -199,7 +202,8 @@ fn load(
     group: &GroupId,
     StoredOffset { committed, has_members }: StoredOffset,
 ) -> ItemResult<(PopQueue, PublishedOffset, Option<PopUpdate>)> {
-    let (replica, partition) = (&reader.replica, reader.partition);
+    let replica = &reader.replica;
+    let partition = reader.partition;
     let state = reader::pop_state(&*replica.tables(), partition, group)?;
     let now = replica.clock().now();
     let queue = |start, state| PopQueue::load(group.clone(), partition, start, state);

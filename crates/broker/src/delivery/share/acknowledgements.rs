@@ -35,7 +35,8 @@ pub(super) fn ranges(
     is_renewal: bool,
     config: &ShareConfig,
 ) -> Result<Vec<(Range<Offset>, AcknowledgeType)>, ShareError> {
-    let (mut ranges, mut next) = (Vec::new(), Offset(0));
+    let mut ranges = Vec::new();
+    let mut next = Offset(0);
     for AcknowledgementBatch { first_offset, last_offset_inclusive, types } in batches {
         if *first_offset < next || first_offset > last_offset_inclusive || last_offset_inclusive.0 == i64::MAX {
             return Err(invalid("acknowledged offsets must ascend from 0, and must not overlap"));

@@ -55,7 +55,8 @@ pub(crate) async fn store_share(
         return Err(BrokerError::LeaderNotAvailable);
     }
     let at_or_after = |offset| letters.get(letters.partition_point(|(range, _)| range.offsets.end <= offset));
-    let (mut batch, mut next) = (BatchBuilder::new(), letters[0].0.offsets.start);
+    let mut batch = BatchBuilder::new();
+    let mut next = letters[0].0.offsets.start;
     while let Some((range, _)) = at_or_after(next) {
         // One read serves several ranges, so that a batch is not decompressed for each of them.
         let start = next.max(range.offsets.start);

@@ -170,7 +170,8 @@ impl LeaderQuery for ResetShares {
     type Response = Vec<()>;
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
-        let (Leader { replica, term, .. }, mut commits) = (leader, Vec::new());
+        let Leader { replica, term, .. } = leader;
+        let mut commits = Vec::new();
         for &(partition, start) in &self.starts {
             // Apply would skip the update of a partition that this broker group has not created yet.
             replica.ends(partition)?.ok_or(BrokerError::LeaderNotAvailable)?;

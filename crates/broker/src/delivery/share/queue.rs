@@ -39,7 +39,8 @@ impl ShareQueue {
         change: impl FnOnce(&mut Queue, &ShareConfig, TimestampMs) -> T,
     ) -> (T, Option<Commit>) {
         let mut queue = self.handle.lock().await;
-        let (config, now) = (service.metadata.share_config(queue.pop.group()), reader.replica.clock().now());
+        let config = service.metadata.share_config(queue.pop.group());
+        let now = reader.replica.clock().now();
         queue.pop.expire_locks(&config, now);
         let result = change(&mut queue, &config, now);
         self.wake_member(reader, &queue, &config, now);
@@ -62,7 +63,9 @@ pub(super) fn publish(service: &PopService, term: &LeaderTerm, queue: &mut Queue
     if let Some(due) = has_letters.then_some(now).or(queue.pop.next_due(now))
         && queue.timer.is_none_or(|timer| due < timer)
     {
-        let (timers, group, partition) = (&term.share_timers, queue.pop.group(), queue.pop.partition());
+        let timers = &term.share_timers;
+        let group = queue.pop.group();
+        let partition = queue.pop.partition();
         if let Some(later) = queue.timer.replace(due) {
             timers.due.lock().remove(&(later, group.clone(), partition));
         }

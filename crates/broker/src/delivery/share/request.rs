@@ -196,7 +196,8 @@ struct Call<'a> {
 impl Call<'_> {
     /// Visits the partitions until one has records. It waits for no commit, so the commits of all partitions overlap.
     async fn poll(&mut self, items: &mut [Item], wait_max: Duration) {
-        let (name, started_at) = (poll_name(&self.session.key.0), Instant::now());
+        let name = poll_name(&self.session.key.0);
+        let started_at = Instant::now();
         let mut poll = LongPoll::new(wait_max, Some(&name));
         poll.may_decline = self.bytes_min.is_some();
         self.missing_bytes = self.bytes_min;
@@ -264,7 +265,8 @@ impl Call<'_> {
 
     /// Acknowledges and acquires in one partition, with one update.
     async fn visit(&mut self, item: &mut Item, reader: &PartitionReader) -> ItemResult<()> {
-        let (replica, led) = (&reader.replica, ShareQueue::of(self.service, reader, &self.session.key.0).await?);
+        let replica = &reader.replica;
+        let led = ShareQueue::of(self.service, reader, &self.session.key.0).await?;
         let mut queue = led.handle.lock().await;
         if item.is_fetched && !item.had_start && !queue.pop.has_start() {
             let state_epoch = queue.pop.state_epoch();
@@ -364,7 +366,8 @@ impl Call<'_> {
 
     /// Returns whether the item had valid acknowledgements.
     fn acknowledge(&self, item: &mut Item, queue: &mut Queue, now: TimestampMs) -> bool {
-        let (batches, (_, member)) = (std::mem::take(&mut item.acknowledgements), &self.session.key);
+        let batches = std::mem::take(&mut item.acknowledgements);
+        let (_, member) = &self.session.key;
         if batches.is_empty() {
             return false;
         }

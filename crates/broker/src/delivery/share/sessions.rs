@@ -102,7 +102,8 @@ impl Inner {
             return Err(ShareError::SessionLimitReached);
         }
         self.last_id += 1;
-        let (id, partitions) = (self.last_id, BTreeSet::new());
+        let id = self.last_id;
+        let partitions = BTreeSet::new();
         let session = Session { id, connection, next_epoch: OPEN_SESSION_EPOCH, fetch_count: 0, partitions, held };
         self.sessions.insert(key.clone(), session);
         Ok(())

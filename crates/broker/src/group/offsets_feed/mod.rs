@@ -28,7 +28,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the term ends. It has no timer and collects nothing until the topic is in use.
 pub(crate) async fn run(service: PartitionService, term: Arc<LeaderTerm>) {
-    let (mut catalog, mut fetched) = (service.metadata.subscribe_catalog(), term.offsets_feed.fetched.subscribe());
+    let mut catalog = service.metadata.subscribe_catalog();
+    let mut fetched = term.offsets_feed.fetched.subscribe();
     loop {
         let topic = service.metadata.catalog().by_name(OFFSETS_TOPIC).ok().cloned();
         let fetched_id = *fetched.borrow_and_update();
@@ -59,7 +60,8 @@ async fn write_until_deleted(service: &PartitionService, term: &LeaderTerm, topi
         .map(|partition| (partition.partition as usize, PartitionFeed::new(service, term, partition)));
     let has_listed_groups = term.replica.group().injected_bugs().stale_feed() && has_records(term, topic);
     let mut feed = Feed { service, term, partitions: partitions.collect(), has_listed_groups };
-    let (broker_group, mut has_warned) = (term.replica.id(), false);
+    let broker_group = term.replica.id();
+    let mut has_warned = false;
     while service.metadata.catalog().by_id(topic.id).is_some() {
         match feed.round().await {
             Ok(()) => has_warned = false,

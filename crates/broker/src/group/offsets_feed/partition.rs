@@ -77,7 +77,8 @@ impl<'a> PartitionFeed<'a> {
         let reader = &self.service.reader_by_id(self.partition)?;
         let ends = reader.leader_offsets(self.term.number)?;
         while self.read_end < ends.high_watermark {
-            let (start, end) = (self.read_end, ends.high_watermark);
+            let start = self.read_end;
+            let end = ends.high_watermark;
             let (records, next) =
                 until_loaded(|| reader.run(start, move || reader.uncommitted_records(start..end, end))).await?;
             records.iter().for_each(|record| self.replay(record));
@@ -113,7 +114,9 @@ impl<'a> PartitionFeed<'a> {
 
     /// Takes the groups of one step, and returns the changes of those that can be published now.
     fn compare(&self, remaining: &mut Vec<GroupId>) -> ItemResult<Vec<(GroupId, Changes)>> {
-        let (mut step, mut rows, mut bytes) = (Vec::new(), 0, 0);
+        let mut step = Vec::new();
+        let mut rows = 0;
+        let mut bytes = 0;
         while rows < ROWS_PER_STEP
             && bytes < BATCH_BYTES_TARGET
             && let Some(group) = remaining.pop()
@@ -132,11 +135,13 @@ impl<'a> PartitionFeed<'a> {
 
     /// What the partition must show of a group. `None` while the local catalog lacks one of its topics.
     fn values(&self, group: &GroupId) -> ItemResult<Option<BTreeMap<Subject, Vec<u8>>>> {
-        let (catalog, mut values) = (self.service.metadata.catalog(), BTreeMap::new());
+        let catalog = self.service.metadata.catalog();
+        let mut values = BTreeMap::new();
         if group_slot(&catalog, &group.0) != Some(self.partition.partition as usize) {
             return Ok(Some(values));
         }
-        let (tables, system) = (self.term.replica.tables(), self.service.replicas.system().tables());
+        let tables = self.term.replica.tables();
+        let system = self.service.replicas.system().tables();
         if let Some(row) = reader::stored_group(&*tables, group)? {
             values.insert(Subject::Group, encode_group(&row.metadata, row.empty_since));
         }
@@ -154,7 +159,8 @@ impl<'a> PartitionFeed<'a> {
     }
 
     async fn write(&mut self, step: &[(GroupId, Changes)]) -> ItemResult<()> {
-        let (now, mut builder) = (self.term.replica.clock().now(), BatchBuilder::new());
+        let now = self.term.replica.clock().now();
+        let mut builder = BatchBuilder::new();
         for (group, changes) in step {
             for (subject, value) in changes {
                 let key = encode_key(group, subject);

@@ -163,7 +163,8 @@ impl Series {
 
     fn sum(&self, now_s: u64, window_s: u64) -> Tally {
         let finest = RESOLUTIONS_S.partition_point(|(_, span_s)| *span_s < window_s);
-        let (width_s, mut sum) = (RESOLUTIONS_S[finest].0, Tally::default());
+        let width_s = RESOLUTIONS_S[finest].0;
+        let mut sum = Tally::default();
         for (end_s, tally) in &self.buckets[finest] {
             sum += tally.share((end_s + window_s).saturating_sub(now_s).min(width_s), width_s);
         }
@@ -262,7 +263,8 @@ mod tests {
 
     #[test]
     fn windows_slide_and_old_buckets_go() {
-        let (mut series, now_s) = (Series::default(), DAY_S + 7_777);
+        let mut series = Series::default();
+        let now_s = DAY_S + 7_777;
         (1..=now_s).for_each(|second| series.add(second, ONE));
         let sums = |at_s| WINDOWS_S.map(|window_s| series.sum(at_s, window_s).records);
         assert_eq!(sums(now_s), WINDOWS_S);

@@ -35,7 +35,8 @@ impl Call for Append {
     }
 
     async fn serve(self, Admin(broker): &Admin) -> CallResult<Self> {
-        let (topic, mut partitions) = (TopicRef::Id(self.topic), Vec::new());
+        let topic = TopicRef::Id(self.topic);
+        let mut partitions = Vec::new();
         for (partition, records) in self.batches {
             wait_for_partition(broker, topic.clone(), partition).await?;
             partitions.push(ProducePartition { topic: topic.clone(), partition: partition.cast_signed(), records });

@@ -56,7 +56,8 @@ impl Broker {
     /// `InvalidRequest` during a recovery; `RequestTimedOut`.
     pub fn set_expiry_paused(&self, is_paused: bool) -> BoxFuture<'_, ItemResult<()>> {
         Box::pin(async move {
-            let (replicas, deadline) = (&self.0.replicas, deadline(TIMEOUT));
+            let replicas = &self.0.replicas;
+            let deadline = deadline(TIMEOUT);
             let command = Command::Catalog(CatalogCommand::SetExpiry { is_paused });
             let response = replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await?;
             if let Response::Invalid(reason) = response {
@@ -76,7 +77,8 @@ impl Broker {
     /// This node has not loaded the catalog yet.
     pub fn overdue(&self) -> BoxFuture<'_, ItemResult<Overdue>> {
         Box::pin(async move {
-            let (groups, mut overdue) = (self.0.metadata.data_groups()?, Overdue::default());
+            let groups = self.0.metadata.data_groups()?;
+            let mut overdue = Overdue::default();
             let responses = join_all(groups.iter().map(|id| self.calls().call_leader(*id, FindOverdue(*id)))).await;
             for (id, response) in groups.iter().zip(responses) {
                 match response {
@@ -117,7 +119,8 @@ impl Call for FindOverdue {
     async fn serve(self, Broker(services): &Broker) -> CallResult<Self> {
         let replica = services.replicas.get(self.0)?;
         replica.served_term(deadline(PARK_MAX)).await?;
-        let (now, catalog) = (replica.clock().now(), services.metadata.catalog());
+        let now = replica.clock().now();
+        let catalog = services.metadata.catalog();
         let retention = services.settings.offsets_retention;
         let mut offsets = overdue_offsets(&services.groups, &Coordinator::of(replica.clone()), now, retention).await?;
         let named = |kind, (partition, count): (TopicPartition, u64)| {

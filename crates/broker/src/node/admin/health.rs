@@ -238,7 +238,8 @@ fn findings(group: &GroupStatus) -> Vec<Finding> {
             findings.push(Finding::OutOfSync { node: node() });
         }
         if replica.disk != DiskState::Writable {
-            let (is_follower, is_full) = (group.leader != Some(replica.node_id), replica.disk == DiskState::Exhausted);
+            let is_follower = group.leader != Some(replica.node_id);
+            let is_full = replica.disk == DiskState::Exhausted;
             findings.push(Finding::Disk { is_follower, node: node(), is_full });
         }
         if replica.scrub_overdue {

@@ -52,7 +52,8 @@ pub async fn list(broker: &Broker, topic: &TopicView, from: String, limit: usize
         let call = ListLiteTopics { topic: topic.id, broker_group, from: from.clone(), limit, group: group.clone() };
         calls.push(broker.calls().call_leader(broker_group, call));
     }
-    let (mut rows, mut failures) = (Rows::new(), Vec::new());
+    let mut rows = Rows::new();
+    let mut failures = Vec::new();
     for (result, host) in join_all(calls).await.into_iter().zip(hosts) {
         match result {
             Ok(found) => found.into_iter().for_each(|row| keep_first(&mut rows, row, limit)),
@@ -91,7 +92,8 @@ impl Call for ListLiteTopics {
 
     async fn serve(self, Admin(broker): &Admin) -> CallResult<Self> {
         let Self { topic, broker_group, from, limit, group } = self;
-        let (pop, mut rows) = (broker.pop(), Rows::new());
+        let pop = broker.pop();
+        let mut rows = Rows::new();
         let mut hosted = broker.metadata().topic(&TopicRef::Id(topic))?.partitions;
         hosted.retain(|view| view.broker_group == broker_group);
         for view in hosted {
@@ -99,7 +101,8 @@ impl Call for ListLiteTopics {
             for queue in pop.light_queues(broker_group, Some(parent), &from, limit, group.as_ref()).await? {
                 let mut subscribers = pop.lite_subscribers(topic, &queue.name);
                 subscribers.retain(|(id, _)| group.as_ref().is_none_or(|group| group == id));
-                let (first, end) = (queue.offsets.start, queue.offsets.end);
+                let first = queue.offsets.start;
+                let end = queue.offsets.end;
                 let row = LiteTopic {
                     name: queue.name,
                     partition: parent.partition,

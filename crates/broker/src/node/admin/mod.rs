@@ -57,7 +57,8 @@ pub struct Selection {
 }
 
 pub(super) fn register_calls(broker: &Broker) {
-    let (calls, admin) = (broker.calls(), Arc::new(Admin(broker.clone())));
+    let calls = broker.calls();
+    let admin = Arc::new(Admin(broker.clone()));
     calls.register::<append::Append>(&admin);
     calls.register::<deferred::ListHalf>(&admin);
     calls.register::<deferred::DescribeHalf>(&admin);

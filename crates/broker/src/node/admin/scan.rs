@@ -302,7 +302,9 @@ impl Scan<'_> {
     }
 
     async fn read(&mut self, limit: usize, value_bytes_max: usize, mut wait_ms: u32) {
-        let (mut records, mut counts, mut total) = (Vec::new(), BTreeMap::<u32, usize>::new(), 0);
+        let mut records = Vec::new();
+        let mut counts = BTreeMap::<u32, usize>::new();
+        let mut total = 0;
         while !self.active.is_empty() {
             let visit = |stamp: Stamp, record: &Record| {
                 let count = counts.entry(stamp.1).or_default();
@@ -328,7 +330,8 @@ impl Scan<'_> {
         self.active.retain(|partition| self.ends[partition] > 0);
         let share = NEWEST_CANDIDATES / i64::try_from(self.active.len().max(1)).unwrap_or(i64::MAX);
         let back = i64::try_from(count).unwrap_or(i64::MAX).min(share.max(1));
-        let (mut window, wanted) = (back, back as usize);
+        let mut window = back;
+        let wanted = back as usize;
         let mut by_partition = BTreeMap::new();
         while !self.active.is_empty() {
             let found = self.last_stamps(window, wanted).await;
@@ -378,7 +381,8 @@ impl Scan<'_> {
     }
 
     async fn search(&mut self, criterion: &Criterion, until_ms: Option<i64>, limit: usize) {
-        let (mut records, mut total) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut total = 0;
         while !self.active.is_empty() && records.len() < limit {
             // If nothing was skipped, the filters do not help here, so more is fetched.
             let bytes_max = if self.skip_others(criterion).await { PARTITION_BYTES_MIN } else { BYTES_MAX };
@@ -404,7 +408,8 @@ impl Scan<'_> {
     /// Moves the positions past the batches whose filter excludes the name. Returns whether any position moved.
     async fn skip_others(&mut self, criterion: &Criterion) -> bool {
         let Some(name) = criterion.filter() else { return false };
-        let (mut has_skipped, mut lookups) = (false, Vec::new());
+        let mut has_skipped = false;
+        let mut lookups = Vec::new();
         for &partition in &self.active {
             let search = NameSearch { from: Offset(self.result.next[&partition]), name };
             lookups.push(self.offset(partition, OffsetQuery::MayHold(search)));

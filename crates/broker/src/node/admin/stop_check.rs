@@ -42,7 +42,8 @@ pub async fn check(broker: &Broker, id: u64, route_refresh_interval: Duration) -
 }
 
 fn evaluate(node_id: u64, groups: &[GroupStatus], minimums: &Minimums) -> StopCheck {
-    let (mut reasons, mut warnings) = (BTreeMap::<String, Vec<u32>>::new(), BTreeMap::<String, Vec<u32>>::new());
+    let mut reasons = BTreeMap::<String, Vec<u32>>::new();
+    let mut warnings = BTreeMap::<String, Vec<u32>>::new();
     // A group whose voters are unknown may need the node.
     let may_need =
         |group: &&GroupStatus| voters(group).count() == 0 || voters(group).any(|voter| voter.node_id == node_id);
@@ -79,7 +80,8 @@ fn obstacle(node_id: u64, group: &GroupStatus, needed: usize) -> Option<String> 
     let others = || voters(group).filter(|voter| voter.node_id != node_id);
     let faults: Vec<String> =
         others().filter_map(|voter| Some(format!("node {} {}", voter.node_id, fault(voter)?))).collect();
-    let (count, left) = (voters(group).count(), others().count() - faults.len());
+    let count = voters(group).count();
+    let left = others().count() - faults.len();
     if left >= needed {
         return unusable_successor(node_id, group);
     }

@@ -125,7 +125,8 @@ pub async fn cluster_health(broker: &Broker) -> ClusterHealth {
     // These affect no client, so they must not block a rolling restart that waits for `healthy`.
     health.problems.extend(warnings.into_iter().map(|message| Problem { status: HealthStatus::Healthy, message }));
     let topology = broker.replication().topology();
-    let (count, factor) = (topology.replica_count(), topology.replication_factor as usize);
+    let count = topology.replica_count();
+    let factor = topology.replication_factor as usize;
     // Other small clusters are small on purpose.
     if count < factor && topology.has_lost_nodes() {
         let message = format!(

@@ -131,8 +131,10 @@ impl Call for MeasureUsage {
     }
 
     async fn serve(self, Admin(broker): &Admin) -> CallResult<Self> {
-        let (node, resources) = (broker.node_id(), broker.resources());
-        let (first, started_at) = (resources.clients(), Instant::now());
+        let node = broker.node_id();
+        let resources = broker.resources();
+        let first = resources.clients();
+        let started_at = Instant::now();
         sleep(SAMPLE_INTERVAL).await;
         let clients = loads(node, &first, resources.clients(), started_at.elapsed());
         let pools = PoolKind::ALL.map(|kind| {

@@ -81,7 +81,8 @@ impl Broker {
     pub fn group_overviews(&self) -> BoxFuture<'_, (Vec<GroupOverview>, Vec<String>)> {
         Box::pin(async move {
             let gathered = self.calls().call_all(ListGroups).await;
-            let (mut served, mut groups) = (BTreeSet::new(), Vec::new());
+            let mut served = BTreeSet::new();
+            let mut groups = Vec::new();
             for (broker_groups, coordinated) in gathered.responses.into_values() {
                 served.extend(broker_groups);
                 groups.extend(coordinated);
@@ -128,7 +129,9 @@ impl Call for ListGroups {
     type Response = (Vec<BrokerGroupId>, Vec<GroupOverview>);
 
     async fn serve(self, broker: &Broker) -> CallResult<Self> {
-        let (mut broker_groups, mut listings, mut groups) = (Vec::new(), Vec::new(), Vec::new());
+        let mut broker_groups = Vec::new();
+        let mut listings = Vec::new();
+        let mut groups = Vec::new();
         for (id, is_served) in broker.served_data_groups() {
             // The caller warns of each data group that no node has listed.
             if is_served && let Ok(Some(listed)) = broker.groups().list_groups_of(id).await {
@@ -175,8 +178,11 @@ impl Call for DescribeGroup {
 }
 
 fn without_members(broker: &Broker, id: GroupId) -> ItemResult<GroupOverview> {
-    let (coordinator, progress, state) = (broker.node_id(), broker.group_progress(&id)?, "Empty".to_owned());
-    let (members, share_partitions) = (Vec::new(), Vec::new());
+    let coordinator = broker.node_id();
+    let progress = broker.group_progress(&id)?;
+    let state = "Empty".to_owned();
+    let members = Vec::new();
+    let share_partitions = Vec::new();
     Ok(GroupOverview { id, coordinator, protocol: None, state, strategy: None, members, progress, share_partitions })
 }
 

@@ -42,7 +42,8 @@ impl Broker {
     /// Fetches what the next scrape needs from other nodes. A node that votes in every broker group calls none.
     pub fn prepare_metrics(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let (cluster, own) = (self.replication(), self.node_id());
+            let cluster = self.replication();
+            let own = self.node_id();
             let mut data_groups = cluster.group_ids();
             data_groups.retain(|id| !id.is_system());
             let hosts: BTreeSet<_> =
@@ -90,11 +91,13 @@ impl Call for ListCommitted {
     }
 
     async fn serve(self, broker: &Broker) -> CallResult<Self> {
-        let (replica, catalog) = (broker.0.replicas.get(self.broker_group)?, broker.0.metadata.catalog());
+        let replica = broker.0.replicas.get(self.broker_group)?;
+        let catalog = broker.0.metadata.catalog();
         let list = move || {
             let host =
                 |at: &TopicPartition| catalog.by_id(at.topic)?.row.partitions.get(at.partition as usize).copied();
-            let (mut groups, mut bytes) = (Vec::new(), 0);
+            let mut groups = Vec::new();
+            let mut bytes = 0;
             for (group, mut offsets) in stored_offsets(replica, &catalog) {
                 if bytes > RESPONSE_BYTES_MAX {
                     return ListedOffsets { groups, is_complete: false };

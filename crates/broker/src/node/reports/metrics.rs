@@ -518,7 +518,8 @@ impl Broker {
         let of = |value: fn(&Counters) -> u64| {
             replicas.iter().map(move |replica| (of_group(replica.id()), value(&replica.counters)))
         };
-        let (commits, aborts) = (of(|of| of.transaction_commits.get()), of(|of| of.transaction_aborts.get()));
+        let commits = of(|of| of.transaction_commits.get());
+        let aborts = of(|of| of.transaction_aborts.get());
         family(
             encoder,
             "kafka_transactions_open",
@@ -595,7 +596,9 @@ impl Broker {
             retained,
         )?;
 
-        let (mut records, mut bytes, mut ages) = (Vec::new(), Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut bytes = Vec::new();
+        let mut ages = Vec::new();
         for topic in catalog.topics() {
             let exposed = self.led_exposure(topic);
             if exposed.partitions == 0 {
@@ -617,7 +620,8 @@ impl Broker {
         }
 
         let led: HashMap<_, _> = led.into_iter().map(|(topic, at, ends)| (at, (topic, ends.0))).collect();
-        let (mut lags, mut in_flight) = (Vec::new(), Vec::new());
+        let mut lags = Vec::new();
+        let mut in_flight = Vec::new();
         let is_cut = !led.is_empty() && self.collect_lags(&catalog, &led, per_partition, &mut lags);
         let is_cut = self.collect_shares(&catalog, per_partition, &mut lags, &mut in_flight) || is_cut;
         family(encoder, "share_group_in_flight_records", Gauge, "Records that the members hold.", in_flight)?;
@@ -665,7 +669,8 @@ impl Broker {
         lags: &mut Vec<(Labels, u64)>,
         in_flight: &mut Vec<(Labels, u64)>,
     ) -> bool {
-        let (mut sums, mut bytes) = (BTreeMap::<Labels, (u64, u64)>::new(), 0);
+        let mut sums = BTreeMap::<Labels, (u64, u64)>::new();
+        let mut bytes = 0;
         for (group, at, progress) in self.0.replicas.all().flat_map(|replica| progress::led(&replica)) {
             let Some(topic) = catalog.by_id(at.topic) else { continue };
             let (labels, line_bytes) = lag_labels(&group.0, &topic.row.name, per_partition.then_some(at.partition));

@@ -64,13 +64,15 @@ impl Broker {
 }
 
 async fn run(service: PartitionService, history: Arc<Mutex<History>>) {
-    let (mut before, mut window) = (Totals::read(&service), TopicWindow::default());
+    let mut before = Totals::read(&service);
+    let mut window = TopicWindow::default();
     loop {
         tokio::time::sleep(until_next_sample(service.replicas.clock().now())).await;
         // A timer of its own would wake an idle node more often.
         service.read_ahead.expire();
         let totals = Totals::read(&service);
-        let (elapsed, traffic) = (totals.at - before.at, totals.traffic.since(before.traffic));
+        let elapsed = totals.at - before.at;
+        let traffic = totals.traffic.since(before.traffic);
         let by_mode: [LatencyCounts; 4] = std::array::from_fn(|at| totals.produce[at].since(&before.produce[at]));
         let disk = service.replicas.cluster.disk_space().usage;
         let sample = Sample {

@@ -215,7 +215,8 @@ impl PartitionReader {
     /// The first record with the greatest timestamp, given that of the local records. It loads a run only if that may hold it.
     async fn greatest_with_tiered(&self, local: Option<Stamp>) -> ItemResult<Option<Stamp>> {
         let Some(tiered) = self.tiered_from(Offset(0))? else { return Ok(local) };
-        let (start, mut greatest) = (tiered.start, local);
+        let start = tiered.start;
+        let mut greatest = local;
         // From the newest to the oldest, because the older record wins a tie.
         for run in disk_read::cold(|| self.greatest_runs(tiered, local)).await?.into_iter().rev() {
             if greatest.is_some_and(|(_, time)| time > run.max_timestamp) {
@@ -234,7 +235,8 @@ impl PartitionReader {
 
     /// The first run, whose row may cover deleted records, and the first of the others with their greatest timestamp.
     fn greatest_runs(&self, tiered: Range<Offset>, local: Option<Stamp>) -> ItemResult<Vec<TieredRunRow>> {
-        let (tables, partition) = (self.replica.tables(), self.partition);
+        let tables = self.replica.tables();
+        let partition = self.partition;
         let first = self.runs_in(tiered.clone(), 1)?.pop();
         let last = self.runs_in(tiered.end.plus(-1)..tiered.end, 1)?.pop();
         let last = last.filter(|last| local.is_none_or(|(_, time)| time <= last.running_max_timestamp));
@@ -257,7 +259,9 @@ impl PartitionReader {
 
     /// The first local, visible record that arrived at or after a time, and its arrival time. It reads no batch.
     fn arrived_since(&self, time: TimestampMs, tail: &Tail) -> ItemResult<Option<Stamp>> {
-        let (tables, start, end) = (self.replica.tables(), self.log_start()?, tail.high_watermark);
+        let tables = self.replica.tables();
+        let start = self.log_start()?;
+        let end = tail.high_watermark;
         // A row that is applied during the search must not be taken for its result.
         let applied_end = reader::log_end(&*tables, self.partition)?.unwrap_or(start).min(end);
         let from = reader::partition_point(&*tables, self.partition, start..applied_end, |row| row.arrival < time)?;
@@ -272,7 +276,8 @@ impl PartitionReader {
 
     /// The first local, visible record at or after a timestamp.
     fn at_or_after(&self, time: TimestampMs, tail: &Tail) -> ItemResult<Option<Stamp>> {
-        let (tables, mut from) = (self.replica.tables(), self.log_start()?);
+        let tables = self.replica.tables();
+        let mut from = self.log_start()?;
         while let Some(batch) = reader::find_batch_by_time(&*tables, self.partition, from, time)?
             && batch.end_offset() <= tail.high_watermark
         {
@@ -292,8 +297,11 @@ impl PartitionReader {
 
     /// The first local, visible record with the greatest timestamp.
     fn greatest(&self, tail: &Tail) -> ItemResult<Option<Stamp>> {
-        let (tables, start, end) = (self.replica.tables(), self.log_start()?, tail.high_watermark);
-        let (mut greatest, mut from) = (None, start);
+        let tables = self.replica.tables();
+        let start = self.log_start()?;
+        let end = tail.high_watermark;
+        let mut greatest = None;
+        let mut from = start;
         // If the log start splits a batch, its row still covers deleted records.
         let first = reader::find_batch(&*tables, self.partition, start)?;
         if let Some(batch) = first.filter(|batch| batch.base_offset < start && batch.end_offset() <= end) {

@@ -184,8 +184,11 @@ impl Collector<'_> {
 
     /// Reads ahead for the following pulls, if they would be cold and are small.
     fn read_window(&self, read_ahead: &ReadAhead, term: Term) {
-        let (reader, next, end) = (self.reader, self.pulled.next_offset, self.pulled.last_stable_offset);
-        let (count, position) = (self.pulled.records.len(), (reader.partition, term, next));
+        let reader = self.reader;
+        let next = self.pulled.next_offset;
+        let end = self.pulled.last_stable_offset;
+        let count = self.pulled.records.len();
+        let position = (reader.partition, term, next);
         let pulls = (WINDOW_BYTES_MAX / self.pulled_bytes.max(1)).min(PULLS_AHEAD_MAX);
         // A selective filter skips batches without reading them.
         let is_selective = next.0.abs_diff(self.pull.offset.0) > 2 * count as u64;

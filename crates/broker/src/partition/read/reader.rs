@@ -297,7 +297,8 @@ impl PartitionReader {
         if let BrokerError::Storage(cause) = error
             && self.replica.read_failures.record(self.partition, &cause.to_string(), Instant::now())
         {
-            let (topic, partition) = (&self.topic.row.name, self.partition.partition);
+            let topic = &self.topic.row.name;
+            let partition = self.partition.partition;
             tracing::error!(%topic, partition, %offset, "consumers are stuck at unreadable records: {cause}");
         }
     }
@@ -309,11 +310,12 @@ impl PartitionReader {
         mut facts: Option<&mut Vec<BatchFacts>>,
     ) -> ReadResult<Batches> {
         let mut read = Batches::default();
-        let (mut next, mut total) = (offsets.start, 0_usize);
+        let mut next = offsets.start;
+        let mut total = 0_usize;
         let mut tries_pack = facts.is_none();
         while next < offsets.end.min(limits.needed_end) && read.records.len() < limits.batches_max {
-            let (bytes_max, batches_max) =
-                (limits.bytes_max.saturating_sub(total), limits.batches_max - read.records.len());
+            let bytes_max = limits.bytes_max.saturating_sub(total);
+            let batches_max = limits.batches_max - read.records.len();
             let left = ReadLimits { bytes_max, batches_max, ..limits };
             // The more rows a page has, the fewer seeks and reads it takes.
             let rows = match total.checked_div(read.records.len()) {
@@ -383,7 +385,8 @@ impl PartitionReader {
         rows_max: usize,
         tries_pack: bool,
     ) -> ItemResult<(Page, Offset)> {
-        let (offset, partition) = (offsets.start, self.partition);
+        let offset = offsets.start;
+        let partition = self.partition;
         if !limits.applied_only {
             let (term, mut tail) =
                 self.read_leader_log(|log| log.visible_from(partition, offset, limits.batches_max))?;
@@ -444,7 +447,8 @@ impl PartitionReader {
         let Some(mut range) = self.replica.group().log().read_pack_range(location, expected_bytes) else {
             return Ok(None);
         };
-        let (mut total, mut excess_offset) = (0, None);
+        let mut total = 0;
+        let mut excess_offset = None;
         let fitting = range.by_ref().take(batches_max).take_while(|(_, batch)| {
             total += batch.len();
             if total > bytes_max {
@@ -473,7 +477,8 @@ impl PartitionReader {
         pages_max: usize,
         may_match: &dyn Fn(&reader::Batch) -> bool,
     ) -> ItemResult<Offset> {
-        let (tables, mut reached) = (self.replica.tables(), offsets.start);
+        let tables = self.replica.tables();
+        let mut reached = offsets.start;
         // Many filters match most batches, and then one row decides.
         let stops = match reader::find_batch(&*tables, self.partition, reached)? {
             Some(first) => may_match(&first),
@@ -512,7 +517,8 @@ impl PartitionReader {
     pub(crate) fn aborted_in(&self, offset: Offset, batches: &[Bytes]) -> ItemResult<Vec<AbortedTransaction>> {
         let views = batches.iter().filter_map(|batch| BatchView::parse(batch).ok()).filter(BatchView::is_transactional);
         let Some(last) = views.clone().next_back() else { return Ok(Vec::new()) };
-        let (tables, partition) = (self.replica.tables(), self.partition);
+        let tables = self.replica.tables();
+        let partition = self.partition;
         let end = last.base_offset().plus(i64::from(last.last_offset_delta()) + 1);
         let aborted = reader::aborted_transactions(&*tables, partition, offset..end)?;
         // Compaction deletes an aborted transaction after its batches. So the list is complete if the batches still exist.
@@ -607,7 +613,8 @@ impl<'a> LongPoll<'a> {
         readers: impl IntoIterator<Item = &'r PartitionReader>,
         pause_max: Option<Duration>,
     ) -> Option<BTreeSet<TopicPartition>> {
-        let (was_registered, deadline) = (self.registered.is_some(), self.deadline());
+        let was_registered = self.registered.is_some();
+        let deadline = self.deadline();
         self.wait(readers, pause_max).await;
         let (_, registrations) = self.registered.as_ref().filter(|_| was_registered && Instant::now() < deadline)?;
         Some(registrations.iter().flat_map(Registration::take_changed).collect())

@@ -135,7 +135,9 @@ impl PartitionReader {
             access: Access::Lookup,
         };
         let start = offsets.start.max(self.log_start()?);
-        let (mut records, mut next, mut bytes) = (Vec::new(), offsets.end, 0);
+        let mut records = Vec::new();
+        let mut next = offsets.end;
+        let mut bytes = 0;
         if start >= offsets.end {
             return Ok((records, next));
         }
@@ -180,12 +182,14 @@ fn read_page(
     decoded_bytes_max: usize,
     access: Access,
 ) -> ReadResult<Page> {
-    let (replica, partition) = (&reader.replica, reader.partition);
+    let replica = &reader.replica;
+    let partition = reader.partition;
     let needed_end = Offset(offsets.start.0.saturating_add_unsigned(records_max as u64));
     let limits =
         ReadLimits { bytes_max: READ_BYTES, batches_max, needed_end, at_least_one: true, applied_only: false, access };
     let mut page = Page { records: Vec::new(), end: offsets.start };
-    let (mut decoded_bytes, mut has_transactions) = (0, false);
+    let mut decoded_bytes = 0;
+    let mut has_transactions = false;
     let mut facts = Vec::new();
     let batches = reader.read_batches_with(offsets.start..stable_end, limits, Some(&mut facts))?.records;
     let aborted = reader.aborted_in(offsets.start, &batches)?;
@@ -198,7 +202,8 @@ fn read_page(
         let batch = RecordBatch::parse(bytes).map_err(BrokerError::corrupt)?;
         page.end = page.end.max(batch.end_offset());
         has_transactions |= batch.view().is_transactional();
-        let (producer_id, base_offset) = (batch.view().producer_id(), batch.view().base_offset());
+        let producer_id = batch.view().producer_id();
+        let base_offset = batch.view().base_offset();
         let mut of_producer = aborted.iter().filter(|transaction| transaction.producer_id == producer_id);
         if of_producer.any(|transaction| (transaction.first_offset..transaction.marker_offset).contains(&base_offset)) {
             continue;
@@ -347,7 +352,8 @@ mod tests {
     fn not_yet_visible_record_is_not_reported_deleted() {
         let (replica, ..) = Replica::new(BrokerGroupId(1), NodeId(0), Arc::new(NoListener));
         let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
-        let (partitions, config) = (vec![replica.id()], TopicConfig::default());
+        let partitions = vec![replica.id()];
+        let config = TopicConfig::default();
         let row = CatalogTopic {
             name: "t".into(),
             partitions,

@@ -146,7 +146,8 @@ impl PartitionService {
             }
             unread.push((*partition, range_of(&self.reader_by_id(*partition)?, search).await?));
         }
-        let (mut matches, mut size) = (Matches::default(), FIRST_WINDOW);
+        let mut matches = Matches::default();
+        let mut size = FIRST_WINDOW;
         while !unread.is_empty() && !matches.is_enough(search) {
             for (partition, range) in &mut unread {
                 let window = Offset(range.end.0.saturating_sub(size)).max(range.start)..range.end;
@@ -184,7 +185,8 @@ async fn scan(
     matches: &mut Matches,
 ) -> ItemResult<bool> {
     let stable_end = reader.check_leader().await?.last_stable_offset;
-    let (mut from, name) = (window.start, search.criterion.filter());
+    let mut from = window.start;
+    let name = search.criterion.filter();
     while from < window.end {
         if Instant::now() >= deadline {
             return Ok(false);

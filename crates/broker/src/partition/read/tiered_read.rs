@@ -53,8 +53,10 @@ impl PartitionReader {
         limits: ReadLimits,
         mut facts: Option<&mut Vec<BatchFacts>>,
     ) -> ReadResult<Batches> {
-        let (cache, partition) = (&self.tiered_cache, self.partition);
-        let (mut read, mut next) = (Batches::default(), tiered.start);
+        let cache = &self.tiered_cache;
+        let partition = self.partition;
+        let mut read = Batches::default();
+        let mut next = tiered.start;
         // Retention may have passed the offsets that were asked for.
         let needed_end = limits.needed_end.max(next.plus(1)).min(tiered.end);
         while next < end.min(needed_end)
@@ -119,7 +121,8 @@ impl PartitionReader {
     pub(super) async fn tiered_may_hold(&self, NameSearch { from, name }: NameSearch) -> ItemResult<Offset> {
         let Some(tiered) = self.tiered_from(from)? else { return Ok(from) };
         let runs = disk_read::cold(|| self.runs_in(tiered, SKIPPED_RUNS_MAX)).await?;
-        let (end, mut searches) = (runs.last().map_or(from, |run| run.end_offset), FuturesOrdered::new());
+        let end = runs.last().map_or(from, |run| run.end_offset);
+        let mut searches = FuturesOrdered::new();
         for run in runs {
             searches.push_back(async move {
                 let index = self.load_run(run, Part::Index).await?;

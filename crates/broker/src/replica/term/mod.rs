@@ -214,7 +214,8 @@ impl LeaderTerm {
         S: Clone + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        let (service, mut ticks) = (service.clone(), self.ticks(period));
+        let service = service.clone();
+        let mut ticks = self.ticks(period);
         self.spawn_optional(name, |term| async move {
             loop {
                 ticks.tick().await;

@@ -347,7 +347,8 @@ impl LeaderTerm {
 
     /// Deletes a group's state in a partition. Current holders of the queue are rejected and start fresh on retry.
     pub(crate) async fn delete_queue(&self, queue: &mut Queue) -> ItemResult<()> {
-        let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
+        let group = queue.pop.group().clone();
+        let partition = queue.pop.partition();
         let mut update = PopUpdate::new(group.clone(), partition);
         update.delete = true;
         self.update_queue(queue, update).outcome().await?;
@@ -474,7 +475,8 @@ mod tests {
                 .unwrap();
             queues.submit(queue, update)
         };
-        let (mut one, mut two) = (take(&mut queue, 10), take(&mut queue, 20));
+        let mut one = take(&mut queue, 10);
+        let mut two = take(&mut queue, 20);
         let epochs: Vec<QueueEpoch> =
             std::iter::from_fn(|| submitted.try_recv().ok()).map(|change| change.queue_epoch).collect();
         assert_eq!(epochs, [first, first]);

@@ -38,7 +38,8 @@ pub(crate) struct RetentionTimer<'a> {
 
 impl<'a> RetentionTimer<'a> {
     pub(crate) fn new(replica: &'a Replica, name: &'static str, period: Duration) -> Self {
-        let (checks, now) = (&replica.due_checks, Instant::now());
+        let checks = &replica.due_checks;
+        let now = Instant::now();
         let delay = if checks.has_old_topics.load(Ordering::Relaxed) { period.min(SHORT_DELAY) } else { period };
         let first = now + delay.saturating_sub(Duration::from_millis(replica.now_ms()));
         let due = checks.times.lock().get(name).copied().unwrap_or(first);

@@ -66,7 +66,8 @@ impl Turns {
         });
         let from = self.frontier.map_or(page_end, |frontier| frontier.max(page_end));
         for timer in read(from)?.into_iter().filter(|timer| position(timer) > from && timer.time <= now) {
-            let (queue, at) = (self.topics.entry(timer.partition.topic).or_default(), position(&timer));
+            let queue = self.topics.entry(timer.partition.topic).or_default();
+            let at = position(&timer);
             if queue.skipped.is_some() || queue.timers.len() == QUEUED_MAX {
                 queue.skipped = queue.skipped.max(Some(at));
             } else {
@@ -109,7 +110,9 @@ mod tests {
                 address: Address::FIRST,
             }
         };
-        let (mut stored, mut served, mut turns) = (Vec::from_iter((0..3_000).map(timer)), Vec::new(), Turns::default());
+        let mut stored = Vec::from_iter((0..3_000).map(timer));
+        let mut served = Vec::new();
+        let mut turns = Turns::default();
         while stored.len() >= 100 {
             let read = |from| Ok(stored.iter().filter(|timer| position(timer) >= from).take(1_000).copied().collect());
             let taken = turns.take(&stored[99], TimestampMs(2_500), 10, read).unwrap();

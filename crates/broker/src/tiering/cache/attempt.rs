@@ -46,7 +46,8 @@ impl Wanted {
     }
 
     pub(super) fn error(&self, kind: fn(String) -> StorageError, cause: &str) -> BrokerError {
-        let (TieredRunRow { base_offset, end_offset, .. }, partition) = (self.run, self.partition);
+        let TieredRunRow { base_offset, end_offset, .. } = self.run;
+        let partition = self.partition;
         kind(format!("cannot read offsets {base_offset}..{end_offset} of {partition} from the bucket: {cause}")).into()
     }
 }
@@ -143,7 +144,8 @@ impl Miss {
 
     /// The error of a request that cannot wait longer.
     pub(crate) fn timed_out(&self) -> BrokerError {
-        let (wanted, id) = (&self.0.wanted, self.0.wanted.run.object.id);
+        let wanted = &self.0.wanted;
+        let id = self.0.wanted.run.object.id;
         self.failure().unwrap_or_else(|| {
             wanted.error(
                 StorageError::Loading,

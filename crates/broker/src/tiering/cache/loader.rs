@@ -23,7 +23,8 @@ const BLOCKED_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs until the node stops. It has no timer while the cache is empty.
 pub(crate) async fn run(cache: Arc<TieredCache>, replicas: Arc<ReplicaManager>) {
-    let (mut loads, mut expired_at) = (FuturesUnordered::new(), Instant::now());
+    let mut loads = FuturesUnordered::new();
+    let mut expired_at = Instant::now();
     loop {
         let (is_empty, has_queued) = {
             let (mut policy, now) = (cache.policy.lock(), Instant::now());
@@ -62,7 +63,8 @@ async fn load(cache: &TieredCache, replicas: &ReplicaManager, request: Request) 
 /// Reads and verifies the runs of a request.
 async fn read(objects: Option<Objects>, request: &Request) -> Result<Vec<ItemResult<Vec<TieredBatch>>>, String> {
     let runs: Vec<Wanted> = request.attempts.iter().map(|attempt| attempt.wanted).collect();
-    let (id, first) = (runs[0].run.object.id, request.range.start);
+    let id = runs[0].run.object.id;
+    let first = request.range.start;
     let objects =
         objects.ok_or_else(|| format!("this node has no bucket for object {id}: set bucket.url in its config"))?;
     let bytes = objects.read(id, request.range.clone()).await.map_err(|error| error.to_string())?;

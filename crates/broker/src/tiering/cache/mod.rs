@@ -122,7 +122,8 @@ impl TieredCache {
         let mut response_bytes = self.response_bytes.lock();
         let free_bytes = self.response_bytes_max.saturating_sub(*response_bytes);
         let bytes_max = bytes_max.min(if at_least_one { free_bytes.max(RESPONSE_BYTES_MIN) } else { free_bytes });
-        let (mut count, mut total) = (0, 0);
+        let mut count = 0;
+        let mut total = 0;
         for batch in batches {
             if total + batch.bytes.len() > bytes_max && !(at_least_one && count == 0) {
                 break;

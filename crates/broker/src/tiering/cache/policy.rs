@@ -120,7 +120,8 @@ pub(super) struct Policy {
 impl Policy {
     pub(super) fn new(capacity_bytes: u64) -> Self {
         let stats = CacheStats { capacity_bytes, ..CacheStats::default() };
-        let (queue, loaded) = (BTreeSet::new(), BTreeSet::new());
+        let queue = BTreeSet::new();
+        let loaded = BTreeSet::new();
         Self { stats, entries: BTreeMap::new(), queue, loaded, spare_bytes: 0, requests: 0 }
     }
 
@@ -159,7 +160,8 @@ impl Policy {
     }
 
     pub(super) fn read_ahead(&mut self, partition: TopicPartition, runs: &[TieredRunRow], now: Instant) {
-        let (ahead_count, mut total_bytes) = ((4 * runs.len()).min(AHEAD_RUNS_MAX), 0);
+        let ahead_count = (4 * runs.len()).min(AHEAD_RUNS_MAX);
+        let mut total_bytes = 0;
         for (distance, &run) in runs.iter().enumerate() {
             if total_bytes >= AHEAD_BYTES_MAX || (distance > 0 && self.queue.len() >= QUEUED_MAX) {
                 break;
@@ -200,7 +202,8 @@ impl Policy {
             self.stats.loaded_bytes += request.range.end - request.range.start;
         }
         for (attempt, result) in request.attempts.into_iter().zip(results) {
-            let (key, loaded) = (key_of(&attempt.wanted), Phase::Loaded { is_needed: true, held_until: now + HOLD });
+            let key = key_of(&attempt.wanted);
+            let loaded = Phase::Loaded { is_needed: true, held_until: now + HOLD };
             self.stats.failures += u64::from(result.is_err());
             self.set(key, if result.is_ok() { loaded } else { Phase::Failed(now) });
             self.entry(key).used_at = now;
@@ -220,7 +223,8 @@ impl Policy {
 
     /// The entry of a run. Its load is queued with at least this priority, unless it has begun or just failed.
     fn want(&mut self, wanted: &Wanted, priority: Priority, ahead_count: usize, now: Instant) -> &mut Entry {
-        let (key, queued) = (key_of(wanted), Phase::Queued(priority, now));
+        let key = key_of(wanted);
+        let queued = Phase::Queued(priority, now);
         let entry = self.entries.entry(key).or_insert_with(|| {
             self.queue.insert((priority, now, key));
             let attempt = Attempt::new(*wanted, None);
@@ -250,7 +254,8 @@ impl Policy {
         let before = self.entries.range((object, part, start.saturating_sub(SHARED_BYTES_MAX))..key).rev();
         let neighbours: Vec<Arc<Attempt>> = after.chain(before).filter_map(queued).collect();
         for attempt in neighbours {
-            let (own, range) = (attempt.wanted.byte_range(), &request.range);
+            let own = attempt.wanted.byte_range();
+            let range = &request.range;
             let joined = own.start.min(range.start)..own.end.max(range.end);
             let is_near = own.start <= range.end + GAP_BYTES_MAX && range.start <= own.end + GAP_BYTES_MAX;
             let shared_bytes = joined.end - joined.start;
@@ -366,10 +371,14 @@ mod tests {
     /// Lets consumers read `runs` runs each, in virtual time. Each reads up to 1 MiB per step. Checks that no run is loaded twice.
     /// Returns the rate in percent of that without misses, and the number of requests.
     fn read_backlog(consumers: usize, runs: u64, run_bytes: u64, step_ms: u64, capacity_bytes: u64) -> (u64, u64) {
-        let (mut policy, start) = (Policy::new(capacity_bytes), Instant::now());
-        let (reads_per_run, mut positions) = (run_bytes.div_ceil(MIB), vec![0; consumers]);
-        let (mut in_flight, mut loaded) = (VecDeque::<(u64, Request)>::new(), BTreeSet::new());
-        let (mut elapsed_ms, mut requests) = (0, 0);
+        let mut policy = Policy::new(capacity_bytes);
+        let start = Instant::now();
+        let reads_per_run = run_bytes.div_ceil(MIB);
+        let mut positions = vec![0; consumers];
+        let mut in_flight = VecDeque::<(u64, Request)>::new();
+        let mut loaded = BTreeSet::new();
+        let mut elapsed_ms = 0;
+        let mut requests = 0;
         while positions.iter().any(|position| *position < runs * reads_per_run) {
             let now = start + Duration::from_millis(elapsed_ms);
             while let Some((_, request)) = in_flight.pop_front_if(|(due_ms, _)| *due_ms <= elapsed_ms) {
@@ -380,7 +389,8 @@ mod tests {
                 succeed(&mut policy, request, now);
             }
             for (consumer, position) in positions.iter_mut().enumerate() {
-                let (number, read) = (*position / reads_per_run, *position % reads_per_run);
+                let number = *position / reads_per_run;
+                let read = *position % reads_per_run;
                 let current = wanted(consumer, number, run_bytes);
                 if number < runs
                     && let Ok(run) = policy.get(&current, Access::Sequential, now)
@@ -425,7 +435,8 @@ mod tests {
 
     #[test]
     fn slow_consumer_loses_its_run_to_a_lookup_first() {
-        let (mut policy, start) = (Policy::new(MIB), Instant::now());
+        let mut policy = Policy::new(MIB);
+        let start = Instant::now();
         let [slow, other, lookup] = [0, 1, 2].map(|number| wanted(0, number, MIB));
         assert!(policy.get(&slow, Access::Sequential, start).is_err());
         let request = policy.next_request(start).unwrap();

@@ -31,7 +31,8 @@ const VERIFIED_MAX: usize = 16_384;
 
 /// It is a task of its own, so that a slow bucket does not delay retention.
 pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, interval: Duration) {
-    let (state, mut tick) = (&term.local_retention, RetentionTimer::new(&term.replica, "local-retention", interval));
+    let state = &term.local_retention;
+    let mut tick = RetentionTimer::new(&term.replica, "local-retention", interval);
     let mut task = Task { replicas: &replicas, term: &term, verified: BTreeSet::new() };
     loop {
         tokio::select! {
@@ -99,7 +100,8 @@ impl Task<'_> {
         if self.term.replica.group().injected_bugs().unchecked_objects() {
             return Ok(named.into_keys().collect());
         }
-        let (objects, mut intact) = (self.replicas.objects().map_err(|error| error.to_string())?, BTreeSet::new());
+        let objects = self.replicas.objects().map_err(|error| error.to_string())?;
+        let mut intact = BTreeSet::new();
         for chunk in Vec::from_iter(named.into_values()).chunks(CONCURRENT_CHECKS) {
             let checks: Vec<_> = chunk.iter().map(|object| self.check(&objects, *object)).collect();
             for (object, checked) in chunk.iter().zip(join_all(checks).await) {
@@ -134,7 +136,8 @@ impl Task<'_> {
 
 /// The new local starts that local retention requires.
 fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
-    let (tables, mut starts) = (replica.unchecked_tables(), Vec::new());
+    let tables = replica.unchecked_tables();
+    let mut starts = Vec::new();
     let Some(now) = replica.clock().confirmed() else { return Ok(starts) };
     for topic in plan::tiered_topics(replica)? {
         for partition in topic.topic_partitions() {

@@ -33,7 +33,9 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs rounds. It is idle while the broker group has no tiered topic. `check_interval` is that of retention.
 pub(crate) async fn run(replicas: Arc<ReplicaManager>, term: Arc<LeaderTerm>, check_interval: Duration) {
-    let (mut changes, mut topics, mut check_at) = (term.replica.subscribe_topics(), Vec::new(), Instant::now());
+    let mut changes = term.replica.subscribe_topics();
+    let mut topics = Vec::new();
+    let mut check_at = Instant::now();
     changes.mark_changed();
     // The applied index before the last round, if that succeeded.
     let mut settled_at: Option<u64> = None;

@@ -23,7 +23,8 @@ const OBJECT_RUNS_MAX: usize = 4_096;
 /// Takes the runs of the next object from a backlog. It drops a partition that it cannot read, and sets `unreadable` then.
 pub(super) async fn read(replica: &Replica, backlog: &mut Backlog, unreadable: &mut Option<String>) -> ObjectBuilder {
     let fill = || {
-        let (mut object, mut previous) = (ObjectBuilder::new(replica.group().feature_level()), None);
+        let mut object = ObjectBuilder::new(replica.group().feature_level());
+        let mut previous = None;
         while object.size_bytes() < OBJECT_BYTES
             && object.run_count() < OBJECT_RUNS_MAX
             && let Some(pending) = backlog.take_next()
@@ -102,7 +103,9 @@ fn run_rows(
     let Some(row) = reader::partition_row(tables, partition)?.filter(|_| uploads) else { return Ok(Vec::new()) };
     let first = reader::find_batch(tables, partition, offsets.start.max(start(&row)))?;
     let Some(first) = first.filter(|first| first.base_offset < offsets.end) else { return Ok(Vec::new()) };
-    let (mut rows, mut next, mut bytes) = (vec![first], first.end_offset(), u64::from(first.row.size_bytes));
+    let mut rows = vec![first];
+    let mut next = first.end_offset();
+    let mut bytes = u64::from(first.row.size_bytes);
     while bytes < RUN_BYTES {
         let expected_rows = ((RUN_BYTES - bytes) * rows.len() as u64).div_ceil(bytes) as usize;
         let page =

@@ -141,7 +141,8 @@ mod tests {
                 end: Offset(1),
                 bytes: size_mib << 20,
             });
-            let (mut backlog, mut runs) = (Backlog { pending: pending.collect(), is_overdue }, Vec::new());
+            let mut backlog = Backlog { pending: pending.collect(), is_overdue };
+            let mut runs = Vec::new();
             if backlog.is_due() {
                 while let Some(pending) = backlog.take_next() {
                     runs.push(pending.partition.partition);

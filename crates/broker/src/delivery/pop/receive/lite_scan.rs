@@ -39,7 +39,9 @@ impl QueueScan<'_> {
         log_start: Offset,
         now: TimestampMs,
     ) -> ItemResult<()> {
-        let (mut unfinished, mut cost, mut result) = (Vec::new(), 0, Ok(()));
+        let mut unfinished = Vec::new();
+        let mut cost = 0;
+        let mut result = Ok(());
         while self.has_room(cost) {
             // It leaves the backlog before the read, so a message that the read misses adds it again.
             let Some(candidate) = subscriptions.take(subscriber, is_ready(queue, now, self.popped)) else { break };
@@ -77,7 +79,8 @@ impl QueueScan<'_> {
         if queue.pop.lite_waits(&self.acquisition, candidate.order) || queue.is_full() {
             return Ok(Some(candidate.first));
         }
-        let (tables, topic) = (self.reader.replica.tables(), LightQueue::lite(self.reader.partition, &candidate.name));
+        let tables = self.reader.replica.tables();
+        let topic = LightQueue::lite(self.reader.partition, &candidate.name);
         loop {
             let from = lite::cursor(&*tables, &queue.pop, &topic.name)?.max(log_start);
             let limit = self.acquisition.room() + 1;

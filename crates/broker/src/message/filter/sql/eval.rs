@@ -54,7 +54,8 @@ pub(super) fn is_true<'a>(steps: &'a [Step], property: &dyn Fn(&str) -> Option<C
             Step::Property(name) => property(name).map_or(Value::Null, Value::Text),
             Step::AsCondition | Step::Negate | Step::Not | Step::In(_) | Step::Match(..) => unary(step, pop()),
             Step::And | Step::Or | Step::Equal | Step::Order(_) => {
-                let (right, left) = (pop(), pop());
+                let right = pop();
+                let left = pop();
                 match step {
                     Step::Equal => equal(&left, &right),
                     Step::Order(holds) => order(&left, *holds, &right),
@@ -62,11 +63,15 @@ pub(super) fn is_true<'a>(steps: &'a [Step], property: &dyn Fn(&str) -> Option<C
                 }
             }
             Step::Between => {
-                let (high, low, value) = (pop(), pop(), pop());
+                let high = pop();
+                let low = pop();
+                let value = pop();
                 logic(false, order(&value, Ordering::is_ge, &low), order(&value, Ordering::is_le, &high))
             }
             Step::NotBetween => {
-                let (high, low, value) = (pop(), pop(), pop());
+                let high = pop();
+                let low = pop();
+                let value = pop();
                 logic(true, order(&value, Ordering::is_lt, &low), order(&value, Ordering::is_gt, &high))
             }
         };

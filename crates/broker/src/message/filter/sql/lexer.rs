@@ -71,7 +71,8 @@ fn skip_blanks(mut text: &str) -> &str {
 
 /// The longest text that ends with a single quote, or with the first quote of a pair.
 fn quoted(inner: &str) -> Result<(Token<'_>, &str), String> {
-    let (mut from, mut end) = (0, None);
+    let mut from = 0;
+    let mut end = None;
     while let Some(quote) = inner[from..].find('\'').map(|at| from + at) {
         end = Some(quote);
         if !inner[quote + 1..].starts_with('\'') {

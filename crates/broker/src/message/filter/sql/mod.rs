@@ -52,7 +52,8 @@ mod tests {
     #[test]
     fn generated_conditions_match_rocketmq_filter_5_5_0() {
         let mut messages: Vec<HashMap<&str, &str>> = Vec::new();
-        let (mut count, mut differences) = (0, Vec::new());
+        let mut count = 0;
+        let mut differences = Vec::new();
         for line in include_str!("golden/rocketmq-filter-5.5.0.txt").lines() {
             let (expected, text) = line.split_once('\t').unwrap();
             if expected == "message" {

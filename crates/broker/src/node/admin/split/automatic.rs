@@ -87,7 +87,8 @@ impl Splitter {
         let _turn = broker.bucket().take_turn_for_split().await;
         let version = broker.replication().topology().version;
         let queries: Vec<_> = groups.iter().map(|group| measure(&broker.0.replicas, *group)).collect();
-        let (measured, mut candidates) = (try_join_all(queries).await?, BTreeMap::<BrokerGroupId, Loads>::new());
+        let measured = try_join_all(queries).await?;
+        let mut candidates = BTreeMap::<BrokerGroupId, Loads>::new();
         for (group, loads) in groups.into_iter().zip(measured) {
             self.pinned.extend(loads.is_none().then_some(group));
             candidates.extend(loads.filter(|loads| loads.len() > 1).map(|loads| (group, loads)));

@@ -54,7 +54,8 @@ pub(super) fn divide(loads: Loads) -> [Loads; 2] {
     let mut room: BTreeMap<_, _> = counts.into_iter().map(|(topic, count)| (topic, [count.div_ceil(2); 2])).collect();
     let mut sorted = Vec::from_iter(loads);
     sorted.sort_by_cached_key(|(_, load)| Reverse(load.weight(total)));
-    let (mut halves, mut weights) = ([Loads::new(), Loads::new()], [0_u128; 2]);
+    let mut halves = [Loads::new(), Loads::new()];
+    let mut weights = [0_u128; 2];
     for (partition, load) in sorted {
         let room = room.get_mut(&partition.topic).expect("each topic was counted");
         let lighter = usize::from(weights[1] < weights[0]);

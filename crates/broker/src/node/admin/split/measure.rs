@@ -44,7 +44,8 @@ impl LeaderQuery for MeasurePartitions {
     type Response = Option<Loads>;
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Option<Loads>> {
-        let (replica, started_at) = (&*leader.replica, Instant::now());
+        let replica = &*leader.replica;
+        let started_at = Instant::now();
         let hosted = movable(&leader.partitions.metadata.catalog());
         let before = disk_read::cold(|| positions(replica, hosted)).await?;
         sleep(SAMPLE_TIME).await;
@@ -60,7 +61,8 @@ fn positions(
     replica: &Replica,
     hosted: Vec<(BrokerGroupId, TopicPartition)>,
 ) -> ItemResult<Vec<(TopicPartition, u64)>> {
-    let (tables, mut positions) = (replica.unchecked_tables(), Vec::new());
+    let tables = replica.unchecked_tables();
+    let mut positions = Vec::new();
     for (_, partition) in hosted.into_iter().filter(|(group, _)| *group == replica.id()) {
         positions.extend(reader::tail(&*tables, partition)?.map(|tail| (partition, tail.position_bytes)));
     }
@@ -68,7 +70,8 @@ fn positions(
 }
 
 fn loads_since(replica: &Replica, before: Vec<(TopicPartition, u64)>, elapsed: Duration) -> ItemResult<Loads> {
-    let (tables, mut loads) = (replica.unchecked_tables(), Loads::new());
+    let tables = replica.unchecked_tables();
+    let mut loads = Loads::new();
     for (partition, position_bytes) in before {
         let Some(tail) = reader::tail(&*tables, partition)? else { continue };
         let bytes = reader::partition_size_bytes(&*tables, partition)?.unwrap_or(0);
