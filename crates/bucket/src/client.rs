@@ -83,12 +83,14 @@ impl Client {
 
 impl Store for Client {
     fn put(&self, key: String, parts: Vec<Bytes>) -> BoxFuture<'_, Result<(), BucketError>> {
-        let (store, path) = (self.store.clone(), self.path(&key));
+        let store = self.store.clone();
+        let path = self.path(&key);
         self.run(async move { store.put(&path, parts.into_iter().collect()).await.map(drop) })
     }
 
     fn get(&self, key: String, range: Option<Range<u64>>) -> BoxFuture<'_, Result<Bytes, BucketError>> {
-        let (store, path) = (self.store.clone(), self.path(&key));
+        let store = self.store.clone();
+        let path = self.path(&key);
         self.run(async move {
             match (store.get_opts(&path, GetOptions::new().with_range(range.clone())).await, range) {
                 // The library has no error variant for a range that starts beyond the end.
@@ -102,7 +104,8 @@ impl Store for Client {
     }
 
     fn list(&self, dir: String) -> BoxFuture<'_, Result<Vec<(String, u64)>, BucketError>> {
-        let (store, path) = (self.store.clone(), self.path(&dir));
+        let store = self.store.clone();
+        let path = self.path(&dir);
         let local = self.setting.directory().map(|root| root.join(dir));
         self.run(async move {
             if let Some(dir) = local {
@@ -114,7 +117,8 @@ impl Store for Client {
     }
 
     fn delete(&self, key: String) -> BoxFuture<'_, Result<(), BucketError>> {
-        let (store, path) = (self.store.clone(), self.path(&key));
+        let store = self.store.clone();
+        let path = self.path(&key);
         self.run(async move {
             match store.delete(&path).await {
                 Err(error) if classify(&error).0 == ErrorKind::NotFound => Ok(()),
@@ -124,7 +128,9 @@ impl Store for Client {
     }
 
     fn copy(&self, from: String, to: String) -> BoxFuture<'_, Result<(), BucketError>> {
-        let (store, from, to) = (self.store.clone(), self.path(&from), self.path(&to));
+        let store = self.store.clone();
+        let from = self.path(&from);
+        let to = self.path(&to);
         let is_directory = self.setting.directory().is_some();
         self.run(async move {
             if !is_directory {
@@ -137,14 +143,16 @@ impl Store for Client {
     }
 
     fn checksum(&self, key: String) -> BoxFuture<'_, Result<(u64, u32), BucketError>> {
-        let (store, path) = (self.store.clone(), self.path(&key));
+        let store = self.store.clone();
+        let path = self.path(&key);
         self.run(async move {
             match store.get(&path).await?.payload {
                 GetResultPayload::File(file, _) => {
                     spawn_blocking(|| directory::checksum(file)).await?.map_err(file_error)
                 }
                 GetResultPayload::Stream(mut chunks) => {
-                    let (mut size_bytes, mut checksum) = (0, 0);
+                    let mut size_bytes = 0;
+                    let mut checksum = 0;
                     while let Some(chunk) = chunks.try_next().await? {
                         size_bytes += chunk.len() as u64;
                         checksum = crc32c_append(checksum, &chunk);

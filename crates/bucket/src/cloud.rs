@@ -94,7 +94,8 @@ mod tests {
 
     /// Rejects one request, and quotes it as S3 does.
     async fn reject(listener: TcpListener, status: u16, code: &str) -> String {
-        let (mut stream, mut request) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+        let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+        let mut request = String::new();
         while stream.read_line(&mut request).await.unwrap() > 2 {}
         let response = format!("HTTP/1.0 {status} No\r\n\r\n<Error><Code>{code}</Code>{request}</Error>");
         stream.write_all(response.as_bytes()).await.unwrap();

@@ -18,7 +18,9 @@ pub(crate) fn check_root(root: &Path) -> io::Result<()> {
 
 /// The size and CRC-32C of a file. The stream of `object_store` would switch threads for every 8 KiB.
 pub(crate) fn checksum(mut file: File) -> io::Result<(u64, u32)> {
-    let (mut buffer, mut size_bytes, mut checksum) = (vec![0; 256 << 10], 0, 0);
+    let mut buffer = vec![0; 256 << 10];
+    let mut size_bytes = 0;
+    let mut checksum = 0;
     while let length @ 1.. = file.read(&mut buffer)? {
         size_bytes += length as u64;
         checksum = crc32c_append(checksum, &buffer[..length]);

@@ -148,7 +148,8 @@ mod tests {
     async fn objects_are_read_copied_listed_and_deleted() {
         let (dir, bucket) = directory();
         bucket.check().await.unwrap();
-        let (objects, other) = (bucket.objects("a"), bucket.objects("a-1"));
+        let objects = bucket.objects("a");
+        let other = bucket.objects("a-1");
         let object = objects.upload(7, parts()).await.unwrap();
         assert_eq!(objects.read(object.id, 3..6).await.unwrap(), "345");
         objects.copy_to(object, &other).await.unwrap();
@@ -206,7 +207,8 @@ mod tests {
     #[tokio::test]
     async fn prefixes_share_the_upload_limit() {
         let (_dir, bucket) = directory();
-        let (bucket, start) = (bucket.with_upload_limit(50), Instant::now());
+        let bucket = bucket.with_upload_limit(50);
+        let start = Instant::now();
         for prefix in ["a", "b"] {
             bucket.objects(prefix).upload(7, parts()).await.unwrap();
         }
