@@ -276,7 +276,8 @@ fn list(output: OutputArgs) -> anyhow::Result<()> {
     let mut table = Table::new(&["CURRENT", "PROFILE", "ADDRESS", "USER"]);
     for (name, Profile { settings, .. }) in &all.profiles {
         let mark = if all.current.as_ref() == Some(name) { "*" } else { "" };
-        let (address, user) = (or_dash(settings.bootstrap_server.as_ref()), or_dash(settings.username.as_ref()));
+        let address = or_dash(settings.bootstrap_server.as_ref());
+        let user = or_dash(settings.username.as_ref());
         table.row(vec![mark.to_owned(), name.clone(), address, user]);
     }
     out.table(&table)

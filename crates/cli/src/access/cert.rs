@@ -130,7 +130,9 @@ impl CertCommand {
 
 impl CheckArgs {
     fn run(self) -> anyhow::Result<Exit> {
-        let (mut results, mut lines, mut exit) = (Vec::new(), Vec::new(), Exit::Success);
+        let mut results = Vec::new();
+        let mut lines = Vec::new();
+        let mut exit = Exit::Success;
         for file in &self.files {
             let CertificateCheck { subject, user } = CertificateCheck::run(file, &self.ca, self.rules.as_ref())?;
             let file = file.display().to_string();
@@ -158,7 +160,8 @@ impl IssueArgs {
         ensure!(!self.name.contains('/'), "name {:?}: expected no '/', because it also names the files", self.name);
         ensure!(!self.name.eq_ignore_ascii_case(CA), "the name {CA:?} belongs to the CA's own files");
         let read = |kind| {
-            let (dir, path) = (self.dir.display(), self.dir.join(CA).with_extension(kind));
+            let dir = self.dir.display();
+            let path = self.dir.join(CA).with_extension(kind);
             std::fs::read_to_string(&path).with_context(|| {
                 format!("cannot read {}; create the CA first: duolog cert ca --dir {dir}", path.display())
             })

@@ -151,8 +151,10 @@ fn show(QuotaList { quotas }: QuotaList, output: OutputArgs) -> anyhow::Result<(
     let mut table =
         Table::new(&["USER", "CLIENT ID", ">PRODUCE BYTES/S", ">CONSUME BYTES/S", ">REQUEST %", ">MUTATIONS/S"]);
     for quota in quotas {
-        let (produce, consume) = (or_dash(quota.produce_bytes_per_second), or_dash(quota.consume_bytes_per_second));
-        let (request, mutations) = (or_dash(quota.request_percentage), or_dash(quota.controller_mutation_rate));
+        let produce = or_dash(quota.produce_bytes_per_second);
+        let consume = or_dash(quota.consume_bytes_per_second);
+        let request = or_dash(quota.request_percentage);
+        let mutations = or_dash(quota.controller_mutation_rate);
         table.row(vec![name(quota.entity.user), name(quota.entity.client_id), produce, consume, request, mutations]);
     }
     out.table(&table)

@@ -37,7 +37,8 @@ pub(super) async fn run(Args { connection, output, with_uncommitted, no_wait }: 
     }
     let (backup, _) = Progress::new("backed up").follow(&api, job).await?;
     warn(&backup.warnings);
-    let (total, uploaded) = (size(backup.size_bytes), size(backup.uploaded_bytes));
+    let total = size(backup.size_bytes);
+    let uploaded = size(backup.uploaded_bytes);
     let kind = if backup.missing_broker_groups.is_empty() { "backup" } else { "partial backup" };
     output.print(&backup, &format!("created {kind} {}: {total}, of which {uploaded} are new", backup.id))
 }

@@ -31,7 +31,8 @@ impl Progress {
 
     /// Polls a job until it ends. Returns its backup and its notes.
     pub(super) async fn follow(mut self, api: &Api, mut job: BackupJob) -> anyhow::Result<(Backup, Vec<String>)> {
-        let (api, path) = (api.with(api.limit(), Retry::Always), format!("/backup-jobs/{}", segment(&job.id)));
+        let api = api.with(api.limit(), Retry::Always);
+        let path = format!("/backup-jobs/{}", segment(&job.id));
         let kind = word(job.kind);
         while job.state == BackupJobState::Running {
             self.show(job.done_bytes, job.total_bytes.unwrap_or(0));

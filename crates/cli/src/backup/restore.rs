@@ -40,8 +40,8 @@ pub struct Args {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<()> {
     let (topic, new_name) = args.topic.zip(args.new_name).expect("only a topic restore uses a cluster");
-    let (api, request) =
-        (args.connection.api().await?, RestoreTopic { topic, new_name, accept_loss: args.accept_loss });
+    let api = args.connection.api().await?;
+    let request = RestoreTopic { topic, new_name, accept_loss: args.accept_loss };
     let job = api.post(&format!("{}/restore", path(&args.id)), &request).await?;
     let (backup, notes) = Progress::new("restored").follow(&api, job).await?;
     warn(&backup.warnings);

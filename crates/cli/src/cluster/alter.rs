@@ -39,7 +39,8 @@ pub struct AlterCommand {
 
 pub async fn run(command: AlterCommand) -> anyhow::Result<()> {
     let AlterCommand { common, broker_groups, replication_factor, dry_run, yes, wait } = command;
-    let (api, output) = (common.repeating_api().await?, common.output);
+    let api = common.repeating_api().await?;
+    let output = common.output;
     let request = |dry_run| AlterCluster { broker_groups, replication_factor, dry_run };
     if dry_run || !yes {
         let plan: Balance = api.patch("/cluster", &request(true)).await?;

@@ -147,7 +147,9 @@ async fn status(common: &CommonArgs) -> anyhow::Result<()> {
         ]);
     }
     let rest = if balance.moves.is_empty() && balance.planned.is_empty() { "no moves\n" } else { "" };
-    let (settings, factor, moves) = (settings(&balance), balance.replication_factor, moves::report(&balance));
+    let settings = settings(&balance);
+    let factor = balance.replication_factor;
+    let moves = moves::report(&balance);
     Out::default().text(&format!("{settings}\nthe replication factor is {factor}\n\n{table}\n{rest}{moves}"))
 }
 
@@ -174,7 +176,8 @@ async fn alter(common: &CommonArgs, request: AlterBalancer) -> anyhow::Result<()
 }
 
 async fn move_group(MoveCommand { common, broker_group: id, to, dry_run, wait }: MoveCommand) -> anyhow::Result<()> {
-    let (api, request) = (common.repeating_api().await?, MoveBrokerGroup { nodes: to.clone(), dry_run });
+    let api = common.repeating_api().await?;
+    let request = MoveBrokerGroup { nodes: to.clone(), dry_run };
     let balance: Balance = api.post(&format!("/broker-groups/{id}/move"), &request).await?;
     if dry_run {
         return moves::print_dry_run(common.output, &balance);

@@ -29,7 +29,9 @@ pub struct CanStopCommand {
 }
 
 pub async fn run(CanStopCommand { common, id, wait }: CanStopCommand) -> anyhow::Result<Exit> {
-    let (api, path, started) = (common.connection.api().await?, format!("/nodes/{id}/can-stop"), Instant::now());
+    let api = common.connection.api().await?;
+    let path = format!("/nodes/{id}/can-stop");
+    let started = Instant::now();
     let mut check: StopCheck = api.get(&path).await?;
     let mut reported = Vec::new();
     while !check.can_stop && started.elapsed().as_secs() < wait {

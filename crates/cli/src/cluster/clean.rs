@@ -72,7 +72,8 @@ pub async fn run(command: CleanCommand) -> anyhow::Result<()> {
     let ids = cluster.nodes.iter().map(|node| node.id).filter(|id| command.id.is_none_or(|selected| selected == *id));
     let mut nodes: Vec<Cleaning> = ids.map(Cleaning::new).collect();
     let is_json = command.common.output.is_json();
-    let (mut out, mut printed_at) = (Out::default(), Instant::now());
+    let mut out = Out::default();
+    let mut printed_at = Instant::now();
     loop {
         join_all(nodes.iter_mut().filter(|node| node.is_running()).map(|node| node.poll(&api))).await;
         if !command.wait || !nodes.iter().any(Cleaning::is_running) {
@@ -168,7 +169,8 @@ impl Cleaning {
     }
 
     fn progress(&self) -> String {
-        let (freed, pending) = (self.freed_bytes(), total(&self.latest, |status| status.pending_bytes));
+        let freed = self.freed_bytes();
+        let pending = total(&self.latest, |status| status.pending_bytes);
         format!("node {}: {} freed, {} of log files to go", self.node_id, size(freed), size(pending))
     }
 

@@ -93,7 +93,8 @@ async fn bundle(command: BundleCommand) -> anyhow::Result<()> {
     let archive = bundle.archive(&name, time)?;
     write_new(&file, &archive).with_context(|| format!("cannot create {} (--file)", file.display()))?;
 
-    let (files, bytes) = (bundle.files.len() as u64, archive.len() as u64);
+    let files = bundle.files.len() as u64;
+    let bytes = archive.len() as u64;
     let mut lines = vec![format!("wrote {}: {}, {}", file.display(), count(files, "file"), size(bytes))];
     lines.extend(bundle.missing.iter().map(|gap| printable(&format!("missing from {}: {}", gap.part, gap.reason))));
     let json = json!({"file": file.to_string_lossy(), "files": files, "bytes": bytes, "missing": bundle.missing});
@@ -169,11 +170,13 @@ impl Bundle {
 
     /// Stores an object with a response per name. `{}` in `path` stands for the name.
     async fn details(&mut self, file: &str, names: &[&str], path: &str) {
-        let (api, end) = (&self.api, Instant::now() + DETAILS_LIMIT);
+        let api = &self.api;
+        let end = Instant::now() + DETAILS_LIMIT;
         let requests = stream::iter(names)
             .map(|name| async move { (*name, api.get::<Value>(&path.replace("{}", &segment(name))).await) });
         let mut responses = requests.buffer_unordered(REQUESTS_MAX);
-        let (mut found, mut reason) = (BTreeMap::new(), format!("not collected within {DETAILS_LIMIT:?}"));
+        let mut found = BTreeMap::new();
+        let mut reason = format!("not collected within {DETAILS_LIMIT:?}");
         while let Ok(Some((name, response))) = timeout_at(end, responses.next()).await {
             match response {
                 Ok(value) => drop(found.insert(name, value)),

@@ -37,7 +37,9 @@ impl StallArgs {
     /// Polls the balancer until `has_ended`, and reports the progress on standard error.
     pub(super) async fn wait(self, api: &Api, has_ended: impl Fn(&Balance) -> bool) -> anyhow::Result<Balance> {
         let api = api.with(api.limit(), Retry::Always);
-        let (mut printed_at, mut advanced_at, mut last) = (Instant::now(), Instant::now(), (0, Vec::new()));
+        let mut printed_at = Instant::now();
+        let mut advanced_at = Instant::now();
+        let mut last = (0, Vec::new());
         loop {
             let balance: Balance = api
                 .get("/balancer")
@@ -148,7 +150,8 @@ fn progress(balance: &Balance) -> String {
     if let Some(line) = split_progress(balance) {
         line
     } else if all(balance).next().is_some() {
-        let (moves, planned) = (count(balance.moves.len() as u64, "move"), balance.planned.len());
+        let moves = count(balance.moves.len() as u64, "move");
+        let planned = balance.planned.len();
         format!("{moves} in progress, {planned} planned: {}", work_left(balance))
     } else if let Some(placement) =
         balance.placements.iter().find(|placement| placement.forming || placement.leaderless)
@@ -172,7 +175,8 @@ mod tests {
     use super::*;
 
     fn repair(to: u64, bytes: u64, copied_bytes: u64) -> ReplicaMove {
-        let (from, to) = (vec![0, 1, 2], vec![0, 1, to]);
+        let from = vec![0, 1, 2];
+        let to = vec![0, 1, to];
         ReplicaMove { broker_group: 1, from, to, reason: "repair".to_owned(), bytes, copied_bytes }
     }
 

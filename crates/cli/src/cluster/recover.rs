@@ -56,7 +56,8 @@ pub async fn run(command: RecoverCommand) -> anyhow::Result<()> {
 }
 
 async fn rebuild(RecoverCommand { common, lost, accept_loss, yes, .. }: RecoverCommand) -> anyhow::Result<()> {
-    let (api, output) = (common.connection.api().await?, common.output);
+    let api = common.connection.api().await?;
+    let output = common.output;
     let api = api.with(api.limit().max(REBUILD_LIMIT), Retry::Never);
     let request = RecoverCluster { lost_nodes: lost, accept_loss: false };
     let plan: Recovery = api.post("/cluster/recovery", &request).await?;
@@ -149,7 +150,8 @@ fn describe_group(LostQuorum { broker_group, survivor, parent, partitions }: &Lo
                 Some(ms) => format!("last heard from its leader {} s ago", ms / 1_000),
                 None => "has not heard from a leader since it started, and may be far behind".to_owned(),
             };
-            let (node, index) = (best.node_id, best.last_index);
+            let node = best.node_id;
+            let index = best.last_index;
             (format!("continues after log index {index} of node {node}, which {contact}"), "may be lost: later")
         }
     };
@@ -166,9 +168,11 @@ fn describe_group(LostQuorum { broker_group, survivor, parent, partitions }: &Lo
 }
 
 async fn release_guard(RecoverCommand { common, accept_loss, yes, .. }: RecoverCommand, id: u64) -> anyhow::Result<()> {
-    let ((api, cluster), output) = (common.connect().await?, common.output);
+    let (api, cluster) = common.connect().await?;
+    let output = common.output;
     member(&cluster, id)?;
-    let (api, path) = (api.with(api.limit(), Retry::Never), format!("/nodes/{id}/recovery"));
+    let api = api.with(api.limit(), Retry::Never);
+    let path = format!("/nodes/{id}/recovery");
     let Outcome { lines } = api.get(&path).await?;
     let result = |accepted: bool| json!({"guarded": !lines.is_empty(), "at_risk": lines, "accepted": accepted});
     if lines.is_empty() {

@@ -40,7 +40,9 @@ pub struct RemoveNodeCommand {
 
 pub async fn run(command: RemoveNodeCommand) -> anyhow::Result<()> {
     let RemoveNodeCommand { common, id, force, dry_run, cancel, yes, wait } = command;
-    let (api, output, path) = (common.repeating_api().await?, common.output, format!("/nodes/{id}/removal"));
+    let api = common.repeating_api().await?;
+    let output = common.output;
+    let path = format!("/nodes/{id}/removal");
     if cancel {
         api.delete(&path).await?;
         return moves::print(output, &api.get("/balancer").await?, &format!("node {id} stays in the cluster"));

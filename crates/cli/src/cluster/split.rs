@@ -32,7 +32,8 @@ pub struct SplitCommand {
 }
 
 pub async fn run(SplitCommand { common, broker_group: id, dry_run, yes, wait }: SplitCommand) -> anyhow::Result<()> {
-    let (api, path) = (common.connection.api().await?, format!("/broker-groups/{id}/split"));
+    let api = common.connection.api().await?;
+    let path = format!("/broker-groups/{id}/split");
     let print = |plan: SplitPlan, result: &str| common.output.print(&plan, &format!("{}{result}", halves(plan)));
     if dry_run || !yes {
         let plan: SplitPlan = api.post(&path, &SplitBrokerGroup { dry_run: true }).await?;

@@ -27,7 +27,8 @@ pub async fn run(command: StatusCommand) -> anyhow::Result<()> {
     if command.common.output.is_json() {
         return out.json(&cluster);
     }
-    let (id, health) = (cluster.id.as_deref().unwrap_or("not initialized yet"), word(cluster.health.status));
+    let id = cluster.id.as_deref().unwrap_or("not initialized yet");
+    let health = word(cluster.health.status);
     out.line(&format!("cluster {} ({id}) is {health}, as seen by node {}", cluster.name, cluster.node_id))?;
     cluster.health.problems.iter().try_for_each(|problem| out.line(&format!("  {}", problem.message)))?;
     let groups = if command.replicas { replica_table(&cluster) } else { group_table(&cluster) };

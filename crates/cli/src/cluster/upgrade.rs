@@ -37,13 +37,15 @@ pub struct UpgradeCommand {
 
 pub async fn run(command: UpgradeCommand) -> anyhow::Result<()> {
     let UpgradeCommand { common, status, level, dry_run, yes } = command;
-    let (api, output) = (common.connection.api().await?, common.output);
+    let api = common.connection.api().await?;
+    let output = common.output;
     if status {
         let levels = api.get(PATH).await?;
         return print(output, &levels, &summary(&levels));
     }
     let before: FeatureLevels = api.post(PATH, &Upgrade { level, dry_run: true }).await?;
-    let (from, to) = (before.level, level.or(before.available_level).unwrap_or(before.level));
+    let from = before.level;
+    let to = level.or(before.available_level).unwrap_or(before.level);
     if from == to && (dry_run || before.is_complete) {
         return print(output, &before, &format!("nothing was changed: {}", summary(&before)));
     }

@@ -81,7 +81,9 @@ async fn compare(api: &Api) -> anyhow::Result<ReplicasReport> {
         cluster.node_id
     );
     let expected: NodesByGroup = cluster.broker_groups.iter().map(|group| (group.id, compared_nodes(group))).collect();
-    let (mut seen, mut nodes, mut silent) = (HashesByGroup::new(), BTreeSet::new(), Vec::new());
+    let mut seen = HashesByGroup::new();
+    let mut nodes = BTreeSet::new();
+    let mut silent = Vec::new();
     for _ in 0..POLLS {
         let hashes: StateHashes = api.with(HASH_LIMIT, Retry::Never).get("/cluster/state-hashes").await?;
         silent = hashes.warnings;

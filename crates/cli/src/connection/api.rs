@@ -127,12 +127,14 @@ impl Api {
     }
 
     async fn send(&self, method: &Method, path: &str, body: Option<&str>) -> Result<String, Error> {
-        let (end, path) = (Instant::now() + self.limit, format!("{PREFIX}{path}"));
+        let end = Instant::now() + self.limit;
+        let path = format!("{PREFIX}{path}");
         let left = || end.saturating_duration_since(Instant::now());
         let is_repeatable = method == Method::GET || self.retry == Retry::Always;
         loop {
             let nodes = self.nodes.lock().clone();
-            let (mut rejection, mut unreachable) = (None, Vec::new());
+            let mut rejection = None;
+            let mut unreachable = Vec::new();
             for address in &nodes {
                 match exchange(&self.security, address, method, &path, body, left()).await {
                     Ok(response) => match body_of(address, response) {
@@ -244,7 +246,8 @@ mod tests {
     /// Sends a POST to nodes that each have a series of responses, and then refuse connections.
     fn post(retry: Retry, nodes: &[&'static [&'static str]]) -> Result<u8, ErrorCode> {
         let serve = |responses: &&'static [&'static str]| {
-            let (listener, responses) = (TcpListener::bind(("127.0.0.1", 0)).unwrap(), *responses);
+            let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
+            let responses = *responses;
             let address = listener.local_addr().unwrap().to_string().parse().unwrap();
             std::thread::spawn(move || {
                 for response in responses {

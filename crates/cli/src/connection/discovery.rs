@@ -29,7 +29,9 @@ pub(super) struct Nodes {
 /// # Errors
 /// A node rejects the login or the TLS settings. `Unavailable` if no node responds.
 pub(super) async fn discover(seeds: &[Seed], security: &Security, limit: Duration) -> Result<Nodes, Error> {
-    let (mut waiting, mut running, mut reasons) = (seeds.iter(), FuturesUnordered::new(), Vec::new());
+    let mut waiting = seeds.iter();
+    let mut running = FuturesUnordered::new();
+    let mut reasons = Vec::new();
     loop {
         running.extend(waiting.next().map(|seed| query_seed(seed, security, limit.min(LIMIT))));
         match tokio::time::timeout(STAGGER, running.next()).await {

@@ -89,7 +89,8 @@ impl ConnectionArgs {
         let profile = self.profile()?;
         let stored = profile.as_ref().map(|(_, profile)| profile.settings.clone()).unwrap_or_default();
         let settings = self.settings.clone().or(stored.with_implied_tls());
-        let (security, mut seeds) = (settings.security()?, settings.seeds()?);
+        let security = settings.security()?;
+        let mut seeds = settings.seeds()?;
         let is_given = self.settings.bootstrap_server.is_some();
         let profile = profile.filter(|_| !is_given);
         for address in profile.iter().flat_map(|(_, profile)| known(&profile.discovered)) {

@@ -59,7 +59,8 @@ impl Remote {
 
     /// Returns the first successful response of any node. The path is relative to `/api/v1`.
     pub async fn get<T: DeserializeOwned>(&self, path: &str, limit: Duration) -> anyhow::Result<T> {
-        let (client, path) = (&self.cluster.api()?.with(limit, Retry::Never), &format!("{PREFIX}{path}"));
+        let client = &self.cluster.api()?.with(limit, Retry::Never);
+        let path = &format!("{PREFIX}{path}");
         let attempts = (0_u32..).zip(&self.cluster.nodes.http).map(|(turn, address)| {
             Box::pin(async move {
                 tokio::time::sleep(STAGGER * turn).await;

@@ -11,7 +11,8 @@ pub(super) fn addresses(status: &ClusterStatus) -> String {
     let mut table = Table::new(&["NODE", "STATE", ">PID", "KAFKA", "ROCKETMQ", "HTTP"]);
     for node in &status.nodes {
         let state = format!("{:?}", node.state).to_lowercase();
-        let (kafka, rocketmq) = (node.kafka.to_string(), node.rocketmq.to_string());
+        let kafka = node.kafka.to_string();
+        let rocketmq = node.rocketmq.to_string();
         table.row(vec![node.id.to_string(), state, or_dash(node.pid), kafka, rocketmq, node.url.clone()]);
     }
     let mut text = format!(
@@ -42,7 +43,8 @@ every port requires TLS and a login; the files of the super user {SUPER_USER} ar
 pub(super) fn examples(status: &ClusterStatus, dir_option: &str) -> String {
     let login =
         status.security_dir.as_ref().map(|dir| format!("\n  . {}/client.env", dir.display())).unwrap_or_default();
-    let (bootstrap, node) = (&status.bootstrap_servers, status.nodes.len() / 2);
+    let bootstrap = &status.bootstrap_servers;
+    let node = status.nodes.len() / 2;
     format!(
         "topics (replication-flush): {}
 

@@ -99,7 +99,8 @@ impl StartArgs {
         self.print(&status, "Ctrl-C")?;
         let option = self.dir_option(&status);
         supervisor.serve(&is_interrupted, |node| {
-            let (id, log) = (node.id, node.log());
+            let id = node.id;
+            let log = node.log();
             match node.pid() {
                 Some(pid) => note!("node {id} is running again, with pid {pid}\n"),
                 None => {

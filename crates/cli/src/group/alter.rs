@@ -27,7 +27,8 @@ pub struct AlterCommand {
 }
 
 pub async fn run(command: AlterCommand) -> anyhow::Result<()> {
-    let ((request, changes), group) = (command.configs.request(None)?, &command.group);
+    let (request, changes) = command.configs.request(None)?;
+    let group = &command.group;
     ensure!(!changes.is_empty(), "nothing to change: expected --config or --delete-config");
     command.connection.api().await?.patch::<Configs>(&format!("{}/configs", path(group)), &request).await?;
     let line = format!("changed consumer group {group}: {}", changes.join(", "));

@@ -29,7 +29,8 @@ pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
         return out.json(&details);
     }
     let GroupDetails { group, strategy, configs, members, offsets, dead_letters, .. } = details;
-    let (protocol, strategy) = (word(group.protocol), or_dash(strategy));
+    let protocol = word(group.protocol);
+    let strategy = or_dash(strategy);
     let line = format!("consumer group {}, protocol {protocol}, state {}, strategy {strategy}", group.id, group.state);
     out.line(&printable(&line))?;
     for (key, value) in configs {
@@ -65,8 +66,8 @@ fn rocketmq_table(members: Vec<Member>) -> Table {
     for Member { client_id, host, rocketmq, .. } in members {
         let Some(RocketmqMember { client, consumer_type, broadcasting, subscriptions }) = rocketmq else { continue };
         let mode = if broadcasting { "broadcasting" } else { "clustering" };
-        let (version, mode) =
-            (format!("{} {}", client.language, client.version), format!("{} {mode}", word(consumer_type)));
+        let version = format!("{} {}", client.language, client.version);
+        let mode = format!("{} {mode}", word(consumer_type));
         let mut topics = subscriptions.iter().map(|(topic, filter)| format!("{topic} ({filter})"));
         table.row(vec![client_id, host, word(client.protocol), version, mode, or_dash(topics.next())]);
         for topic in topics {

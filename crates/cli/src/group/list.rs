@@ -40,7 +40,8 @@ fn table(groups: Vec<Group>) -> Table {
             false => (or_unknown(group.lag), group.topics.join(" ")),
         };
         let state = if group.paused { format!("{},Paused", group.state) } else { group.state };
-        let (members, in_flight) = (or_unknown(group.members), or_dash(group.in_flight));
+        let members = or_unknown(group.members);
+        let in_flight = or_dash(group.in_flight);
         table.row(vec![group.id, word(group.protocol), state, members, lag, in_flight, topics]);
     }
     table

@@ -26,7 +26,8 @@ pub struct PauseCommand {
 }
 
 pub async fn run(command: PauseCommand, is_paused: bool) -> anyhow::Result<()> {
-    let (api, group) = (command.connection.api().await?, &command.group);
+    let api = command.connection.api().await?;
+    let group = &command.group;
     // This fails for a misspelled group.
     let details: GroupDetails = api.get(&path(group)).await?;
     let mut request = AlterConfigs::default();

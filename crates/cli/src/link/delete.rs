@@ -30,7 +30,8 @@ pub struct DeleteCommand {
 }
 
 pub(super) async fn run(DeleteCommand { link, delete_topics, accept_loss, yes }: DeleteCommand) -> anyhow::Result<()> {
-    let (api, name) = (link.connection.api().await?, &link.name);
+    let api = link.connection.api().await?;
+    let name = &link.name;
     if !yes {
         let mirrors = count(link.status(&api, &[]).await?.mirror_topics as u64, "mirror topic");
         let prompt = match delete_topics {

@@ -76,7 +76,8 @@ pub(super) struct SettingsArgs {
 impl SettingsArgs {
     /// Reads the files. Returns the settings, and a client that may send their secrets.
     pub(super) async fn prepare(self, connection: &ConnectionArgs) -> anyhow::Result<(AlterLink, Api)> {
-        let (tls, login) = (self.tls()?, self.login()?);
+        let tls = self.tls()?;
+        let login = self.login()?;
         let api = connection.api().await?;
         if login.is_some() || self.source_tls_key.is_some() {
             api.security().check_may_send("the source's password or private key")?;

@@ -34,7 +34,8 @@ pub struct StatusCommand {
 }
 
 pub(super) async fn run(StatusCommand { link, topic, wait }: StatusCommand) -> anyhow::Result<Exit> {
-    let (api, selected) = (link.connection.api().await?, topic.as_slice());
+    let api = link.connection.api().await?;
+    let selected = topic.as_slice();
     let status = match wait {
         true => catch_up(&api.with(api.limit(), Retry::Always), &link, selected).await?,
         false => link.status(&api, selected).await?,
@@ -53,7 +54,8 @@ fn state_of(status: &LinkStatus, selected: &[String]) -> MirrorState {
 
 /// Polls until the link has caught up, or cannot without an operator.
 async fn catch_up(api: &Api, link: &LinkArgs, selected: &[String]) -> anyhow::Result<LinkStatus> {
-    let (mut targets, mut progress) = (BTreeMap::<(String, u32), Target>::new(), ProgressLines::default());
+    let mut targets = BTreeMap::<(String, u32), Target>::new();
+    let mut progress = ProgressLines::default();
     let started_at = Instant::now();
     loop {
         let waited = started_at.elapsed();
@@ -64,7 +66,8 @@ async fn catch_up(api: &Api, link: &LinkArgs, selected: &[String]) -> anyhow::Re
             link.select(&mut status, selected)?;
         }
         let state = if has_synced { state_of(&status, selected) } else { status.state };
-        let (mut done, mut total) = (0, 0);
+        let mut done = 0;
+        let mut total = 0;
         for topic in &status.topics {
             for row in &topic.partitions {
                 let target = targets.entry((topic.name.clone(), row.partition)).or_default();
@@ -162,7 +165,8 @@ fn settings(link: &LinkView) -> [String; 3] {
     };
     let transport = if link.tls { "TLS" } else { "plaintext" };
     let user = link.username.as_ref().map(|name| format!(", user {name}")).unwrap_or_default();
-    let (topics, groups) = (pattern(&link.topics, &link.exclude_topics), pattern(&link.groups, &link.exclude_groups));
+    let topics = pattern(&link.topics, &link.exclude_topics);
+    let groups = pattern(&link.groups, &link.exclude_groups);
     let throttle = match link.throttle_bytes_per_second {
         0 => "no throttle".to_owned(),
         rate => format!("throttle {}/s per node", size(rate)),
@@ -234,7 +238,8 @@ mod tests {
 
     /// Polls once per second. Each poll has the mirror's end, the source's end and `lag_ms`.
     fn reached(polls: [(i64, i64, u64); 3]) -> [bool; 3] {
-        let (mut target, mut waited) = (Target::default(), Duration::ZERO);
+        let mut target = Target::default();
+        let mut waited = Duration::ZERO;
         polls.map(|(end, source_end, lag_ms)| {
             let partition = MirrorPartitionStatus {
                 partition: 0,

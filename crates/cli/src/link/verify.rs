@@ -55,7 +55,8 @@ struct Progress {
 
 pub(super) async fn run(VerifyCommand { link, topics }: VerifyCommand) -> anyhow::Result<()> {
     let api = link.connection.api().await?;
-    let (mut comparisons, mut late) = (Vec::new(), Vec::new());
+    let mut comparisons = Vec::new();
+    let mut late = Vec::new();
     let topics = link.status(&api, &topics).await?.topics;
     for topic in &topics {
         late.extend((topic.late_offsets > Some(0)).then(|| topic.name.clone()));
@@ -71,7 +72,8 @@ pub(super) async fn run(VerifyCommand { link, topics }: VerifyCommand) -> anyhow
         }
     }
     ensure!(!topics.is_empty(), "link {0} has no topics yet; see `duolog link status {0}`", link.name);
-    let (api, path) = (with_source_limit(&api, Retry::Unavailable), format!("{}/verify", link.path()));
+    let api = with_source_limit(&api, Retry::Unavailable);
+    let path = format!("{}/verify", link.path());
     let progress = RefCell::new(Progress { partitions_left: comparisons.len() as u64, ..Progress::default() });
     stream::iter(&mut comparisons).for_each_concurrent(REQUESTS_MAX, |sum| compare(&api, &path, sum, &progress)).await;
     link.output.print(&comparisons, &report(&comparisons))?;

@@ -130,7 +130,8 @@ impl SearchArgs {
         let parse = |option: &str, time: &Option<String>| {
             time.as_deref().map(parse_ms).transpose().with_context(|| option.to_owned())
         };
-        let (since, until_ms) = (parse("--since", &self.since)?, parse("--until", &self.until)?);
+        let since = parse("--since", &self.since)?;
+        let until_ms = parse("--until", &self.until)?;
         if let (Some(since), Some(until)) = (since, until_ms) {
             ensure!(
                 since <= until,
@@ -238,7 +239,8 @@ fn show_found(out: &mut Out, found: &SearchResult, text: Option<&str>) -> anyhow
         table.row(cells);
     }
     out.table(&table)?;
-    let (messages, searched) = (count(found.records.len() as u64, "message"), count(found.searched_records, "record"));
+    let messages = count(found.records.len() as u64, "message");
+    let searched = count(found.searched_records, "record");
     out.line(&format!("{messages} in {searched} of topic {}", found.topic))
 }
 
@@ -259,7 +261,8 @@ async fn trace(command: TraceCommand) -> anyhow::Result<()> {
     if command.output.is_json() {
         return out.json(&trace);
     }
-    let (record, message) = (&trace.record, &trace.record.message);
+    let record = &trace.record;
+    let message = &trace.record.message;
     let mut table = Table::new(&["FIELD", "VALUE"]);
     let mut line = |what: &str, value: String| table.row(vec![what.to_owned(), value]);
     line("message id", or_dash(message.message_id.as_ref()));
@@ -269,7 +272,8 @@ async fn trace(command: TraceCommand) -> anyhow::Result<()> {
     line("sent by", or_dash(message.born_host.as_ref()));
     let stored = or_dash(message.store_ms.map(format_ms));
     line("received by", format!("{} at {stored}", or_dash(message.store_host.as_ref())));
-    let (key, tag) = (or_dash(record.key.as_ref().map(shown)), or_dash(message.tag.as_ref()));
+    let key = or_dash(record.key.as_ref().map(shown));
+    let tag = or_dash(message.tag.as_ref());
     line("key, keys, tag", format!("{key}; {}; {tag}", message.keys.join(" ")));
     for (name, value) in &message.properties {
         line(&format!("property {name}"), format!("{value:?}"));

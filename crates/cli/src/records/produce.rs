@@ -120,7 +120,8 @@ async fn produce(command: ProduceCommand) -> anyhow::Result<Exit> {
         result = producer.run(lines) => result,
         () = run::interrupted() => Ok(()),
     };
-    let (sent, acknowledged) = (producer.sent, producer.acknowledged);
+    let sent = producer.sent;
+    let acknowledged = producer.acknowledged;
     if let Err(error) = ended {
         let error = cluster.explain(cluster.name_denial(error, "WRITE", topic, None), topic).await;
         return Err(error.context(format!("records acknowledged by topic {topic:?}: {acknowledged} of {sent} sent")));

@@ -149,7 +149,8 @@ async fn list(command: ListCommand) -> anyhow::Result<()> {
 fn kafka_table(transactions: &[KafkaTransaction]) -> Table {
     let mut table = Table::new(&["TRANSACTIONAL ID", "STATE", "STARTED", ">PARTITIONS", ">GROUPS"]).unwrapped(0);
     for KafkaTransaction { id, state, started_ms, partitions, groups, .. } in transactions {
-        let (started, partitions) = (or_dash(started_ms.map(format_ms)), partitions.values().flatten().count());
+        let started = or_dash(started_ms.map(format_ms));
+        let partitions = partitions.values().flatten().count();
         table.row(vec![id.clone(), state.clone(), started, partitions.to_string(), groups.len().to_string()]);
     }
     table
@@ -157,9 +158,12 @@ fn kafka_table(transactions: &[KafkaTransaction]) -> Table {
 
 /// A table of the prepared records and one of RocketMQ's messages, if there are any.
 fn half_tables(messages: &[HalfMessage]) -> impl Iterator<Item = Table> {
-    let (mut prepared, mut rocketmq) = (None, None);
+    let mut prepared = None;
+    let mut rocketmq = None;
     for message in messages.iter().cloned() {
-        let (topic, state, checks) = (message.topic, word(message.state), or_dash(message.checks));
+        let topic = message.topic;
+        let state = word(message.state);
+        let checks = or_dash(message.checks);
         if let Some(prepare_id) = message.prepare_id {
             let titles = ["TOPIC", "STATE", ">CHECKS", "PREPARE ID", "ID"];
             let new = || (0..titles.len()).fold(Table::new(&titles), Table::unwrapped);
@@ -247,7 +251,8 @@ fn half_details(details: &HalfMessageDetails) -> Table {
 
 async fn end(command: EndCommand, verb: &str, done: &str) -> anyhow::Result<()> {
     let api = command.connection.api().await?;
-    let (ids, is_commit) = (&command.ids, verb == "commit");
+    let ids = &command.ids;
+    let is_commit = verb == "commit";
     let mut requests = Vec::new();
     for id in ids {
         let (kind, action) = match find(&api, id).await? {

@@ -64,7 +64,8 @@ pub(crate) struct ConfigChangeArgs {
 impl ConfigChangeArgs {
     /// The request, and a description of each change in it.
     pub(crate) fn request(&self, durability: Option<String>) -> anyhow::Result<(AlterConfigs, Vec<String>)> {
-        let (set, delete) = (pairs("--config", &self.configs)?, self.delete_configs.clone());
+        let set = pairs("--config", &self.configs)?;
+        let delete = self.delete_configs.clone();
         let mut changes: Vec<String> = durability.iter().map(|mode| format!("durability {mode}")).collect();
         changes.extend(set.iter().map(|(key, value)| format!("{key}={value}")));
         changes.extend(delete.iter().map(|key| format!("{key} reset to default")));

@@ -40,7 +40,8 @@ pub async fn run(command: AlterCommand) -> anyhow::Result<()> {
         !changes.is_empty() || command.partitions.is_some(),
         "nothing to change: expected --durability, --config, --delete-config or --partitions"
     );
-    let (api, name) = (command.connection.api().await?, command.topic.name());
+    let api = command.connection.api().await?;
+    let name = command.topic.name();
     let mut done = Vec::new();
     if let Some(partitions) = command.partitions {
         api.post::<()>(&format!("{}/partitions", path(name)), &GrowTopic { partitions }).await?;

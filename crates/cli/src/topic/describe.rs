@@ -27,7 +27,8 @@ pub struct DescribeCommand {
 }
 
 pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
-    let (api, path) = (command.connection.api().await?, path(command.topic.name()));
+    let api = command.connection.api().await?;
+    let path = path(command.topic.name());
     let TopicDetails { topic, partitions, mut warnings } = api.get(&path).await?;
     let configs = match api.get(&format!("{path}/configs")).await {
         Ok(Configs { configs }) => Some(configs),

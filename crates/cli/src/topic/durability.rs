@@ -70,7 +70,8 @@ async fn show(command: DurabilityCommand) -> anyhow::Result<Exit> {
         }
         if !command.watch {
             let unknown = report.topics.iter().filter(|topic| topic.exposure.is_none()).count();
-            let (topics, reasons) = (count(unknown as u64, "topic"), report.warnings.join("; "));
+            let topics = count(unknown as u64, "topic");
+            let reasons = report.warnings.join("; ");
             ensure!(unknown == 0, "the exposure of {topics} is unknown: {reasons}");
             return Ok(Exit::Success);
         }
@@ -94,7 +95,9 @@ fn text(report: &DurabilityReport) -> String {
     for topic in &report.topics {
         text.extend(topic.note.iter().map(|note| format!("{}: {note}\n", topic.topic)));
         if topic.partitions_unknown > 0 {
-            let (name, unknown, all) = (&topic.topic, topic.partitions_unknown, topic.partitions);
+            let name = &topic.topic;
+            let unknown = topic.partitions_unknown;
+            let all = topic.partitions;
             text.push_str(&format!("{name}: {unknown} of {all} partitions have no leader that responds\n"));
         }
     }

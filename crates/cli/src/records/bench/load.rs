@@ -184,7 +184,8 @@ impl<'a> Load<'a> {
     }
 
     fn batch(&self) -> anyhow::Result<RecordBatch> {
-        let (mut builder, timestamp) = (BatchBuilder::new(), now()?);
+        let mut builder = BatchBuilder::new();
+        let timestamp = now()?;
         for value in self.values.chunks(self.shape.record_bytes as usize) {
             builder.push(timestamp, None, Some(value))?;
         }
@@ -197,7 +198,8 @@ async fn follow_leader(
     limit: Duration,
     mut append: impl AsyncFnMut() -> Result<(), ClientError>,
 ) -> Result<u32, ClientError> {
-    let (end, mut retries) = (Instant::now() + limit, 0);
+    let end = Instant::now() + limit;
+    let mut retries = 0;
     loop {
         match append().await {
             Err(error) if may_be_leader_change(&error) && Instant::now() + BACKOFF < end => sleep(BACKOFF).await,
@@ -249,7 +251,8 @@ mod tests {
 
     #[test]
     fn byte_limit_ends_the_period() {
-        let (start, shape) = (Instant::now(), Shape { rate: None, ..PACED });
+        let start = Instant::now();
+        let shape = Shape { rate: None, ..PACED };
         let mut tally = Tally::new(shape, start, SECOND, 3 * shape.stored_bytes());
         assert_eq!(std::iter::from_fn(|| tally.take(start)).take(9).count(), 3);
         assert!(tally.is_cut_short);

@@ -117,7 +117,8 @@ impl BenchCommand {
                 .and_then(|nodes| disk_share(&nodes))
                 .context("cannot derive a byte limit from the free disk space; set --max-mib")?,
         };
-        let (mut temporary, mut measurements) = (Vec::new(), Vec::new());
+        let mut temporary = Vec::new();
+        let mut measurements = Vec::new();
         let measured = self.measure_all(&cluster, bytes_max, &mut temporary, &mut measurements).await;
         let deleted = delete(&api, &temporary).await;
         let printed = if measurements.is_empty() { Ok(()) } else { self.print(bytes_max, &measurements) };
@@ -148,7 +149,8 @@ impl BenchCommand {
         // The first poll installs the signal handlers. A signal then ends only the load, never the creation of a topic.
         let mut interrupted = pin!(run::interrupted());
         ensure!(interrupted.as_mut().now_or_never().is_none(), "interrupted");
-        let (api, run_id) = (cluster.api()?, rand::random::<u32>());
+        let api = cluster.api()?;
+        let run_id = rand::random::<u32>();
         for mode in modes.into_iter().take(runs) {
             let target = match &self.topic {
                 Some(topic) => describe(&api, topic).await?,
@@ -247,7 +249,8 @@ fn disk_share(nodes: &[admin::Node]) -> anyhow::Result<u64> {
 }
 
 async fn describe(api: &Api, name: &str) -> anyhow::Result<Target> {
-    let (path, page) = (format!("/topics/{}", segment(name)), Page { skip: None, limit: Some(1) });
+    let path = format!("/topics/{}", segment(name));
+    let page = Page { skip: None, limit: Some(1) };
     let topic = api.query::<TopicDetails>(&path, &page).await?.topic;
     ensure!(topic.partitions > 0, "topic {name:?} has no partitions");
     let durability = mode(&topic.durability)?;

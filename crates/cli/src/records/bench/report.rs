@@ -52,7 +52,8 @@ pub(super) struct Target {
 impl Measurement {
     pub(super) fn new(target: Target, shape: Shape, tally: Tally) -> Self {
         let Target { topic, partitions, replicas, durability } = target;
-        let (records, seconds) = (tally.acknowledged * shape.batch_records, tally.elapsed.as_secs_f64());
+        let records = tally.acknowledged * shape.batch_records;
+        let seconds = tally.elapsed.as_secs_f64();
         let records_per_second = records as f64 / seconds;
         let ms = |quantile| tally.latency.value_at_quantile(quantile) as f64 / 1e3;
         Self {

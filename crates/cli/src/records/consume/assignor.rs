@@ -18,7 +18,8 @@ pub(super) fn range(
         if members.is_empty() {
             continue;
         }
-        let (share, rest) = (partition_count / members.len(), partition_count % members.len());
+        let share = partition_count / members.len();
+        let rest = partition_count % members.len();
         let mut next = 0;
         for (i, member) in members.into_iter().enumerate() {
             let end = next + share + usize::from(i < rest);

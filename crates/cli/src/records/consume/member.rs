@@ -61,7 +61,8 @@ pub(super) async fn consume(
     // Fail on an unknown topic; the group would wait for it forever.
     client.topic(topic).await?;
     let state = MemberState { member_id: String::new(), generation: -1 };
-    let (printed, committed) = (BTreeMap::new(), BTreeMap::new());
+    let printed = BTreeMap::new();
+    let committed = BTreeMap::new();
     let mut member = Member { client, topic, group, from_beginning, state, printed, committed, failing_since: None };
     let result = tokio::select! {
         result = member.run(printer) => result,
@@ -126,7 +127,8 @@ impl Member<'_> {
         self.committed =
             committed.into_iter().filter(|((topic, _), _)| topic == self.topic).map(|((_, p), o)| (p, o)).collect();
         let mut reader = Reader::new(self.client, self.topic, positions);
-        let (mut last_heartbeat, mut last_commit) = (Instant::now(), Instant::now());
+        let mut last_heartbeat = Instant::now();
+        let mut last_commit = Instant::now();
         while !printer.is_done() {
             let polled = reader.poll(printer).await;
             self.printed.clone_from(reader.positions());

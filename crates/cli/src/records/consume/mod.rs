@@ -219,7 +219,8 @@ fn check_offset(
     latest: &BTreeMap<i32, i64>,
 ) -> anyhow::Result<BTreeMap<i32, i64>> {
     let checked = |partition: &i32| {
-        let (start, end) = (earliest.get(partition).copied().unwrap_or(0), latest.get(partition).copied().unwrap_or(0));
+        let start = earliest.get(partition).copied().unwrap_or(0);
+        let end = latest.get(partition).copied().unwrap_or(0);
         ensure!(
             (start..=end).contains(&offset),
             "--offset {offset}: partition {partition} has offsets {start} to {end} (the last is the next to be written)"
@@ -235,7 +236,8 @@ mod tests {
 
     #[test]
     fn offset_must_be_in_range_for_every_selected_partition() {
-        let (earliest, latest) = (BTreeMap::from([(0, 5), (1, 0)]), BTreeMap::from([(0, 9), (1, 7)]));
+        let earliest = BTreeMap::from([(0, 5), (1, 0)]);
+        let latest = BTreeMap::from([(0, 9), (1, 7)]);
         assert_eq!(check_offset(6, &[0, 1], &earliest, &latest).unwrap(), BTreeMap::from([(0, 6), (1, 6)]));
         assert_eq!(check_offset(9, &[0], &earliest, &latest).unwrap(), BTreeMap::from([(0, 9)]));
         let error = check_offset(8, &[0, 1], &earliest, &latest).unwrap_err().to_string();
