@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn deleted_replica_is_never_new_again() {
-        let (dir, group) = (tempfile::tempdir().unwrap(), BrokerGroupId(1));
+        let dir = tempfile::tempdir().unwrap();
+        let group = BrokerGroupId(1);
         let replica = |number| ReplicaId::new(NodeId(2), number);
         let reopen = || ReplicaList::open(dir.path()).unwrap().unwrap();
         ReplicaList::create(dir.path(), &BTreeMap::new()).unwrap().add(group, replica(5)).unwrap();

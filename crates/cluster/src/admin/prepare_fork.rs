@@ -23,7 +23,8 @@ impl Call for PrepareFork {
     }
 
     async fn serve(self, service: &AdminService) -> CallResult<Self> {
-        let (forks, parent) = (service.0.forks.clone(), service.group(self.0.parent)?);
+        let forks = service.0.forks.clone();
+        let parent = service.group(self.0.parent)?;
         let prepared = blocking(move || forks.prepare(&parent.cell, &self.0)).await;
         prepared.map_err(|error| AdminError::Unavailable(error.to_string()))
     }

@@ -86,7 +86,8 @@ pub(crate) async fn group_status(shared: &Shared, group: BrokerGroupId) -> Optio
 }
 
 async fn query_members(shared: &Shared, group: BrokerGroupId) -> Option<GroupStatus> {
-    let (route, topology) = (shared.route(group), shared.topology());
+    let route = shared.route(group);
+    let topology = shared.topology();
     // The placement of the system group lacks its learners.
     let local = if group.is_system() { shared.group(group) } else { shared.current_voter(group) };
     let mut members = match local {

@@ -58,8 +58,10 @@ impl Call for ChangeTopology {
     }
 
     async fn serve(self, service: &AdminService) -> CallResult<Self> {
-        let (shared, mut topology) = (&service.0, current(service).await?);
-        let (reports, mut rounds) = (shared.reports(), shared.reports.silent.subscribe());
+        let shared = &service.0;
+        let mut topology = current(service).await?;
+        let reports = shared.reports();
+        let mut rounds = shared.reports.silent.subscribe();
         if topology.nodes.keys().any(|node| !reports.contains_key(node)) {
             // A node that has just joined must not count as silent. The round of probes in progress may omit it.
             for _ in 0..2 {

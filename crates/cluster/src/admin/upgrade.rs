@@ -64,7 +64,8 @@ impl Levels {
 
     /// Checks that every member supports a level.
     fn check(&self, level: FeatureLevel) -> Result<(), AdminError> {
-        let (mut too_old, mut silent) = (Vec::new(), Vec::new());
+        let mut too_old = Vec::new();
+        let mut silent = Vec::new();
         for (id, node) in &self.nodes {
             match node {
                 Some(NodeLevels { version, highest, .. }) if *highest < level => {
@@ -140,7 +141,8 @@ impl Call for RaiseLevel {
         service.0.current_topology().await?;
         let levels = survey(service).await?;
         let newest = levels.nodes.values().flatten().map(|node| node.highest).max();
-        let (current, level) = (levels.level, self.level.or(newest).unwrap_or(levels.level));
+        let current = levels.level;
+        let level = self.level.or(newest).unwrap_or(levels.level);
         if level < current {
             return Err(AdminError::Rejected(format!(
                 "the cluster has feature level {current}, and cannot return to {level}: restore a backup of that level instead"

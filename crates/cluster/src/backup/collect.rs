@@ -203,13 +203,16 @@ impl Backup<'_> {
     /// others have (Raft §5.4.1).
     async fn choose_source(&self, group: BrokerGroupId) -> Option<(NodeId, Member)> {
         let Self { shared, with_uncommitted, .. } = *self;
-        let (members, in_sync, topology) = (shared.members(), shared.route(group).in_sync, shared.topology());
+        let members = shared.members();
+        let in_sync = shared.route(group).in_sync;
+        let topology = shared.topology();
         let statuses = join_all(members.iter().map(|(node, member)| shared.query_status(group, *node, member))).await;
         let target = topology.groups.get(&group).map(|placement| placement.target()).unwrap_or_default();
         let previous = self.previous(group).map(|base| base.node_id);
         let ranked = members.into_iter().zip(statuses).filter_map(|((node, member), status)| {
             let status = status?;
-            let (last, is_in_sync) = (status.last?, in_sync.contains(&node));
+            let last = status.last?;
+            let is_in_sync = in_sync.contains(&node);
             // The order of the replicas differs between the groups, which spreads the work.
             let position = target.iter().position(|replica| replica.node() == node);
             let log = (with_uncommitted || !is_in_sync).then_some((last.term, last.index));
@@ -351,7 +354,8 @@ fn failed(group: BrokerGroupId, node: NodeId) -> impl Fn(Status) -> io::Error {
 
 impl Part {
     async fn begin(shared: &Shared, node: NodeId, member: &Member, begin: Begin, draft: Draft) -> io::Result<Self> {
-        let (group, (steps, later)) = (begin.group, mpsc::unbounded_channel());
+        let group = begin.group;
+        let (steps, later) = mpsc::unbounded_channel();
         let messages = futures_util::stream::iter([source::encode(&begin)]).chain(UnboundedReceiverStream::new(later));
         let replies = if node == shared.node_id() {
             source::serve(shared, messages.map(Ok).boxed()).await

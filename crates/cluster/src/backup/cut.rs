@@ -35,7 +35,8 @@ type LogId = (Term, LogIndex);
 
 /// Returns the index of a committed entry per group. If a request is in the cut, so is every entry from before it was sent.
 pub(super) async fn take(shared: &Arc<Shared>, groups: &[BrokerGroupId]) -> io::Result<Vec<LogIndex>> {
-    let (deadline, mut hold) = (Instant::now() + CUT_LIMIT, HOLD_FIRST);
+    let deadline = Instant::now() + CUT_LIMIT;
+    let mut hold = HOLD_FIRST;
     loop {
         match attempt(shared, groups, hold).await {
             Ok(cut) => return Ok(cut),
@@ -105,7 +106,8 @@ impl Call for ReleaseProposals {
     }
 
     async fn serve(self, service: &AdminService) -> CallResult<Self> {
-        let (group, (term, index)) = (service.group(self.group)?, self.last);
+        let group = service.group(self.group)?;
+        let (term, index) = self.last;
         let last = group.release_proposals().await.ok_or(AdminError::NotLeader(None))?;
         let is_applied = group.applied_next() > index;
         if last != self.last || !group.lease_is_valid(term) {

@@ -197,11 +197,13 @@ impl GroupManifest {
                     return Err(io::Error::other(format!("the backup is corrupt: {name:?} is not a file name")));
                 }
                 let path = dir.join(name);
-                let (opened, mut end) = (path.clone(), 0_u64);
+                let opened = path.clone();
+                let mut end = 0_u64;
                 let mut file =
                     blocking(move || File::options().write(true).create(true).truncate(false).open(opened)).await?;
                 for &FilePart { hash, object, .. } in parts {
-                    let (path, start) = (path.clone(), end);
+                    let path = path.clone();
+                    let start = end;
                     end += object.size_bytes;
                     let is_present = move || Ok(read_part(&path, start..end).is_ok_and(|(found, _)| found == hash));
                     if !blocking(is_present).await? {

@@ -123,7 +123,8 @@ async fn copy_tiered(
     to: &Objects,
     progress: &Progress,
 ) -> Result<Vec<(ObjectRef, BucketError)>, BucketError> {
-    let (tiered, mut lost) = (manifest.tiered(), Vec::new());
+    let tiered = manifest.tiered();
+    let mut lost = Vec::new();
     progress.expect(size_bytes(&tiered));
     let copy = |object: ObjectRef| async move { (object, from.copy_to(object, to).await) };
     let mut copies = stream::iter(tiered).map(copy).buffered(TRANSFERS_MAX).boxed();

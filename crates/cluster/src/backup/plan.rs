@@ -64,7 +64,8 @@ pub fn plan_restore<'a>(
 ) -> BoxFuture<'a, Result<PlannedRestore, BucketError>> {
     Box::pin(async move {
         let cluster_id = new_cluster_id();
-        let (from, to) = (bucket.objects(&summary.prefix), bucket.objects(&cluster_id));
+        let from = bucket.objects(&summary.prefix);
+        let to = bucket.objects(&cluster_id);
         let manifest = read_manifest(bucket, summary).await?;
         let accept = |loss: Option<String>| match loss {
             Some(loss) if !options.accept_loss => Err(BucketError {

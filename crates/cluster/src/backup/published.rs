@@ -120,7 +120,8 @@ pub fn verify<'a>(
     progress: &'a Progress,
 ) -> BoxFuture<'a, Result<(), BucketError>> {
     Box::pin(async move {
-        let (manifest, objects) = (read_manifest(bucket, summary).await?, &bucket.objects(&summary.prefix));
+        let manifest = read_manifest(bucket, summary).await?;
+        let objects = &bucket.objects(&summary.prefix);
         let named = manifest.objects();
         progress.expect(size_bytes(&named));
         let check = |object: ObjectRef| async move { (object, objects.verify(object).await) };

@@ -162,7 +162,8 @@ impl Restore<'_> {
         let ClusterOptions { data_dir, disk, node_id, .. } = self.options;
         let replica_of = |id| Some((id, self.plan.topology.replica_on(id, *node_id)?));
         let replicas: BTreeMap<_, _> = self.plan.topology.groups.keys().copied().filter_map(replica_of).collect();
-        let (mut missing, mut bytes) = (BTreeMap::new(), 0_u64);
+        let mut missing = BTreeMap::new();
+        let mut bytes = 0_u64;
         for &id in replicas.keys() {
             let Some(group) = manifest.group(id) else {
                 remove_files(self.options, id)?;
@@ -188,7 +189,8 @@ impl Restore<'_> {
 
     /// Deletes the log files of an interrupted restore, except its complete packs. Returns the packs to download.
     fn reset_log(&self, group: &GroupManifest) -> io::Result<Vec<Pack>> {
-        let (disk, dir) = (&self.options.disk, self.options.group_dir(group.broker_group).join("log"));
+        let disk = &self.options.disk;
+        let dir = self.options.group_dir(group.broker_group).join("log");
         let names = match disk.list(&dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             names => names?,
@@ -264,14 +266,16 @@ impl Restore<'_> {
     }
 
     async fn write_packs(&self, group: &GroupManifest, packs: Vec<Pack>) -> io::Result<()> {
-        let (disk, dir) = (&self.options.disk, &self.options.group_dir(group.broker_group).join("log"));
+        let disk = &self.options.disk;
+        let dir = &self.options.group_dir(group.broker_group).join("log");
         disk.create_dir_all(dir)?;
         let write = |pack: Pack| async move {
             let batches = patiently(|| pack.download(&self.objects)).await?;
             let writer = write_page(PackWriter::new(disk.clone(), dir, pack.entries), batches).await?;
             finish_pack(writer).await?.map_or(Ok(()), |written| written.publish()).map_err(io::Error::other)
         };
-        let (mut done, mut logged_at) = (group.packs.len() - packs.len(), Instant::now());
+        let mut done = group.packs.len() - packs.len();
+        let mut logged_at = Instant::now();
         let mut writes = stream::iter(packs).map(write).buffered(TRANSFERS_MAX);
         while writes.try_next().await?.is_some() {
             done += 1;

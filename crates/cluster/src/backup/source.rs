@@ -156,7 +156,8 @@ impl Source {
         self.uploader
             .reuse(&group.live_batches(duolog_scheduler::Work::Upload), &group.live_sizes(), base.packs)
             .await?;
-        let (mut paused, mut checkpoint) = (None, None);
+        let mut paused = None;
+        let mut checkpoint = None;
         let last = loop {
             match receive(&mut steps).await.map_err(io::Error::other)? {
                 Step::Packs => {
@@ -245,13 +246,16 @@ impl Source {
         };
         let (dir, tiered) = blocking(close).await?;
         let state = self.uploader.state(&dir.0, known).await?;
-        let (broker_group, node_id, Mark { term, index }) = (self.group.id(), self.group.node_id(), last);
+        let broker_group = self.group.id();
+        let node_id = self.group.node_id();
+        let Mark { term, index } = last;
         let manifest = GroupManifest { broker_group, node_id, term, index, state, packs: self.uploader.packs, tiered };
         Ok(Uploaded { manifest, broker_groups, splits, new_child, last_child, warnings })
     }
 
     fn warnings(&self, applied: Option<Mark>, last: Mark) -> io::Result<Vec<String>> {
-        let (id, mut warnings) = (self.group.id(), Vec::new());
+        let id = self.group.id();
+        let mut warnings = Vec::new();
         if self.with_uncommitted && applied != Some(last) {
             // Only a leader truncates entries, and its log is then the better backup.
             if !self.group.log().term_of(LogIndex(last.index)).is_ok_and(|term| term == Some(Term(last.term))) {

@@ -87,7 +87,8 @@ impl Uploader {
 
     /// Uploads the live batches below `end` that no pack has. `live` must have applied those entries.
     pub(super) async fn pack_below(&mut self, live: &LiveBatches, end: LogIndex) -> io::Result<()> {
-        let (mut gaps, mut next) = (Vec::new(), self.packed_next);
+        let mut gaps = Vec::new();
+        let mut next = self.packed_next;
         for pack in &self.packs {
             gaps.push(next..pack.entries.start);
             next = next.max(pack.entries.end);
@@ -128,7 +129,9 @@ impl Uploader {
 
     async fn upload_pack(&mut self, live: &LiveBatches, entries: Range<LogIndex>) -> io::Result<()> {
         let _turn = self.turns.acquire().await.map_err(io::Error::other)?;
-        let (mut reader, mut pages, mut batch_bytes) = (live.read(entries.clone()), Vec::new(), 0);
+        let mut reader = live.read(entries.clone());
+        let mut pages = Vec::new();
+        let mut batch_bytes = 0;
         reader.lost = self.lost.is_some().then(Vec::new);
         while let Some(page) = reader.next().await? {
             batch_bytes += page_bytes(&page);
@@ -141,7 +144,8 @@ impl Uploader {
         }
         if !pages.is_empty() {
             let object = self.objects.upload(self.epoch, pages).await?;
-            let (term, applied_next) = (self.term, entries.end.0);
+            let term = self.term;
+            let applied_next = entries.end.0;
             let pack = Pack { entries, batch_bytes, object };
             (self.report)(Work::Stored(Base { term, applied_next, packs: vec![pack.clone()], parts: Vec::new() }));
             self.packs.push(pack);
@@ -161,7 +165,8 @@ impl Uploader {
         for (name, size_bytes) in sizes {
             let mut parts = Vec::new();
             for start in (0..size_bytes).step_by(OBJECT_BYTES_MAX as usize) {
-                let (node, path) = (self.node, dir.join(&name));
+                let node = self.node;
+                let path = dir.join(&name);
                 let (origin, path) = blocking(move || Ok((origin_of(node, &path, start)?, path))).await?;
                 if let Some(part) = origin.and_then(|origin| unchanged.get(&origin)) {
                     parts.push(*part);
@@ -190,7 +195,8 @@ impl Uploader {
 
 /// Whether the log files of a pack's entries have more than half as many live bytes as `packs` have for those files.
 fn seems_live(pack: &Pack, packs: &[Pack], estimates: &[(Range<LogIndex>, u64)]) -> bool {
-    let (mut span, mut live_bytes) = (pack.entries.clone(), 0);
+    let mut span = pack.entries.clone();
+    let mut live_bytes = 0;
     let first = estimates.partition_point(|(file, _)| file.end <= pack.entries.start);
     for (file, bytes) in estimates[first..].iter().take_while(|(file, _)| file.start < pack.entries.end) {
         span = span.start.min(file.start)..span.end.max(file.end);
@@ -209,7 +215,8 @@ fn origin_of(node: NodeId, path: &Path, start: u64) -> io::Result<Option<[u8; 32
     if path.extension().is_none_or(|extension| extension != "sst") {
         return Ok(None);
     }
-    let (name, file) = (path.file_name().unwrap_or_default().to_string_lossy(), fs::metadata(path)?);
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let file = fs::metadata(path)?;
     let identity =
         format!("{node} {name} {start} {} {} {} {}", file.len(), file.ino(), file.mtime(), file.mtime_nsec());
     Ok(Some(sha256(identity.as_bytes())))
@@ -242,7 +249,8 @@ mod tests {
     /// The files change while their metadata stays, so a new hash shows that a file was read.
     #[tokio::test]
     async fn a_table_file_of_the_previous_backup_is_not_read() {
-        let (dir, bucket) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let bucket = tempfile::tempdir().unwrap();
         let uploader = Uploader {
             node: NodeId(1),
             term: Term(1),

@@ -196,7 +196,8 @@ impl Calls {
     pub fn register<C: Call>(&self, service: &Arc<C::Service>) {
         let service = service.clone();
         let serve = move |payload: &[u8]| {
-            let (call, service) = (C::Service::decode::<C>(payload)?, service.clone());
+            let call = C::Service::decode::<C>(payload)?;
+            let service = service.clone();
             Some(async move { C::Service::encode(&call.serve(&service).await) }.boxed())
         };
         self.0.call_registry.insert(C::NAME, TypeId::of::<C>(), Box::new(serve));
@@ -379,7 +380,8 @@ pub(crate) struct CallRegistry(RwLock<BTreeMap<&'static [u8], Arc<Handler>>>);
 
 impl CallRegistry {
     fn insert(&self, name: &'static str, call_type: TypeId, serve: Serve) {
-        let (in_service, long_polls) = (Semaphore::new(IN_SERVICE_MAX), Semaphore::new(LONG_POLLS_MAX));
+        let in_service = Semaphore::new(IN_SERVICE_MAX);
+        let long_polls = Semaphore::new(LONG_POLLS_MAX);
         let handler = Arc::new(Handler { call_type, serve, in_service, long_polls });
         let replaced = self.0.write().insert(name.as_bytes(), handler);
         assert!(replaced.is_none_or(|replaced| replaced.call_type == call_type), "two calls are named {name}");

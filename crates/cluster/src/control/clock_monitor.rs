@@ -32,7 +32,8 @@ pub(crate) fn saved_time(data_dir: &Path) -> Option<TimestampMs> {
 /// Runs until shutdown.
 pub(crate) async fn run(shared: Arc<Shared>, mut saved: Option<TimestampMs>) {
     let system = shared.system();
-    let (mut leadership, mut logged) = (system.leadership(), Verdict::Confirmed);
+    let mut leadership = system.leadership();
+    let mut logged = Verdict::Confirmed;
     loop {
         let members = system.members();
         let verdict = shared.clock.compare_voters(voters(&shared, &members));
@@ -72,7 +73,8 @@ fn voters(shared: &Shared, members: &[MemberView]) -> BTreeSet<NodeId> {
 fn update_fitness(shared: &Shared) {
     let skew_us = shared.clock.skew_us();
     if skew_us.abs() > SKEW_US_MAX {
-        let (seconds, direction) = (skew_us.abs() / SECOND_US, if skew_us > 0 { "ahead of" } else { "behind" });
+        let seconds = skew_us.abs() / SECOND_US;
+        let direction = if skew_us > 0 { "ahead of" } else { "behind" };
         let description = format!("its clock is {seconds} s {direction} the cluster time; synchronize it with NTP");
         shared.fitness.set(UnfitReason::Clock, description);
     } else if skew_us.abs() <= SKEW_US_MAX / 2 {

@@ -158,7 +158,8 @@ impl Shared {
     pub(crate) fn probe_reply(&self, caller: Option<&proto::Member>) -> proto::ProbeReply {
         // It is read first, so that the members are at least as new.
         let leads_recovered_cluster = self.leads_recovered_cluster();
-        let (file, topology) = (self.identity.get(), self.topology());
+        let file = self.identity.get();
+        let topology = self.topology();
         let incarnation = caller.map(|caller| caller.incarnation.as_str());
         let members = match caller.map(|caller| NodeId(caller.node_id)) {
             Some(node) => self.known_member(node).map(|member| (node, member)).into_iter().collect(),

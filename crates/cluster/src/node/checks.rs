@@ -20,7 +20,8 @@ pub(super) fn find_group(shared: &Shared, id: u32) -> Result<Arc<RaftGroup>, Sta
 /// Finds the target of a Raft request. Another replica on this node must not respond for it: it lacks that one's votes and entries.
 pub(super) fn find_replica(shared: &Shared, id: u32, replica: u64) -> Result<Arc<RaftGroup>, Status> {
     let group = find_group(shared, id)?;
-    let (found, expected) = (group.replica_id(), ReplicaId(replica));
+    let found = group.replica_id();
+    let expected = ReplicaId(replica);
     if found != expected {
         return Err(Status::not_found(format!(
             "this node has replica {found} of broker group {id}, not replica {expected}"

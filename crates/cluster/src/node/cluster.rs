@@ -105,7 +105,8 @@ impl Cluster {
         control: Option<Runtime>,
         shards: Shards,
     ) -> Self {
-        let (shared, call_connections) = (ThreadSafe::new(shared), Mutex::new(Some(call_connections)));
+        let shared = ThreadSafe::new(shared);
+        let call_connections = Mutex::new(Some(call_connections));
         Self {
             calls: Calls(shared.clone()),
             shared,
@@ -351,7 +352,8 @@ impl Cluster {
     /// Whether clients still get the addresses that this node had before its restart.
     #[must_use]
     pub fn has_unpublished_addresses(&self) -> bool {
-        let (node, own) = (self.shared.node_id(), self.own_member());
+        let node = self.shared.node_id();
+        let own = self.own_member();
         let registered = self.shared.topology().nodes.get(&node).map(|record| record.member.clone());
         self.shared.known_member(node).into_iter().chain(registered).any(|known| known != own)
     }

@@ -131,7 +131,8 @@ async fn open(
         }
     };
     // A lane for appends ends with its replica. A lane for heartbeats belongs to none.
-    let (tasks, shard) = (group.as_ref().map_or(&shared.tasks, |group| group.tasks()).clone(), shards.of(id));
+    let tasks = group.as_ref().map_or(&shared.tasks, |group| group.tasks()).clone();
+    let shard = shards.of(id);
     let serve = async move {
         let reason = match (lane.admit(), group) {
             (Err(error), _) => error.into(),
@@ -244,7 +245,8 @@ async fn serve_heartbeats(
                     send(lane, Kind::Renewed(renew(shared, &renewals)));
                 }
                 let Some(request) = append else { continue };
-                let (id, group) = (request.id, find_replica(shared, request.group, request.replica));
+                let id = request.id;
+                let group = find_replica(shared, request.group, request.replica);
                 let in_sync = request.in_sync_replicas.iter().copied().collect();
                 let request = codec::append_from_wire(request, bodies)?;
                 let rejected = move |status: Status| {

@@ -67,7 +67,8 @@ impl Opener {
         fork: Option<Fork>,
     ) -> BoxFuture<'static, io::Result<Opened>> {
         let ReplicaParts { factory, append_hook, on_open } = (self.prepare)(id);
-        let (dir, tasks) = (options.group_dir(id), self.tasks.scope());
+        let dir = options.group_dir(id);
+        let tasks = self.tasks.scope();
         let group_options = GroupOptions {
             id,
             replica,
@@ -113,7 +114,8 @@ impl Opened {
         let node = shared.clone();
         let is_fit = move || node.fitness.is_fit() && !node.drain.avoids_leadership();
         lifecycle::start_tasks(&group, epoch, Box::new(is_fit));
-        let (tasks, id) = (group.tasks(), Some(group.id()));
+        let tasks = group.tasks();
+        let id = Some(group.id());
         tasks.spawn_optional("replica-mover", id, mover::run(shared.clone(), group.clone()));
         tasks.spawn("leader-announcer", id, routes::announce(shared.clone(), group.clone()));
     }

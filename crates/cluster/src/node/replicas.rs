@@ -50,7 +50,8 @@ pub(super) struct Replicas {
 impl Replicas {
     /// Runs until the node stops. Each data group gets a task, so that a slow deletion delays no other group.
     pub(super) async fn run(self: Arc<Self>) {
-        let (mut changes, mut known) = (self.shared.watch_topology(), BTreeSet::new());
+        let mut changes = self.shared.watch_topology();
+        let mut known = BTreeSet::new();
         loop {
             let topology = changes.borrow_and_update().clone();
             for id in topology.data_groups().filter(|id| known.insert(*id)) {
@@ -63,7 +64,8 @@ impl Replicas {
     }
 
     async fn follow_placement(self: Arc<Self>, id: BrokerGroupId) {
-        let (node, incarnation) = (self.shared.node_id(), self.shared.identity.get().incarnation.0);
+        let node = self.shared.node_id();
+        let incarnation = self.shared.identity.get().incarnation.0;
         let mut changes = self.shared.watch_topology();
         let mut is_cleared = false;
         loop {
@@ -159,9 +161,10 @@ impl Replicas {
     }
 
     async fn create(self: &Arc<Self>, id: BrokerGroupId, replica: ReplicaId, topology: &Topology) {
-        let (shared, placement) = (&self.shared, &topology.groups[&id]);
-        let (is_founder, is_child) =
-            (placement.founders.contains_key(&replica), topology.splits.children.contains_key(&id));
+        let shared = &self.shared;
+        let placement = &topology.groups[&id];
+        let is_founder = placement.founders.contains_key(&replica);
+        let is_child = topology.splits.children.contains_key(&id);
         let open = || async move {
             let fork = self.blocking(move |this| this.claim(id, replica)).await?;
             // A child's founder without a fork has no membership. It votes, but cannot stand until it has a snapshot.

@@ -92,7 +92,8 @@ pub(crate) fn spawn_call_server(shared: &Arc<Shared>, incoming: Incoming) {
         connection.move_to_current_runtime().ok()?;
         Some(Ok(connection))
     });
-    let (server, registrations) = (serve(shared.clone(), incoming.boxed()), Registrations(shared.clone()));
+    let server = serve(shared.clone(), incoming.boxed());
+    let registrations = Registrations(shared.clone());
     shared.tasks.spawn("call-server", None, async move {
         server.await;
         drop(registrations);
@@ -150,7 +151,8 @@ impl proto::cluster_server::Cluster for ClusterService {
         let group = checks::find_replica(&self.0, request.get_ref().group, request.get_ref().replica)?;
         let applied_next = group.applied_next().0;
         let entries = snapshot::needed_entries(group.log(), applied_next);
-        let (room_bytes, kept) = (self.0.disk_monitor.room_bytes(), KeptFiles::new(&group.cell.scratch_dir()).list());
+        let room_bytes = self.0.disk_monitor.room_bytes();
+        let kept = KeptFiles::new(&group.cell.scratch_dir()).list();
         Ok(Response::new(proto::SnapshotNeeds { applied_next, entries, room_bytes, kept }))
     }
 
@@ -241,7 +243,8 @@ impl proto::cluster_server::Cluster for ClusterService {
         self.verify(&request)?;
         let proto::ReadEntryRequest { group, index } = request.into_inner();
         let group = self.group(group)?;
-        let (log, is_applied) = (group.log().clone(), index < group.applied_next().0);
+        let log = group.log().clone();
+        let is_applied = index < group.applied_next().0;
         let read = blocking(move || Ok(is_applied.then(|| log.read_any(LogIndex(index))))).await?;
         let deleted = matches!(read, Some(Ok(None)));
         let entry = read.and_then(Result::ok).flatten();
@@ -256,7 +259,8 @@ impl proto::cluster_server::Cluster for ClusterService {
         let proto::ReadBatchesRequest { group, locations } = request.into_inner();
         let group = self.group(group)?;
         let locations = locations.iter().map(codec::location_from_wire).collect::<Result<Vec<_>, _>>()?;
-        let (log, applied_next) = (group.log().clone(), group.applied_next());
+        let log = group.log().clone();
+        let applied_next = group.applied_next();
         let read = move || {
             let reads = log.read_batches(&locations).into_iter().zip(&locations);
             // An entry that is not applied here may never be committed.
@@ -302,7 +306,8 @@ impl proto::cluster_server::Cluster for ClusterService {
         let reply = self.0.probe_reply(request.announced.as_ref());
         // A node of another cluster is recorded too: probing it reveals whether this node has wrongly formed its own cluster.
         if let Some(announced) = request.announced {
-            let (shared, known) = (self.0.clone(), self.0.known_member(NodeId(announced.node_id)));
+            let shared = self.0.clone();
+            let known = self.0.known_member(NodeId(announced.node_id));
             // Checking the previous address can take longer than the caller waits.
             self.0.tasks.spawn(
                 "announcement",

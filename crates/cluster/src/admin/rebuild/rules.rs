@@ -62,7 +62,8 @@ pub(crate) fn is_between(earlier: Term, later: Term) -> bool {
 
 /// Makes the first replica the only voter of a group. The others keep their data, and vote once they have caught up.
 pub(crate) fn place(topology: &mut Topology, group: BrokerGroupId, target: Vec<ReplicaId>) {
-    let (placement, replicas) = (&topology.groups[&group], vec![target[0]]);
+    let placement = &topology.groups[&group];
+    let replicas = vec![target[0]];
     if placement.replicas != replicas || placement.target() != target {
         let moving = (target.len() > 1).then(|| Move { target, abandoned: Vec::new(), reason: MoveReason::Repair });
         let placement = Placement { epoch: placement.epoch + 1, replicas, moving, founders: Default::default() };

@@ -28,7 +28,8 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
 
 /// Stops this node if it also runs at its address in the membership. Two logs under one id can lose committed entries.
 async fn stop_if_copy(shared: &Shared) {
-    let (node, own) = (shared.node_id(), shared.own_member());
+    let node = shared.node_id();
+    let own = shared.own_member();
     if let Some(known) = shared.known_member(node)
         && shared.dialer.has_twin(node, &own, &known).await
     {
@@ -46,7 +47,8 @@ pub(crate) async fn update_members(shared: Arc<Shared>) {
     let mut agreed: Option<BTreeMap<NodeId, Member>> = None;
     loop {
         sleep(until_tick(CHECK_INTERVAL)).await;
-        let (groups, before): (Vec<_>, _) = (shared.groups().collect(), std::mem::take(&mut seen));
+        let groups: Vec<_> = shared.groups().collect();
+        let before = std::mem::take(&mut seen);
         for group in &groups {
             let stored = group.membership();
             seen.insert(group.id(), stored.clone());

@@ -36,7 +36,8 @@ type Replies = BTreeMap<Address, Result<proto::ProbeReply, String>>;
 
 /// Runs until this node's replica of the system group has a vote or an entry.
 pub(crate) async fn run(shared: Arc<Shared>, skip_founding_delay: bool) {
-    let (started, mut last_reason) = ((!skip_founding_delay).then(Instant::now), String::new());
+    let started = (!skip_founding_delay).then(Instant::now);
+    let mut last_reason = String::new();
     for attempt in 0.. {
         let log = shared.system().log();
         if log.vote().is_some() || log.last().is_some() {
@@ -161,7 +162,8 @@ async fn join(shared: &Shared, address: &Address, peer: &proto::ProbeReply) -> R
 async fn found(shared: &Shared, replies: &Replies) -> Result<(), String> {
     let mut founders = vec![(shared.node_id(), shared.own_member())];
     let mut cluster_id = shared.identity.get().cluster_id;
-    let (mut supported, mut stored) = (FeatureLevel::highest(), shared.identity.level());
+    let mut supported = FeatureLevel::highest();
+    let mut stored = shared.identity.level();
     let others: Vec<_> = shared.options.nodes.iter().filter(|node| node.id != shared.node_id()).collect();
     for node in &others {
         let reply = replies[&(node.host.clone(), node.grpc_port)].as_ref();

@@ -26,7 +26,8 @@ pub(crate) type ProbeReplies = BTreeMap<NodeId, (proto::ProbeReply, Instant)>;
 
 /// Runs until shutdown.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let (mut reached, mut failed_checks) = (Reached::default(), 0_u32);
+    let mut reached = Reached::default();
+    let mut failed_checks = 0_u32;
     loop {
         sleep(CHECK_INTERVAL).await;
         let configs = configs(&shared);

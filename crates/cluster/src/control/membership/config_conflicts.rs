@@ -62,7 +62,8 @@ impl Configs {
     }
 
     fn timeouts(&self) -> Option<String> {
-        let (min, max) = (self.times.election_timeout_min_ms, self.times.election_timeout_max_ms);
+        let min = self.times.election_timeout_min_ms;
+        let max = self.times.election_timeout_max_ms;
         let peer =
             self.majority(|peer| min > peer.times.election_timeout_max_ms || max < peer.times.election_timeout_min_ms)?;
         Some(format!(

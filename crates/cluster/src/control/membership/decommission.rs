@@ -86,7 +86,8 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
         }
         // A silent member may have lost its disk, and with it the addresses of the others. A node that only announces itself may
         // belong to an earlier cluster of this node.
-        let (reports, mut silent) = (shared.reports(), shared.dialer.announced());
+        let reports = shared.reports();
+        let mut silent = shared.dialer.announced();
         silent.extend(shared.members());
         silent.retain(|node, _| reports.get(node).is_none_or(|(_, at)| at.elapsed() > POLL_INTERVAL));
         let mut polled = addresses::of_others(&shared, silent);
@@ -97,7 +98,8 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
 
 /// Probes an address in the background.
 pub(crate) fn poll(shared: &Arc<Shared>, (host, port): Address) {
-    let (tasks, shared) = (&shared.tasks, shared.clone());
+    let tasks = &shared.tasks;
+    let shared = shared.clone();
     tasks.spawn("removal-watcher", None, async move {
         let was_admitted = shared.is_initialized();
         let Ok(reply) = shared.probe(&host, port).await else { return };

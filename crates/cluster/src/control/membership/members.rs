@@ -34,7 +34,8 @@ impl Shared {
 
     /// The groups that still count on a replica in an earlier data directory of this node.
     pub(crate) fn refilling(&self) -> Vec<BrokerGroupId> {
-        let (topology, node) = (self.topology(), self.node_id());
+        let topology = self.topology();
+        let node = self.node_id();
         let is_registered = topology.system_replica(node) == Some(self.system().replica_id());
         let refilling = topology.groups.iter().filter(|(group, placement)| {
             placement.all().any(|id| id.node() == node && (!is_registered || topology.is_lost(**group, id)))

@@ -29,7 +29,8 @@ const LAST_ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Advances this node's generation and saves those of its peers, until shutdown. An idle node writes nothing.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let positions = || shared.groups().map(|group| (group.log().vote(), group.log().last())).collect::<Vec<_>>();
-    let (mut saved, mut has_failed) = (positions(), false);
+    let mut saved = positions();
+    let mut has_failed = false;
     loop {
         sleep(SAVE_INTERVAL).await;
         let current = positions();
@@ -95,7 +96,8 @@ pub(crate) fn directories(shared: &Shared, receiver: Option<&str>) -> proto::Dir
 
 /// Stops this node if the peer remembers more of it. Otherwise remembers the generation of a peer that is a member.
 pub(crate) fn compare(shared: &Shared, peer: &proto::Member, directories: &proto::Directories) {
-    let (node, own) = (NodeId(peer.node_id), shared.identity.get());
+    let node = NodeId(peer.node_id);
+    let own = shared.identity.get();
     if node == own.node_id {
         return;
     }

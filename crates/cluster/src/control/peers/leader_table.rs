@@ -124,7 +124,8 @@ mod tests {
     /// A step is the second, the event, and the term and the leader afterwards.
     #[track_caller]
     fn check(steps: &[(u64, Event, u64, Option<u64>)]) {
-        let (mut table, start) = (LeaderTable::default(), Instant::now());
+        let mut table = LeaderTable::default();
+        let start = Instant::now();
         for (step, &(second, event, term, leader)) in steps.iter().enumerate() {
             let at = start + Duration::from_secs(second);
             match event {

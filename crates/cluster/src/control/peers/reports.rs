@@ -106,7 +106,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut cut_monitor = CutMonitor::default();
     loop {
         tick.tick().await;
-        let (started_at, mut peers) = (Instant::now(), shared.members());
+        let started_at = Instant::now();
+        let mut peers = shared.members();
         peers.remove(&shared.node_id());
         record(shared, shared.node_id(), incarnation.clone(), shared.own_report(), started_at);
         shared.reports.latest.lock().retain(|node, _| *node == shared.node_id() || peers.contains_key(node));
@@ -146,7 +147,8 @@ async fn probe(shared: &Arc<Shared>, node: NodeId, member: Member) -> Probe {
     let mut client = shared.dialer.connect(node, &member);
     let mut request = Request::new(proto::ReportRequest {});
     shared.identity.sign(&mut request, node, &member.incarnation);
-    let (sent_at, sent_at_us) = (Instant::now(), monotonic_us());
+    let sent_at = Instant::now();
+    let sent_at_us = monotonic_us();
     let reply = match client::within(PROBE_INTERVAL, request, |request| client.report(request)).await {
         Ok(reply) => reply,
         // The node has another data directory, which must learn of this cluster. Or it no longer accepts this node.

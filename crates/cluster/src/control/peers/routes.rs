@@ -36,7 +36,8 @@ impl Routes {
     fn learn(&self, node: NodeId, wire: proto::Leaderships, at: Instant) {
         let ids = |nodes: Vec<u64>| nodes.into_iter().map(NodeId).collect();
         let announcements = wire.groups.into_iter().map(|led| {
-            let (replicas, in_sync) = (ids(led.replicas), ids(led.in_sync));
+            let replicas = ids(led.replicas);
+            let in_sync = ids(led.in_sync);
             let route = GroupRoute { term: Term(led.term), leader: Some(node), replicas, in_sync };
             Announcement { group: BrokerGroupId(led.group), route, has_quorum: led.has_quorum }
         });

@@ -61,7 +61,8 @@ async fn transfer_to_fitter(shared: &Shared, group: &RaftGroup) {
     if !group.leadership().borrow().is_self || group.is_suspended() {
         return;
     }
-    let (members, own) = (group.members(), shared.fitness.reasons());
+    let members = group.members();
+    let own = shared.fitness.reasons();
     let is_fitter = |other: &UnfitReasons| {
         let has_fewer = other.len() < own.len() && other.keys().all(|reason| own.contains_key(reason));
         has_fewer || own.contains_key(&UnfitReason::Flush) && !other.contains_key(&UnfitReason::Flush)

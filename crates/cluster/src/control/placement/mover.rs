@@ -36,7 +36,8 @@ const LAG_MAX: Duration = Duration::from_secs(1);
 
 /// Runs for as long as the replica. Each has its own task, because a step may wait for a second or longer.
 pub(crate) async fn run(shared: Arc<Shared>, group: Arc<RaftGroup>) {
-    let (mut changes, mut leadership) = (shared.watch_topology(), group.leadership());
+    let mut changes = shared.watch_topology();
+    let mut leadership = group.leadership();
     loop {
         let is_leader = leadership.borrow_and_update().is_self;
         let topology = changes.borrow_and_update().clone();
@@ -153,7 +154,8 @@ impl Step<'_> {
         if replica.node() == self.shared.node_id() {
             return replica == self.group.replica_id();
         }
-        let (goal, deadline) = (self.group.applied_next().0, Instant::now() + LAG_MAX);
+        let goal = self.group.applied_next().0;
+        let deadline = Instant::now() + LAG_MAX;
         while let Some(status) = self.shared.query_status(self.group.id(), replica.node(), member).await
             && status.replica == replica.0
             && !status.guarded
@@ -191,7 +193,8 @@ impl Step<'_> {
         {
             return Ok(());
         }
-        let (broker_group, epoch) = (self.group.id(), self.placement.epoch);
+        let broker_group = self.group.id();
+        let epoch = self.placement.epoch;
         let completed = self.shared.update_topology(move |topology| {
             let placement = topology.groups.get_mut(&broker_group).filter(|placement| placement.epoch == epoch);
             placement.map(Placement::complete).ok_or_else(|| "the target has changed".to_owned())

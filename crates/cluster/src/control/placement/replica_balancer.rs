@@ -93,7 +93,8 @@ impl Observations {
 
 /// Runs until shutdown.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let (mut leadership, mut topology) = (shared.system().leadership(), shared.watch_topology());
+    let mut leadership = shared.system().leadership();
+    let mut topology = shared.watch_topology();
     loop {
         let current = *leadership.borrow_and_update();
         shared.balancer.lock().note_lease(shared.system().lease_is_valid(current.term), Instant::now());
@@ -156,7 +157,9 @@ async fn round(shared: &Shared) -> Result<(), TopologyError> {
 fn log_changes(before: &Topology, after: &Topology, load: &ClusterLoad) {
     for MoveStatus { group, from, to, reason, bytes, .. } in balancer::moves(after, load) {
         if after.groups[&group].epoch != before.groups[&group].epoch {
-            let (from, to, reason) = (list(from), list(to), reason.name());
+            let from = list(from);
+            let to = list(to);
+            let reason = reason.name();
             tracing::info!(broker_group = %group, from, to, reason, bytes, "started a move of replicas");
         }
     }
@@ -173,7 +176,8 @@ impl Shared {
             self.leader_of(*group).1.is_none() || self.routes.missed_rounds(*group) >= LEADER_MISSED_MAX
         };
         let leaderless = topology.groups.keys().copied().filter(is_leaderless).collect();
-        let (mut reports, now) = (self.reports(), Instant::now());
+        let mut reports = self.reports();
+        let now = Instant::now();
         let mut seen = self.balancer.lock();
         seen.watched_since.retain(|id, _| topology.nodes.contains_key(id));
         let nodes = topology.nodes.iter().map(|(id, node)| {
@@ -226,7 +230,8 @@ mod tests {
 
     #[test]
     fn only_a_long_time_without_a_lease_restarts_the_silence() {
-        let (mut seen, start) = (Observations::default(), Instant::now());
+        let mut seen = Observations::default();
+        let start = Instant::now();
         seen.note_lease(true, start);
         seen.watched_since.insert(NodeId(1), start);
         for (second, is_valid, watched) in [(1, false, 1), (9, true, 1), (15, false, 1), (20, true, 0)] {

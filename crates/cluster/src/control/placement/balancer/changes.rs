@@ -110,7 +110,8 @@ fn check_quorum(topology: &Topology, load: &ClusterLoad, group: BrokerGroupId) -
 }
 
 fn remove_node(topology: &mut Topology, load: &ClusterLoad, node: NodeId, force: bool) -> Result<(), String> {
-    let (count_before, before) = (topology.replica_count(), plan::plan(topology, load).targets);
+    let count_before = topology.replica_count();
+    let before = plan::plan(topology, load).targets;
     let reject = |reason: String| Err(format!("cannot remove node {node}: {reason}. Nothing was changed"));
     let mut own = topology.groups.iter().filter(|(_, placement)| placement.all().any(|id| id.node() == node));
     own.try_for_each(|(group, _)| check_quorum(topology, load, *group)).or_else(reject)?;
@@ -172,7 +173,8 @@ fn set_broker_groups(topology: &mut Topology, load: &ClusterLoad, count: u32) ->
     if count > current {
         splits::check_none_runs(topology).map_err(|reason| format!("cannot add broker groups: {reason}"))?;
     }
-    let (available, needed) = (load.available(topology), topology.replica_count());
+    let available = load.available(topology);
+    let needed = topology.replica_count();
     if count > current && available.len() < needed {
         let found = available.len();
         return Err(format!(
@@ -231,7 +233,8 @@ fn move_group(
         splits::check_none_runs(topology).or_else(reject)?;
     }
     check_quorum(topology, load, group).or_else(reject)?;
-    let (count, current) = (topology.replica_count(), nodes_of(topology.groups[&group].target()));
+    let count = topology.replica_count();
+    let current = nodes_of(topology.groups[&group].target());
     if nodes.len() != count || nodes.iter().enumerate().any(|(at, node)| nodes[..at].contains(node)) {
         return reject(format!("expected {count} different nodes, which is the replication factor of the cluster"));
     }

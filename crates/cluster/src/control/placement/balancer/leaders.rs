@@ -80,7 +80,8 @@ fn find_chain(topology: &Topology, available: &[NodeId], start: NodeId) -> Optio
         topology.data_groups().filter(move |group| topology.groups[group].preferred_leader() == Some(node))
     };
     let count_max = led_by(start).count().checked_sub(2)?;
-    let (mut visited, mut queue) = (BTreeSet::from([start]), VecDeque::from([(start, Vec::new())]));
+    let mut visited = BTreeSet::from([start]);
+    let mut queue = VecDeque::from([(start, Vec::new())]);
     while let Some((node, chain)) = queue.pop_front() {
         if led_by(node).count() <= count_max {
             return Some(chain);

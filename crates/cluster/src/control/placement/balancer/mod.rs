@@ -43,7 +43,8 @@ pub(crate) fn initial_topology(
 pub(crate) fn advance(topology: &mut Topology, load: &ClusterLoad) -> Vec<BalanceAlert> {
     let plan = plan::plan(topology, load);
     let awaits_split = !splits::status(topology, load).is_at_rest();
-    let (mut seen, mut has_skipped) = (BTreeSet::new(), awaits_split);
+    let mut seen = BTreeSet::new();
+    let mut has_skipped = awaits_split;
     for step in &plan.moves {
         // A balancing move is an improvement only after all splits and moves before it.
         let is_in_order = seen.insert(step.group) && !(has_skipped && step.reason == MoveReason::Balance);
@@ -88,7 +89,8 @@ fn may_start(topology: &Topology, load: &ClusterLoad, step: &MoveStatus) -> bool
 /// The moves in progress.
 pub(crate) fn moves(topology: &Topology, load: &ClusterLoad) -> Vec<MoveStatus> {
     let statuses = topology.groups.iter().filter_map(|(group, placement)| {
-        let (moving, bytes) = (placement.moving.as_ref()?, load.group_bytes(*group));
+        let moving = placement.moving.as_ref()?;
+        let bytes = load.group_bytes(*group);
         Some(MoveStatus {
             group: *group,
             from: nodes_of(&placement.replicas),
@@ -103,7 +105,8 @@ pub(crate) fn moves(topology: &Topology, load: &ClusterLoad) -> Vec<MoveStatus> 
 
 /// Describes the moves. Without a measured copy rate, the estimate assumes that of the throttle.
 pub(crate) fn report(topology: &Topology, load: ClusterLoad, bytes_per_second: Option<u64>) -> BalanceReport {
-    let (plan, moves) = (plan::plan(topology, &load), moves(topology, &load));
+    let plan = plan::plan(topology, &load);
+    let moves = moves(topology, &load);
     let bytes: u64 = moves.iter().chain(&plan.moves).map(|status| status.bytes - status.copied_bytes).sum();
     let rate = bytes_per_second.unwrap_or(topology.balancer.throttle_bytes_per_second);
     let remaining_ms = bytes.saturating_mul(1_000).checked_div(rate).filter(|_| bytes > 0);

@@ -101,7 +101,9 @@ impl<'a> Planner<'a> {
     }
 
     fn measure(&mut self, node: NodeId) {
-        let (mut weight, mut incoming, mut outgoing) = (0, 0, 0);
+        let mut weight = 0;
+        let mut incoming = 0;
+        let mut outgoing = 0;
         for group in self.topology.data_groups() {
             let stored = self.load.replica_bytes(group, node);
             if !self.targets[&group].contains(&node) {
@@ -134,7 +136,8 @@ impl<'a> Planner<'a> {
 
     /// Ends the moves whose new node has died, is leaving or has no room left.
     fn cancel_stalled(&mut self) {
-        let (topology, load) = (self.topology, self.load);
+        let topology = self.topology;
+        let load = self.load;
         let silence_ms_max = TARGET_SILENCE_MS_MAX.min(topology.balancer.replace_after_ms);
         for (group, placement) in &topology.groups {
             let is_stalled = |node: NodeId| {
@@ -188,7 +191,8 @@ impl<'a> Planner<'a> {
     }
 
     fn resize(&self, group: BrokerGroupId) -> Option<Vec<NodeId>> {
-        let (nodes, count) = (&self.targets[&group], self.topology.replica_count());
+        let nodes = &self.targets[&group];
+        let count = self.topology.replica_count();
         if nodes.len() <= count {
             return if nodes.len() < count { self.replace(group, None, &|_| true) } else { None };
         }

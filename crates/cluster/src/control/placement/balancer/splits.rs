@@ -60,7 +60,8 @@ impl SplitStatus {
 }
 
 pub(crate) fn status(topology: &Topology, load: &ClusterLoad) -> SplitStatus {
-    let (is_manual, running) = (topology.splits.is_manual, topology.running_split());
+    let is_manual = topology.splits.is_manual;
+    let running = topology.running_split();
     let status = SplitStatus { is_manual, running, ..SplitStatus::default() };
     if is_manual || topology.balancer.is_paused || topology.nodes.values().any(|node| node.is_leaving) {
         return status;
@@ -160,7 +161,8 @@ fn check_capacity(topology: &Topology, load: &ClusterLoad, group: BrokerGroupId)
         let needed_bytes = load.replica_bytes(group, node) / 4 + load.disk_free_bytes_min;
         let free_bytes = load.nodes[&node].disk_free_bytes;
         if free_bytes < needed_bytes {
-            let (free, needed) = (free_bytes >> 20, needed_bytes.div_ceil(1 << 20));
+            let free = free_bytes >> 20;
+            let needed = needed_bytes.div_ceil(1 << 20);
             return Err(format!("the disk of node {node} has {free} MiB free, and needs {needed} MiB. Add disk space"));
         }
     }

@@ -303,7 +303,8 @@ fn a_removal_is_rejected_with_its_reason() {
 
 #[test]
 fn a_group_without_a_quorum_is_neither_moved_nor_evacuated() {
-    let (mut model, group) = (Model::new("------", 1), BrokerGroupId(1));
+    let mut model = Model::new("------", 1);
+    let group = BrokerGroupId(1);
     let nodes = nodes_of(&model.topology.groups[&group].replicas);
     model.silent_ms = [(nodes[1].0, 5_000), (nodes[2].0, 5_000)].into();
     let others = model.topology.nodes.keys().copied().filter(|node| !nodes.contains(node)).collect();
@@ -467,7 +468,8 @@ fn a_split_is_rejected_with_its_reason() {
 
 #[test]
 fn a_splitting_group_stays_on_its_nodes() {
-    let (mut model, group) = (Model::grown_by(1), BrokerGroupId(1));
+    let mut model = Model::grown_by(1);
+    let group = BrokerGroupId(1);
     model.topology.splits.intent = Some(splits::intent(&model.topology, group, Vec::new(), SplitReason::Manual));
     let nodes = [2, 3, 4].map(NodeId).to_vec();
     for change in [TopologyChange::Move { group, nodes }, TopologyChange::SetBrokerGroups(5)] {

@@ -51,7 +51,9 @@ mod tests {
 
     #[test]
     fn a_leader_change_restarts_the_history() {
-        let (mut history, start, group) = (TrafficHistory::default(), Instant::now(), BrokerGroupId(1));
+        let mut history = TrafficHistory::default();
+        let start = Instant::now();
+        let group = BrokerGroupId(1);
         for second in (0..=700).step_by(10) {
             let leader = NodeId(u64::from(second >= 400));
             history.record([((group, leader), 7 * second)].into(), start + Duration::from_secs(second));
