@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn entries_are_found_on_both_sides_of_a_gap() {
-        let (mut tail, indexes) = (Tail::new(0), [2, 3, 4, 7, 8]);
+        let mut tail = Tail::new(0);
+        let indexes = [2, 3, 4, 7, 8];
         for index in indexes {
             tail.push(entry(index));
         }

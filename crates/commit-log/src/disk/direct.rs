@@ -97,7 +97,8 @@ impl Buffer {
     const MAPPED_BYTES: usize = 2 * BUFFER_BYTES;
 
     fn new() -> io::Result<Self> {
-        let (access, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+        let access = libc::PROT_READ | libc::PROT_WRITE;
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         // SAFETY: the kernel chooses an unused address.
         let start = unsafe { libc::mmap(std::ptr::null_mut(), Self::MAPPED_BYTES, access, flags, -1, 0) };
         if start == libc::MAP_FAILED {
@@ -137,7 +138,8 @@ mod tests {
             let file = disk.create(&dir.path().join("f")).unwrap();
             let mut expected = vec![0_u8; 3 << 20];
             file.allocate(0, expected.len() as u64).unwrap();
-            let (mut writer, mut start) = (DirectWriter::Unopened, 0_usize);
+            let mut writer = DirectWriter::Unopened;
+            let mut start = 0_usize;
             for size in [8_192_usize, 4_100, 8, 8_180, 1, BUFFER_BYTES + 20_000, 4_096, 300_000] {
                 let bytes: Vec<u8> = (start..start + size).map(|at| (at % 251) as u8).collect();
                 let slices: Vec<_> =

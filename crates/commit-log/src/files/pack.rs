@@ -226,7 +226,8 @@ impl PackWriter {
         if self.size.batches == 0 {
             return Ok(None);
         }
-        let (range, index_crc) = (self.pack.range.clone(), crc32c(&self.index));
+        let range = self.pack.range.clone();
+        let index_crc = crc32c(&self.index);
         let summary = Summary { range, data_end: self.size.data_end(), blocks: self.size.blocks, index_crc }.encode();
         self.buffer.extend([&self.index, &self.index, &summary].into_iter().flatten());
         self.direct = DirectWriter::Unavailable;
@@ -284,7 +285,8 @@ impl Summary {
     }
 
     fn decode(mut bytes: &[u8]) -> Result<Self, Invalid> {
-        let (magic, crc) = (bytes.get_u32_le(), bytes.get_u32_le());
+        let magic = bytes.get_u32_le();
+        let crc = bytes.get_u32_le();
         check_crc(bytes, crc)?;
         if (magic, bytes.get_u32_le()) != (MAGIC, VERSION) {
             return Err(Invalid::Magic);
@@ -313,7 +315,8 @@ impl Head {
     fn decode(block: &[u8]) -> Result<Self, Invalid> {
         let (mut fields, mut rest) = block.split_at_checked(HEAD_BYTES - 4).ok_or(Invalid::EndOfFile)?;
         check_crc(fields, rest.try_get_u32_le().map_err(|_| Invalid::EndOfFile)?)?;
-        let (index, start) = (LogIndex(fields.get_u64_le()), fields.get_u32_le());
+        let index = LogIndex(fields.get_u64_le());
+        let start = fields.get_u32_le();
         let head = Self { index, start, size_bytes: fields.get_u32_le() as usize, crc: fields.get_u32_le() };
         if head.size_bytes <= rest.len() { Ok(head) } else { Err(Invalid::EndOfFile) }
     }
@@ -400,7 +403,8 @@ impl Pack {
             let begin = self.position(chunk[0].0);
             let bytes = self.read_bytes(begin..self.position(chunk[chunk.len() - 1].0 + 1));
             for in_block in chunk.chunk_by(|before, next| before.0 == next.0) {
-                let (block, keys) = (in_block[0].0, in_block.iter().map(|(_, key)| *key));
+                let block = in_block[0].0;
+                let keys = in_block.iter().map(|(_, key)| *key);
                 let range = self.position(block)..self.position(block + 1);
                 let own = match &bytes {
                     Ok(bytes) => Ok(bytes.slice((range.start - begin) as usize..(range.end - begin) as usize)),

@@ -163,7 +163,8 @@ impl Segment {
         if spans.len() < 2 || total_bytes > spans.len() as u64 * GATHERED_SPAN_BYTES {
             return None;
         }
-        let (file, mut buffer) = (self.file(disk).ok()?, Vec::with_capacity(total_bytes as usize));
+        let file = self.file(disk).ok()?;
+        let mut buffer = Vec::with_capacity(total_bytes as usize);
         for span in spans {
             let at = buffer.len();
             buffer.resize(at + (span.end - span.start) as usize, 0);
@@ -193,7 +194,8 @@ pub(crate) fn read_error(path: &Path, position_bytes: u64, error: io::Error) -> 
 
 /// The range of a batch within the body of its entry.
 pub(crate) fn body_range(location: &BatchLocation, body_bytes: u32) -> Result<Range<usize>, LogError> {
-    let (start, end) = (location.start, location.start.saturating_add(location.size_bytes));
+    let start = location.start;
+    let end = location.start.saturating_add(location.size_bytes);
     if end <= body_bytes {
         Ok(start as usize..end as usize)
     } else {

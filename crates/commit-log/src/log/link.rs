@@ -50,7 +50,8 @@ impl CommitLog {
 
     /// The source of each file that `dir` needs.
     fn links(&self, dir: &Path, end: LogIndex) -> BTreeMap<PathBuf, PathBuf> {
-        let (mut links, purged) = (BTreeMap::new(), self.purged().map(|(_, index)| index));
+        let mut links = BTreeMap::new();
+        let purged = self.purged().map(|(_, index)| index);
         for SegmentInfo { path, role, range, .. } in self.files_in(LogIndex(0)..end) {
             if role != SegmentRole::Pack {
                 let to = range_path(dir, &(range.start..range.end.min(end)), archive::SUFFIX);

@@ -150,7 +150,8 @@ impl CommitLog {
             }
             LogDriver::Threads => {
                 for number in 0..threads::THREADS {
-                    let (shared, steps) = (shared.clone(), steps.clone());
+                    let shared = shared.clone();
+                    let steps = steps.clone();
                     let thread = thread::Builder::new()
                         .name("log".to_owned())
                         .spawn(move || run_or_fail(&shared, &steps, number));

@@ -184,7 +184,8 @@ impl CommitLog {
         {
             return vec![Ok(None); locations.len()];
         }
-        let (mut reads, mut in_files) = (Vec::with_capacity(locations.len()), Vec::new());
+        let mut reads = Vec::with_capacity(locations.len());
+        let mut in_files = Vec::new();
         for (number, location) in locations.iter().enumerate() {
             reads.push(match self.locate(location.index) {
                 Ok(Some(Location::Memory(LogEntry { body, .. }))) => {
@@ -265,7 +266,8 @@ impl CommitLog {
         };
         let rows: Vec<(Arc<Segment>, Row)> = (range.start.0..range.end.0).filter_map(locate).collect();
         for in_file in rows.chunk_by(|before, next| Arc::ptr_eq(&before.0, &next.0)) {
-            let ((segment, first), (_, last)) = (&in_file[0], &in_file[in_file.len() - 1]);
+            let (segment, first) = &in_file[0];
+            let (_, last) = &in_file[in_file.len() - 1];
             if let Ok(file) = segment.file(&*shared.disk) {
                 file.evict(first.position_bytes..last.position_bytes + record_bytes(last.body_bytes as usize));
             }
@@ -278,7 +280,9 @@ impl CommitLog {
         SegmentInfo { path, size_bytes, .. }: SegmentInfo,
     ) -> impl Iterator<Item = ()> + Send + use<> {
         // The kernel reads ahead, and into large pages, only through one handle.
-        let (disk, mut file, mut buffer) = (self.shared().disk.clone(), None, vec![0; LOAD_PIECE_BYTES]);
+        let disk = self.shared().disk.clone();
+        let mut file = None;
+        let mut buffer = vec![0; LOAD_PIECE_BYTES];
         (0..size_bytes).step_by(LOAD_BYTES).map_while(move |start| {
             let file = file.get_or_insert_with(|| disk.open(&path)).as_ref().ok()?;
             (start..size_bytes).take(LOAD_BYTES).step_by(LOAD_PIECE_BYTES).try_for_each(|at| {

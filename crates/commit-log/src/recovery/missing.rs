@@ -53,7 +53,8 @@ pub struct Hole {
 impl fmt::Display for Hole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let files: Vec<String> = self.files.iter().map(|file| file.display().to_string()).collect();
-        let (first, last) = (self.range.start, self.range.end.0 - 1);
+        let first = self.range.start;
+        let last = self.range.end.0 - 1;
         write!(f, "log entries {first} to {last} are missing (missing files: {})", files.join(", "))
     }
 }
@@ -109,7 +110,8 @@ pub(crate) fn ranges_of_segments(table: &SegmentTable) -> impl Iterator<Item = R
 pub(crate) fn uncovered(mut stored: Vec<Range<LogIndex>>, end: LogIndex) -> Vec<Range<LogIndex>> {
     stored.retain(|range| !range.is_empty());
     stored.sort_unstable_by_key(|range| range.start);
-    let (mut holes, mut next) = (Vec::new(), LogIndex(0));
+    let mut holes = Vec::new();
+    let mut next = LogIndex(0);
     for range in stored {
         holes.push(next..range.start.min(end));
         next = next.max(range.end);

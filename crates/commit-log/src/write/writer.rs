@@ -340,7 +340,8 @@ impl Writer {
     fn write_staged(&mut self) -> Result<(), LogError> {
         if !self.staged.records.is_empty() {
             self.allocate_ahead(self.staged.bytes)?;
-            let (file, slices) = (&*self.active.file, slices(&self.staged.records));
+            let file = &*self.active.file;
+            let slices = slices(&self.staged.records);
             let written = if self.is_direct() {
                 self.direct.write(file, &slices, self.active.end_bytes)
             } else {
@@ -421,7 +422,8 @@ impl Writer {
 
     /// The space to keep allocated ahead, and the step in which it is allocated. Under load it holds a full queue.
     fn allocation(&self) -> (u64, u64) {
-        let (options, limit) = (&self.shared.options, self.recent_bytes.max(ALLOCATION_BYTES_MIN));
+        let options = &self.shared.options;
+        let limit = self.recent_bytes.max(ALLOCATION_BYTES_MIN);
         (options.queue_bytes_max.min(limit) + SPACE_RESERVE_BYTES, options.allocation_step_bytes.clamp(1, limit))
     }
 
@@ -545,7 +547,8 @@ impl Writer {
     /// Records that everything is flushed, and releases the preallocated space.
     fn close(&mut self) -> Result<(), LogError> {
         self.mark()?;
-        let (file, path) = (&self.active.file, &self.active.segment.path);
+        let file = &self.active.file;
+        let path = &self.active.segment.path;
         file.set_len(self.active.end_bytes).map_err(|e| LogError::io("truncate", path, e))?;
         file.sync_data().map_err(|e| LogError::io("flush", path, e))
     }

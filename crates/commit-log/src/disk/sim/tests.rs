@@ -8,7 +8,8 @@ fn write(file: &Arc<dyn DiskFile>, bytes: &[u8], at: u64) {
 
 #[test]
 fn power_loss_keeps_synced_data_and_may_lose_unsynced() {
-    let (dir, path) = (Path::new("/d"), Path::new("/d/f"));
+    let dir = Path::new("/d");
+    let path = Path::new("/d/f");
     let mut lost = 0;
     for seed in 0..64 {
         let disk = SimDisk::new();
@@ -28,8 +29,10 @@ fn power_loss_keeps_synced_data_and_may_lose_unsynced() {
 
 #[test]
 fn an_unsynced_name_may_vanish_and_a_failed_sync_stays_failed() {
-    let (dir, path) = (Path::new("/d"), Path::new("/d/f"));
-    let (mut vanished, mut emptied) = (0, 0);
+    let dir = Path::new("/d");
+    let path = Path::new("/d/f");
+    let mut vanished = 0;
+    let mut emptied = 0;
     for seed in 0..64 {
         let disk = SimDisk::new();
         let file = disk.create(path).unwrap();
