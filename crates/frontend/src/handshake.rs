@@ -91,7 +91,8 @@ pub async fn establish(
 /// of a reason have the debug level.
 pub fn log_rejection(protocol: &str, listener: &str, peer: SocketAddr, reason: &dyn Display) {
     static LOGGED: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
-    let (key, reason) = (format!("{protocol} {listener} {reason}"), reason.to_string());
+    let key = format!("{protocol} {listener} {reason}");
+    let reason = reason.to_string();
     let mut logged = LOGGED.lock();
     logged.retain(|_, at| at.elapsed() < REJECTION_LOG_INTERVAL);
     if logged.len() < REJECTIONS_LOGGED_MAX && !logged.contains_key(&key) {

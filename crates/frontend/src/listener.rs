@@ -200,8 +200,10 @@ impl Listener {
         self.metrics.open.inc();
         self.metrics.accepted.inc();
         self.next_id += 1;
-        let (id, eviction_guard) = (self.next_id, EvictionGuard::default());
-        let (abort, closed) = (self.abort.child_token(), CancellationToken::new());
+        let id = self.next_id;
+        let eviction_guard = EvictionGuard::default();
+        let abort = self.abort.child_token();
+        let closed = CancellationToken::new();
         if config.requires_credentials || matches!(&config.tls, TlsMode::Required(tls) if tls.requires_certificate()) {
             let registration = Registration {
                 address,
@@ -211,7 +213,8 @@ impl Listener {
             };
             self.registrations.lock().insert(id, registration);
         }
-        let (registrations, metrics) = (self.registrations.clone(), self.metrics.clone());
+        let registrations = self.registrations.clone();
+        let metrics = self.metrics.clone();
         ConnectionPermit {
             eviction_guard,
             id,

@@ -134,7 +134,8 @@ impl WriteBuffer {
         });
         loop {
             ready!(stall.next_check.as_mut().poll(cx));
-            let (now, pool) = (Instant::now(), usage());
+            let now = Instant::now();
+            let pool = usage();
             let has_shortage = pool.shortages > stall.shortages || pool.reserved_bytes > pool.limit_bytes;
             if now >= stall.ends_at || has_shortage && self.bytes > SMALL_BYTES {
                 return Poll::Ready(());
