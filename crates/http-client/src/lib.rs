@@ -39,7 +39,8 @@ pub async fn send(connection: Box<dyn Connection>, request: Request<String>, byt
     let status = response.status().as_u16();
     let has_framing =
         [header::CONTENT_LENGTH, header::TRANSFER_ENCODING].iter().any(|name| response.headers().contains_key(name));
-    let (mut frames, mut body) = (Limited::new(response.into_body(), bytes_max), Vec::new());
+    let mut frames = Limited::new(response.into_body(), bytes_max);
+    let mut body = Vec::new();
     while let Some(frame) = frames.frame().await {
         match frame {
             Ok(frame) => body.extend_from_slice(&frame.into_data().unwrap_or_default()),
