@@ -46,7 +46,9 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
 
 /// The number of array elements and object members in JSON text. An empty array or object counts as having one.
 fn count_values(json: &[u8]) -> usize {
-    let (mut count, mut in_string, mut is_escaped) = (0, false, false);
+    let mut count = 0;
+    let mut in_string = false;
+    let mut is_escaped = false;
     for byte in json {
         match *byte {
             _ if is_escaped => is_escaped = false,
@@ -75,7 +77,8 @@ impl<T: DeserializeOwned, S: Sync, const BYTES_MAX: usize> FromRequest<S> for Se
 
     async fn from_request(request: Request, _: &S) -> ApiResult<Self> {
         serde_json::from_slice(&read(request.into_body(), BYTES_MAX).await?).map(Self).map_err(|error| {
-            let (line, column) = (error.line(), error.column());
+            let line = error.line();
+            let column = error.column();
             ApiError::invalid(format!(
                 "invalid request body at line {line}, column {column}: /api/v1/openapi.json describes the expected object"
             ))
@@ -96,7 +99,8 @@ impl<S: Sync> FromRequest<S> for RawBody {
 
 async fn read(body: Body, bytes_max: usize) -> ApiResult<Bytes> {
     let reading = async {
-        let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
+        let mut chunks = body.into_data_stream();
+        let mut bytes = Vec::new();
         while let Some(chunk) = chunks.next().await {
             let chunk =
                 chunk.map_err(|error| ApiError::invalid(format!("failed to read the request body: {error}")))?;

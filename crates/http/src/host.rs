@@ -45,10 +45,13 @@ fn bytes(path: &str, prefix: &str) -> Option<u64> {
 
 /// The type and the options of the innermost mount that contains `path`.
 fn file_system(path: &Path) -> Option<String> {
-    let (path, mounts) = (path.canonicalize().ok()?, read("/proc/self/mounts")?);
+    let path = path.canonicalize().ok()?;
+    let mounts = read("/proc/self/mounts")?;
     let containing = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);
-        let (point, kind, options) = (fields.next()?.replace("\\040", " "), fields.next()?, fields.next()?);
+        let point = fields.next()?.replace("\\040", " ");
+        let kind = fields.next()?;
+        let options = fields.next()?;
         path.starts_with(&point).then(|| (point.len(), format!("{kind} {options}")))
     });
     containing.max_by_key(|(length, _)| *length).map(|(_, description)| description)

@@ -57,7 +57,8 @@ async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
     let problems =
         health.problems.into_iter().map(|problem| Problem { status: status(problem.status), message: problem.message });
     let health = Health { status: status(health.status), problems: problems.chain(link_warnings).collect() };
-    let (known, partitions) = (node.broker.replication().members(), node.broker.partition_counts());
+    let known = node.broker.replication().members();
+    let partitions = node.broker.partition_counts();
     let topology = node.broker.replication().topology();
     // Every member has a replica of the system group.
     let mut replicas: BTreeMap<u64, Vec<&ReplicaStatus>> = BTreeMap::new();

@@ -106,7 +106,8 @@ async fn report(
 fn row(topic: duolog_broker::TopicDurability, responses: &BTreeMap<NodeId, BTreeMap<String, Part>>) -> TopicDurability {
     let parts: Vec<(NodeId, &Part)> =
         responses.iter().filter_map(|(id, led)| Some((*id, led.get(&topic.topic)?))).collect();
-    let (mut sum, mut lost_with) = (Exposures::default(), Vec::new());
+    let mut sum = Exposures::default();
+    let mut lost_with = Vec::new();
     for (id, Part { exposure, .. }) in &parts {
         sum.leader_loss = sum.leader_loss.plus(exposure.leader_loss);
         sum.power_loss = sum.power_loss.plus(exposure.power_loss);

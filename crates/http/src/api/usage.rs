@@ -20,7 +20,8 @@ pub(super) fn add(routes: &mut Routes) {
 /// The heaviest clients and the memory pools of all nodes. The measurement takes one second.
 #[utoipa::path(get, path = "/clients", params(ClientQuery), responses((status = 200, body = ClientList)))]
 async fn list_clients(node: NodeHandles, Query(query): Query<ClientQuery>) -> ApiResult<Json<ClientList>> {
-    let (sort, limit) = (query.sort.unwrap_or_default(), query.limit.unwrap_or(CLIENTS_DEFAULT));
+    let sort = query.sort.unwrap_or_default();
+    let limit = query.limit.unwrap_or(CLIENTS_DEFAULT);
     if limit > CLIENTS_MAX {
         return Err(ApiError::invalid(format!("limit is {limit}: use at most {CLIENTS_MAX}")));
     }

@@ -48,7 +48,8 @@ async fn create(
     SecretJson(change): SecretJson<UserChange>,
 ) -> ApiResult<NoContent> {
     let edit = protect(&node, &name, change).await?;
-    let (changes, user) = (edit.to_string(), edit.applied_to(User::default()));
+    let changes = edit.to_string();
+    let user = edit.applied_to(User::default());
     node.broker.controller().create_user(&name, user).await?;
     caller.changed(format_args!("created user {name}: {changes}"));
     Ok(NoContent)

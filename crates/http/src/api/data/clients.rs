@@ -41,7 +41,8 @@ pub(super) async fn listener(
     client_id: Option<&str>,
     topic: &str,
 ) -> ApiResult<ConnectedClient> {
-    let (authorizer, read) = (context.node.broker.authorizer(), Action::on_topic(AclOperation::Read, topic));
+    let authorizer = context.node.broker.authorizer();
+    let read = Action::on_topic(AclOperation::Read, topic);
     let found = consumers(context, Some(group)).await.into_iter().find(|consumer| {
         consumer.role == Role::PushConsumer
             && client_id.is_none_or(|id| id == consumer.client_id)

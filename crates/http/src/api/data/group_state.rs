@@ -28,7 +28,8 @@ pub(super) struct GroupState {
 impl GroupState {
     /// A group without members or offsets.
     pub(super) fn empty(id: String) -> Self {
-        let (protocol, state) = (GroupProtocol::None, "Empty".to_owned());
+        let protocol = GroupProtocol::None;
+        let state = "Empty".to_owned();
         let (members, progress, shares, share_partitions) = Default::default();
         Self { id, protocol, state, strategy: None, members, progress, shares, share_partitions }
     }

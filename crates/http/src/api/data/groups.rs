@@ -198,7 +198,8 @@ fn offsets(state: &GroupState, ranges: &Ranges, page: &Page) -> (Vec<GroupOffset
         let high_watermark = ranges.get(topic, partition).map(|range| range.end);
         let share = state.shares.get(&(topic.to_owned(), partition)).copied().flatten();
         let lag = share.map(|share| share.lag).or(lag(committed, high_watermark));
-        let (in_flight, member_id) = (share.map(|share| share.in_flight), owner.map(str::to_owned));
+        let in_flight = share.map(|share| share.in_flight);
+        let member_id = owner.map(str::to_owned);
         GroupOffset { topic: topic.to_owned(), partition, committed, high_watermark, lag, in_flight, member_id }
     });
     (shown.collect(), total)
@@ -208,7 +209,8 @@ pub(super) async fn delete(context: &Context, id: &str) -> ApiResult<()> {
     if !clients::members(context, id).await.is_empty() {
         return Err(non_empty_group(id));
     }
-    let (broker, group) = (&context.node.broker, GroupId(id.to_owned()));
+    let broker = &context.node.broker;
+    let group = GroupId(id.to_owned());
     let is_created = broker.metadata().group_config(&group).created().is_on_anywhere();
     let mut is_known = match broker.groups().delete_at_coordinator(&group).await {
         Err(BrokerError::Group(GroupError::GroupIdNotFound)) => is_created,

@@ -21,7 +21,8 @@ pub(super) async fn list(context: &Context, name: &str, query: LiteTopicQuery) -
         return Err(ApiError::invalid(format!("topic {name:?} has no lite topics: its message.type is not LITE")));
     }
     let limit = at_most("limit", query.limit.unwrap_or(LIMIT_DEFAULT), LIMIT_MAX)? as usize;
-    let (from, group) = (query.from.unwrap_or_default(), query.group.map(GroupId));
+    let from = query.from.unwrap_or_default();
+    let group = query.group.map(GroupId);
     let page = lite_topics::list(&context.node.broker, &view, from, limit, group).await;
     let rows = page.lite_topics.into_iter().map(|row| LiteTopic {
         name: row.name,

@@ -81,7 +81,8 @@ fn authorize_or(context: &Context, action: Action<'_>, alternative: Action<'_>) 
 }
 
 fn check_partition(topic: &TopicView, partition: u32) -> ApiResult<()> {
-    let (name, count) = (&topic.name, topic.partitions.len());
+    let name = &topic.name;
+    let count = topic.partitions.len();
     if partition as usize >= count {
         return Err(ApiError::invalid(format!(
             "partition {partition}: topic {name:?} has partitions 0 to {}",

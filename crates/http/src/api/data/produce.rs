@@ -42,7 +42,8 @@ pub(super) fn decode(index: usize, record: NewRecord, now: TimestampMs) -> ApiRe
     if timestamp.0 < 0 {
         return Err(ApiError::invalid(format!("record {index}: timestamp_ms is {timestamp}, expected 0 or more")));
     }
-    let (key, value) = (bytes(record.key)?, bytes(record.value)?);
+    let key = bytes(record.key)?;
+    let value = bytes(record.value)?;
     Ok((record.partition, Record { offset: Offset(0), timestamp, arrival: Record::NO_ARRIVAL, key, value, headers }))
 }
 
@@ -61,7 +62,8 @@ pub(super) async fn produce(context: &Context, name: &str, records: Vec<(Option<
 pub(super) fn placer(context: &Context, view: &TopicView) -> ApiResult<impl Fn(&Record) -> u32 + use<>> {
     let metadata = context.node.broker.metadata();
     let topic = metadata.topic_head(&TopicRef::Id(view.id))?;
-    let (partitioner, turn) = (metadata.partitioner(&topic), TURN.fetch_add(1, Ordering::Relaxed));
+    let partitioner = metadata.partitioner(&topic);
+    let turn = TURN.fetch_add(1, Ordering::Relaxed);
     Ok(move |record: &Record| {
         partitioner.choose(placement(record, topic.message_type).unwrap_or(PlaceBy::Any { preferred: turn, turn }))
     })
@@ -82,7 +84,8 @@ pub(super) async fn store(
         check_partition(view, partition)?;
         let builder = builders.entry(partition).or_default();
         batch_indexes.push((partition, i64::from(builder.record_count())));
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
         builder.push_with_headers(record.timestamp, key, value, &record.headers).map_err(unbuildable)?;
     }
     throttle(context, QuotaKind::Produce, builders.values().map(BatchBuilder::size_bytes).sum()).await?;
@@ -130,7 +133,9 @@ fn positions(
     let code = if *code == ErrorCode::Unavailable { ErrorCode::TimedOut } else { *code };
     let done: Vec<String> =
         results.iter().filter(|(_, result)| result.is_ok()).map(|(done, _)| done.to_string()).collect();
-    let (count, total, done) = (stored.len(), batch_indexes.len(), done.join(", "));
+    let count = stored.len();
+    let total = batch_indexes.len();
+    let done = done.join(", ");
     Err(ApiError::new(code, format!("{message}; {count} of {total} records were stored, in partitions {done}")))
 }
 

@@ -38,7 +38,8 @@ pub(super) struct Reader<'a> {
 impl Reader<'_> {
     /// The request for each leader, and the partitions without one.
     fn requests(&self, goal: &Goal) -> (BTreeMap<NodeId, ScanRequest>, Vec<u32>) {
-        let (mut requests, mut leaderless) = (BTreeMap::new(), Vec::new());
+        let mut requests = BTreeMap::new();
+        let mut leaderless = Vec::new();
         for (view, position) in self.view.partitions.iter().zip(&self.positions) {
             match view.leader {
                 _ if *position == Position::Skipped => {}

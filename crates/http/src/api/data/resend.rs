@@ -65,8 +65,8 @@ pub(super) async fn resend(
 async fn original(context: &Context, view: &TopicView, partition: u32, record: Record) -> ApiResult<Original> {
     if let Some(name) = header(&record, ORIGIN_TOPIC_HEADER).filter(|_| view.name.starts_with(DEAD_LETTER_TOPIC_PREFIX))
     {
-        let (topic, stated) =
-            (name.to_owned(), header(&record, ORIGIN_PARTITION_HEADER).and_then(|text| text.parse().ok()));
+        let topic = name.to_owned();
+        let stated = header(&record, ORIGIN_PARTITION_HEADER).and_then(|text| text.parse().ok());
         if stated.is_none()
             && let Some((partition, record)) = find_original(context, &topic, &record).await
         {
@@ -92,13 +92,15 @@ async fn original(context: &Context, view: &TopicView, partition: u32, record: R
 /// Finds the message with the id of a dead letter that a classic consumer has written itself, and its partition.
 /// A derived id is in no header, so such a record is found by its key.
 async fn find_original(context: &Context, name: &str, letter: &Record) -> Option<(u32, Record)> {
-    let (view, id) = (topic(context, AclOperation::Read, name).ok()?, header(letter, MESSAGE_ID_HEADER)?);
+    let view = topic(context, AclOperation::Read, name).ok()?;
+    let id = header(letter, MESSAGE_ID_HEADER)?;
     let key = letter.key.as_deref().and_then(|key| String::from_utf8(key.to_vec()).ok());
     for criterion in [Some(Criterion::Id(id.to_owned())), key.map(Criterion::Key)] {
         let goal = Goal::Search { criterion: criterion?, until_ms: None, limit: LIMIT_MAX as usize };
         for (_, found) in find(context, &view, None, &goal).await.ok()?.records {
             let found = shown(found);
-            let (partition, offset) = (found.partition, found.offset);
+            let partition = found.partition;
+            let offset = found.offset;
             let derived = || derived_id(TopicPartition { topic: view.id, partition }, Offset(offset));
             if found.message.message_id.unwrap_or_else(derived) == id {
                 let mut record = decoded_at(context, &view, partition, offset).await.ok()?;
@@ -139,7 +141,8 @@ mod tests {
 
     #[test]
     fn resent_message_has_new_timestamp_and_keeps_born_time() {
-        let (origin, born) = (RecordHeader::text(ORIGIN_TOPIC_HEADER, "t"), RecordHeader::text(BORN_TIME_HEADER, "5"));
+        let origin = RecordHeader::text(ORIGIN_TOPIC_HEADER, "t");
+        let born = RecordHeader::text(BORN_TIME_HEADER, "5");
         for (headers, born) in [(vec![origin], "1"), (vec![born], "5")] {
             let dead = Record {
                 offset: Offset(3),

@@ -46,7 +46,8 @@ pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) ->
         return Err(ApiError::invalid(format!("offset {offset}: expected 0 or more")));
     }
     let state = memberless(context, id).await?;
-    let (group, members) = (GroupId(id.to_owned()), clients::members(context, id).await);
+    let group = GroupId(id.to_owned());
+    let members = clients::members(context, id).await;
     let is_share = state.protocol == GroupProtocol::Share;
     let is_rocketmq = !is_share && (!members.is_empty() || state.progress.is_rocketmq || state.progress.is_pulled);
     let names: BTreeSet<&String> = match request.topics.is_empty() {
@@ -58,7 +59,8 @@ pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) ->
     }
     let views = names.into_iter().map(|name| topic(context, operation, name)).collect::<Result<Vec<_>, _>>()?;
     let ranges = context.node.broker.ranges_of(&views, true).await;
-    let (mut offsets, mut commits) = (Vec::new(), Vec::new());
+    let mut offsets = Vec::new();
+    let mut commits = Vec::new();
     for view in &views {
         let committed: BTreeMap<u32, i64> =
             state.progress.committed.get(&view.name).into_iter().flatten().copied().collect();
@@ -189,7 +191,8 @@ async fn at_store_time(
     partitions: &BTreeSet<u32>,
     time_ms: i64,
 ) -> ApiResult<BTreeMap<u32, i64>> {
-    let (broker, mut offsets) = (&context.node.broker, BTreeMap::new());
+    let broker = &context.node.broker;
+    let mut offsets = BTreeMap::new();
     for &partition in partitions {
         let queue = broker.metadata().queue_of(TopicPartition { topic: view.id, partition });
         let queue = queue.ok_or_else(|| no_leader(&view.name, partition))?;

@@ -47,7 +47,8 @@ pub(super) async fn describe(context: &Context, name: &str, page: &Page) -> ApiR
 }
 
 fn summary(view: &TopicView, ranges: &Ranges) -> Topic {
-    let (mut under_replicated_partitions, mut offline_partitions) = (0, 0);
+    let mut under_replicated_partitions = 0;
+    let mut offline_partitions = 0;
     for partition in &view.partitions {
         if !ranges.leaders.contains_key(&partition.broker_group) {
             offline_partitions += 1;
