@@ -189,7 +189,8 @@ impl Connection {
 
     /// The highest version that both sides support.
     pub(super) fn version<R: Request>(&self, api: Api) -> Result<i16, ClientError> {
-        let (min, max) = (R::VERSIONS.min.max(api.version_min), R::VERSIONS.max.min(api.version_max_inclusive));
+        let min = R::VERSIONS.min.max(api.version_min);
+        let max = R::VERSIONS.max.min(api.version_max_inclusive);
         let not_offered = |found| ClientError::NotOffered { address: self.address.clone(), api: api.name, found };
         let (low, high) = *self.offered.get(&R::KEY).ok_or_else(|| not_offered(String::new()))?;
         let version = max.min(high);

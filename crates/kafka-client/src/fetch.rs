@@ -209,7 +209,8 @@ pub fn complete_batches(mut records: Bytes) -> Result<Vec<RecordBatch>, Unreadab
 fn parse(bytes: Bytes) -> Result<RecordBatch, UnreadableBatch> {
     let batch = RecordBatch::parse(bytes)?;
     batch.check_crc()?;
-    let (base, delta) = (batch.view().base_offset().0, batch.view().last_offset_delta());
+    let base = batch.view().base_offset().0;
+    let delta = batch.view().last_offset_delta();
     if !(0..OFFSET_MAX).contains(&base) || delta < 0 {
         return Err(UnreadableBatch::Offsets { base, delta });
     }

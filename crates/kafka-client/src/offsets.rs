@@ -97,7 +97,8 @@ impl Client {
         topics: &[String],
     ) -> Result<BTreeMap<String, Result<TopicBounds, ClientError>>, ClientError> {
         let end = Instant::now() + self.timeout();
-        let (mut results, mut pending) = (BTreeMap::new(), topics.to_vec());
+        let mut results = BTreeMap::new();
+        let mut pending = topics.to_vec();
         loop {
             let attempt = self.try_bounds(&pending).await;
             let may_retry = Instant::now() + BACKOFF < end;
@@ -122,7 +123,8 @@ impl Client {
         names: &[String],
     ) -> Result<BTreeMap<String, Result<TopicBounds, ClientError>>, ClientError> {
         let cluster = self.cluster(Some(names)).await?;
-        let (mut results, mut topics) = (BTreeMap::new(), Vec::new());
+        let mut results = BTreeMap::new();
+        let mut topics = Vec::new();
         for name in names {
             match cluster.topics.get(name).cloned().unwrap_or_else(|| Err(no_leader(name))) {
                 Ok(topic) => topics.push(topic),
