@@ -232,7 +232,8 @@ impl Registry {
         session.update(request.partitions, &request.forgotten);
         session.epoch = next_epoch(session.epoch);
         session.used = now;
-        let (epoch, size) = (session.epoch, session.partitions.len());
+        let epoch = session.epoch;
+        let size = session.partitions.len();
         let partitions = session.fetch_order();
         self.partitions = self.partitions - before + size;
         if size == 0 {

@@ -78,8 +78,10 @@ mod tests {
     #[tokio::test]
     async fn items_are_served_in_order_with_bounded_concurrency() {
         let count = 3 * ITEMS_AT_A_TIME + 1;
-        let (started, finished) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        let (started, finished) = (&started, &finished);
+        let started = AtomicUsize::new(0);
+        let finished = AtomicUsize::new(0);
+        let started = &started;
+        let finished = &finished;
         let process = |item: usize| async move {
             started.fetch_add(1, Ordering::Relaxed);
             tokio::task::yield_now().await;

@@ -220,7 +220,8 @@ pub(crate) struct KafkaCluster {
 impl KafkaCluster {
     /// Every node accepts the controller's requests, so `own` stands in for a controller that lacks the listener.
     pub(crate) fn of(cluster: ClusterView, own: NodeId, listener: &str) -> Self {
-        let (mut nodes, mut unlisted) = (Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut unlisted = Vec::new();
         for node in &cluster.nodes {
             match KafkaNode::of(node, listener) {
                 Some(node) => nodes.push(node),

@@ -52,7 +52,8 @@ impl Replacements {
 
     /// `None` without changes.
     pub(super) fn apply(self, body: &[u8]) -> Option<Bytes> {
-        let (mut parts, mut position) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut position = 0;
         for (start, (end, new)) in &self.edits {
             parts.extend([&body[position..*start], new]);
             position = *end;

@@ -301,7 +301,8 @@ async fn begin(
     api: &SupportedApi,
     frame: Frame,
 ) -> Result<Item, CloseReason> {
-    let (class, client) = (api.ordering, frame.permit.client().clone());
+    let class = api.ordering;
+    let client = frame.permit.client().clone();
     let pauses_reading = class.is_large() && frame.bytes.len() > WAITING_BYTES_MAX;
     let taken = if pauses_reading { Some(response_turn.take().await) } else { None };
     let waits = taken.is_none() && (class.is_large() || class == OrderingClass::LongPoll);

@@ -220,7 +220,8 @@ fn start<H: Handler>(
     if let Some(response) = H::handle_undecodable(server, header, &body)? {
         return Ok(Box::pin(std::future::ready(Ok(response))));
     }
-    let (server, request) = (server.clone(), decode::<H>(header, &body)?);
+    let server = server.clone();
+    let request = decode::<H>(header, &body)?;
     Ok(Box::pin(async move {
         let change = audit.as_ref().and_then(|hook| (hook.begin)(&request, &context)).map(Box::new);
         let mut response = H::handle(server, &mut context, request).await;

@@ -88,7 +88,8 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
 
     /// Polls a produce for the first time, and appends it. Never waits.
     pub(super) async fn push_produce(&mut self, response: Pending) {
-        let (mut item, metrics) = (Item::Produce { response, started_at: Instant::now() }, self.metrics);
+        let mut item = Item::Produce { response, started_at: Instant::now() };
+        let metrics = self.metrics;
         // Bypass tokio's cooperative budget. Once it is used up, a broker channel returns Pending without taking the
         // batch, which would reorder produce requests.
         unconstrained(poll_fn(|cx| {

@@ -112,7 +112,8 @@ fn changes_of(entry: &request::EntryData) -> ItemResult<Vec<QuotaChange>> {
 }
 
 fn change(operation: &OpData) -> Result<QuotaChange, String> {
-    let (key, value) = (operation.key.as_str(), operation.value);
+    let key = operation.key.as_str();
+    let value = operation.value;
     let Some(kind) = QuotaKind::from_key(key) else {
         let keys = QuotaKind::ALL.map(QuotaKind::key).join(", ");
         return Err(format!("quota {key:?} is not supported: expected one of {keys}"));

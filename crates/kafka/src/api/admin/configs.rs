@@ -78,7 +78,8 @@ impl<'a> Alteration<'a> {
         for action in configs.iter().filter_map(|&(key, value)| TopicConfig::action_to_set(key, value?)) {
             server.authorize(context, action).map_err(failure)?;
         }
-        let (controller, edit) = (server.broker.controller(), || edit().map_err(reject));
+        let controller = server.broker.controller();
+        let edit = || edit().map_err(reject);
         match resource_type {
             RESOURCE_TOPIC => {
                 self.topics.push((self.results.len(), (name.to_string(), edit()?)));

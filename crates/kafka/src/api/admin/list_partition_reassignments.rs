@@ -45,7 +45,8 @@ impl Handler for ListPartitionReassignmentsRequest {
         });
         let topics = topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().filter_map(|partition| {
-                let (moving, index) = (moves.get(&partition.broker_group)?, partition.partition.cast_signed());
+                let moving = moves.get(&partition.broker_group)?;
+                let index = partition.partition.cast_signed();
                 requested.as_ref().is_none_or(|named| named.contains(&(topic.name.as_str(), index))).then(|| {
                     OngoingPartitionReassignment::default()
                         .with_partition_index(index)

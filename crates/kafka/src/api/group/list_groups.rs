@@ -39,7 +39,8 @@ impl Handler for ListGroupsRequest {
             Ok(groups) => groups,
             Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).code),
         };
-        let (states, types) = (filter_set(&request.states_filter), filter_set(&request.types_filter));
+        let states = filter_set(&request.states_filter);
+        let types = filter_set(&request.types_filter);
         let passes =
             |filter: &BTreeSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_lowercase());
         let listed = groups

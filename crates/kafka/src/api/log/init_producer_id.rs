@@ -42,7 +42,8 @@ impl Handler for InitProducerIdRequest {
         if let Err(error) = permitted {
             return rejected(server.failure(&error).code);
         }
-        let (id, epoch) = (request.producer_id.0, request.producer_epoch);
+        let id = request.producer_id.0;
+        let epoch = request.producer_epoch;
         if (id == -1) != (epoch == -1) {
             let message = format!("producer id {id} with epoch {epoch}: both or neither must be given");
             return rejected(server.rejection(ResponseError::InvalidRequest, message).code);

@@ -73,7 +73,8 @@ impl Handler for ProduceRequest {
 
     /// Enqueues during the first poll, unless it waits for a codec.
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
-        let (header, frame_bytes) = (context.header, context.body_bytes);
+        let header = context.header;
+        let frame_bytes = context.body_bytes;
         let limiter = server.broker.metadata().quota_limiter();
         let quota = context.quota(limiter, QuotaKind::Produce);
         let throttle_ms =
@@ -174,7 +175,8 @@ async fn follow_split(
     topics: &RequestedTopics,
     results: &mut [ItemResult<Unconfirmed<Produced>>],
 ) {
-    let (held_since, mut results) = (tokio::time::Instant::now(), results.iter_mut());
+    let held_since = tokio::time::Instant::now();
+    let mut results = results.iter_mut();
     for (name, id, indexes) in topics {
         let topic = topic_ref(version >= 13, name, *id);
         for (index, decided) in indexes {
