@@ -103,7 +103,8 @@ impl<S: BuildHasher> Compaction<S> {
     ) -> Result<Step, E> {
         let partition = self.plan.partition;
         let read_at = reader::applied(tables)?.map_or(LogIndex(0), |applied| applied.index);
-        let (mut step, mut rewrite) = (Step::default(), Rewrite::new(partition, self.term, read_at));
+        let mut step = Step::default();
+        let mut rewrite = Rewrite::new(partition, self.term, read_at);
         let mut rows = reader::scan_batches(tables, partition, self.pass.next, STEP_BATCHES_MAX)?;
         rows.retain(|row| row.base_offset < self.pass.end);
         let rows_end = rows.last().map_or(self.pass.end, Batch::end_offset);
@@ -150,7 +151,8 @@ impl<S: BuildHasher> Compaction<S> {
     }
 
     fn filter(&mut self, batch: &RecordBatch, aborted: &[AbortedTransaction], rewrite: &mut Rewrite, step: &mut Step) {
-        let (view, is_last) = (batch.view(), batch.end_offset() >= self.pass.end);
+        let view = batch.view();
+        let is_last = batch.end_offset() >= self.pass.end;
         let retained = if view.is_control() {
             let has_batches = self.pass.kept_transactions.remove(&view.producer_id());
             let stays = self.keeps_deletion(view.base_offset()) || has_batches || is_last;

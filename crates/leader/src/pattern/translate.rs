@@ -32,7 +32,8 @@ struct Translator<'a> {
 /// `None` if the expression is invalid. `regex-lite` rejects a repetition of nothing, and counts in descending order.
 pub(super) fn translate(expression: &str) -> Option<String> {
     let mut translator = Translator { rest: expression, ..Translator::default() };
-    let (mut output, mut follows_repetition) = (String::new(), false);
+    let mut output = String::new();
+    let mut follows_repetition = false;
     while !translator.rest.is_empty() {
         let repetition = translator.repetition();
         output += &match repetition {
@@ -154,7 +155,8 @@ impl<'a> Translator<'a> {
 
     /// Reads what follows `[`. A leading `]` is a literal, and so is a hyphen that is not between two characters.
     fn bracketed_class(&mut self) -> Option<Class> {
-        let (is_negated, mut ranges) = (self.skip("^"), Vec::new());
+        let is_negated = self.skip("^");
+        let mut ranges = Vec::new();
         loop {
             if self.is_at_class_escape() {
                 ranges.extend(self.class_escape()?.0);

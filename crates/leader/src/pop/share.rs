@@ -82,7 +82,8 @@ impl PopQueue {
         (state, state_epoch): (PopState, u64),
         term: Term,
     ) -> Self {
-        let (has_start, first_id) = (state.cursor.is_some(), u128::from(term.0) << 64);
+        let has_start = state.cursor.is_some();
+        let first_id = u128::from(term.0) << 64;
         let mut queue = Self::load(group, partition, Offset(0), state);
         let last_id = queue.deliveries.keys().next_back().map_or(first_id, |id| id.0.max(first_id));
         queue.share = ShareState { state_epoch, has_start, last_id, ..ShareState::default() };
@@ -210,7 +211,8 @@ impl PopQueue {
 
     /// Makes records available after their back-off. Those at the delivery limit are archived.
     pub(super) fn retry(&mut self, ranges: Vec<PendingMessage>, config: &ShareConfig, now: TimestampMs) {
-        let (mut by_due, mut exhausted) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let mut by_due = BTreeMap::<_, Vec<_>>::new();
+        let mut exhausted = Vec::new();
         for range in ranges {
             if range.attempts >= config.deliveries_max {
                 exhausted.push(range);

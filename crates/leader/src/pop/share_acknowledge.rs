@@ -97,7 +97,8 @@ fn split(
         let first = acknowledgements.partition_point(|(offsets, _)| offsets.end <= range.offset);
         let mut next = range.offset;
         for (offsets, kind) in acknowledgements[first..].iter().take_while(|(offsets, _)| offsets.start < range.end()) {
-            let (start, end) = (offsets.start.max(next), offsets.end.min(range.end()));
+            let start = offsets.start.max(next);
+            let end = offsets.end.min(range.end());
             rest.extend(part(next..start));
             by_type[*kind as usize].extend(part(start..end));
             next = end;

@@ -42,7 +42,8 @@ impl ShareAcquisition {
     #[must_use]
     pub fn wanted(&self) -> Option<Range<Offset>> {
         let start = self.next_offset()?;
-        let (mut end, mut room) = (start, self.room);
+        let mut end = start;
+        let mut room = self.room;
         for range in &self.candidates {
             if room <= 0 || range.offset.0 - end.0 >= self.batch_length {
                 break;
@@ -153,7 +154,8 @@ impl PopQueue {
     ) -> Vec<AcquiredRange> {
         let ShareAcquisition { sources, reached, taken, .. } = acquisition;
         if reached > self.cursor {
-            let (start, boundaries) = (self.progress(), &mut self.share.boundaries);
+            let start = self.progress();
+            let boundaries = &mut self.share.boundaries;
             boundaries.insert(self.cursor);
             while boundaries.iter().nth(1).is_some_and(|second| *second <= start) {
                 boundaries.pop_first();

@@ -107,8 +107,10 @@ mod tests {
             DeferredEnd::Deliver,
             DeferredEnd::Recall,
         ];
-        let (accept, reject) = (Verdict::Accept, Verdict::Reject);
-        let (done, at_offset) = (Verdict::Done(None), Verdict::Done(Some(Offset(3))));
+        let accept = Verdict::Accept;
+        let reject = Verdict::Reject;
+        let done = Verdict::Done(None);
+        let at_offset = Verdict::Done(Some(Offset(3)));
         for (state, expected) in [
             (DeferredState::Half { check_at: at, checks: 2 }, [accept, accept, accept, reject, reject]),
             (DeferredState::Delayed { deliver_at: at }, [reject, reject, reject, accept, accept]),

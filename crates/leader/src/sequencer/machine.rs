@@ -401,7 +401,8 @@ impl Sequencer {
             output.reject(item.waiter, refusal);
             return Ok(());
         }
-        let (step, slots_before) = (self.prepared_ids.effective_step(item, state)?, open_entry.builder.len());
+        let step = self.prepared_ids.effective_step(item, state)?;
+        let slots_before = open_entry.builder.len();
         self.sequence_batch(item, state, open_entry, output)?;
         if let Some(step) = step.filter(|_| open_entry.builder.len() > slots_before) {
             self.prepared_ids.insert(item.partition, step, open_entry.id);
@@ -517,7 +518,8 @@ impl Sequencer {
         }
         let partition = self.partitions.get_mut(&item.partition).expect("loaded before validation");
         open_entry.request_flush(partition.flush_policy(FlushPolicy::Now, None, 1));
-        let (base_offset, durability) = (partition.take_offsets(1), Durability::SYNC_SYNC);
+        let base_offset = partition.take_offsets(1);
+        let durability = Durability::SYNC_SYNC;
         let meta = BatchMeta { partition: item.partition, base_offset, durability, flags: 0, log_append_time: None };
         let marker = Marker { number, outcome, coordinator_epoch: item.coordinator_epoch };
         open_entry.push_marker(meta, marker, producer, item.now);
@@ -596,7 +598,8 @@ impl Sequencer {
     /// the loss were acknowledged; the rest are resent, with gaps. So gaps are allowed until the producer has had as
     /// many batches in this term as it can have in flight.
     fn allows_gap(&self, item: &ProduceItem, key: ProducerKey, claim: &Claim) -> bool {
-        let (all, seen) = (self.seen_in_term.len(), self.seen_in_term.get(&key));
+        let all = self.seen_in_term.len();
+        let seen = self.seen_in_term.get(&key);
         let is_new_here =
             seen.map_or(all < SEEN_PRODUCERS_MAX, |seen| seen.len() < limits::PRODUCER_BATCHES_REMEMBERED);
         item.allows_sequence_gap
@@ -685,7 +688,8 @@ impl Sequencer {
         open_entry.request_flush(partition.flush_policy(item.flush, item.flush_records, records));
         let close = item.close();
         let base_offset = if close.is_some() { NO_OFFSET } else { partition.take_offsets(records) };
-        let (partition, durability) = (item.partition, item.durability);
+        let partition = item.partition;
+        let durability = item.durability;
         let meta = BatchMeta { partition, base_offset, durability, flags: 0, log_append_time: None };
         match close {
             Some(close) => open_entry.builder.push_close(meta, close),

@@ -160,7 +160,8 @@ impl ConsumerGroup {
         } else {
             self.fence(&[member.id]);
         }
-        let (member_id, member_epoch) = (request.member_id, request.member_epoch);
+        let member_id = request.member_id;
+        let member_epoch = request.member_epoch;
         Ok(ConsumerHeartbeatReply { member_id, member_epoch, heartbeat_interval_ms: 0, assignment: None })
     }
 }

@@ -52,7 +52,8 @@ impl Shares {
 
     /// A move from the largest share to the smallest, unless they are balanced.
     fn next_move(&self) -> Option<(usize, usize, TopicPartition)> {
-        let (&(least, receiver), &(most, donor)) = (self.by_size.first()?, self.by_size.last()?);
+        let &(least, receiver) = self.by_size.first()?;
+        let &(most, donor) = self.by_size.last()?;
         let at = self.of[donor].iter().find(|at| !self.of[receiver].contains(at))?;
         (least + 2 <= most).then_some((donor, receiver, *at))
     }
