@@ -71,7 +71,8 @@ impl Collector for LinkCollector {
         for (index, (name, help)) in COUNTERS.into_iter().enumerate() {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
             for link in &all {
-                let (local, labels) = (self.0.local(&link.name), [("link", link.name.as_str())]);
+                let local = self.0.local(&link.name);
+                let labels = [("link", link.name.as_str())];
                 [&local.copied_bytes, &local.copied_records][index].encode(family.encode_family(&labels)?)?;
             }
         }
@@ -81,7 +82,8 @@ impl Collector for LinkCollector {
 
 impl LinkCollector {
     fn samples(&self, link: &str, is_paused: bool) -> Vec<Sample> {
-        let (mirrors, mut samples) = (self.0.broker.mirrors(), Vec::new());
+        let mirrors = self.0.broker.mirrors();
+        let mut samples = Vec::new();
         let mut add = |name, topic: Option<&String>, value| {
             let labels = [("link", link.to_owned())].into_iter().chain(topic.map(|topic| ("topic", topic.clone())));
             samples.push((name, labels.collect(), value));

@@ -32,9 +32,12 @@ impl Links {
 
 async fn supervise(links: Links) {
     let mirrors = links.broker.mirrors();
-    let (mut catalog, mut running) = (mirrors.watch_catalog(), BTreeMap::new());
+    let mut catalog = mirrors.watch_catalog();
+    let mut running = BTreeMap::new();
     loop {
-        let (all, mut led, mut before) = (mirrors.links(), Vec::new(), std::mem::take(&mut running));
+        let all = mirrors.links();
+        let mut led = Vec::new();
+        let mut before = std::mem::take(&mut running);
         for term in mirrors.terms() {
             led.push(term.group());
             for link in &all {

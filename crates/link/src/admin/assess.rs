@@ -51,7 +51,8 @@ pub(crate) async fn assess(broker: &Broker, source: &Source) -> Result<Assessmen
     };
     let groups = assessor.groups(&cluster).await?;
     assessor.nodes().await;
-    let (selected, mut topics) = (assessor.select(&cluster), Vec::new());
+    let selected = assessor.select(&cluster);
+    let mut topics = Vec::new();
     for batch in selected.chunks(TOPICS_PER_BATCH) {
         assessor.check_read(batch).await?;
         topics.extend(assessor.topics(batch).await?);
@@ -86,7 +87,8 @@ impl Assessor<'_> {
     }
 
     fn into_findings(self) -> Vec<AssessmentFinding> {
-        let (hidden, mut findings) = (self.findings.len().saturating_sub(FINDINGS_MAX), Vec::new());
+        let hidden = self.findings.len().saturating_sub(FINDINGS_MAX);
+        let mut findings = Vec::new();
         for ((severity, message), resources) in self.findings.into_iter().take(FINDINGS_MAX) {
             findings.push(AssessmentFinding { severity, message, resources: Vec::from_iter(resources) });
         }
@@ -230,7 +232,8 @@ impl Assessor<'_> {
         let offsets = self.count_offsets(topics).await?;
         let followed = self.source.client.topic_configs(&names, Some(&configs::keys())).await?;
         let target = Target::of(self.broker)?;
-        let (mut assessed, mut mirrors) = (Vec::new(), Vec::new());
+        let mut assessed = Vec::new();
+        let mut mirrors = Vec::new();
         for ((topic, configs), followed) in topics.iter().zip(described).zip(followed) {
             let name = &topic.name;
             if let Some(message) = configs.as_ref().err().and_then(unreadable_configs) {
@@ -263,7 +266,8 @@ impl Assessor<'_> {
 
     /// Leaves out the topics for which it would wait until the timeout.
     async fn count_offsets(&mut self, topics: &[TopicInfo]) -> Result<BTreeMap<String, i64>, LinkError> {
-        let (mut names, mut counts) = (Vec::new(), BTreeMap::new());
+        let mut names = Vec::new();
+        let mut counts = BTreeMap::new();
         for topic in topics {
             if topic.partitions.iter().all(|of| of.leader.is_some_and(|leader| self.reachable.contains(&leader))) {
                 names.push(topic.name.clone());

@@ -24,7 +24,8 @@ impl Links {
     pub fn delete(&self, name: String, request: DeleteLink) -> BoxFuture<'_, Result<DeletedLink, LinkError>> {
         Box::pin(async move {
             self.catch_up().await?;
-            let (link, mirrors) = (self.find(&name)?, self.broker.mirrors());
+            let link = self.find(&name)?;
+            let mirrors = self.broker.mirrors();
             let notes = self.describe_late_writes(link.clone()).await?;
             if !notes.is_empty() && request.accept_loss != Some(true) {
                 return Err(LinkError::Conflict(format!(

@@ -49,7 +49,8 @@ impl Links {
         let mut mirrors = self.broker.mirrors().topics(&link.name);
         let promotions = self.broker.mirrors().promotions(&link.name)?;
         mirrors.retain(|topic| !promotions.contains_key(&topic.name));
-        let (mirror_topics, promoted_topics) = (mirrors.len(), promotions.len());
+        let mirror_topics = mirrors.len();
+        let promoted_topics = promotions.len();
         let statuses = collect(self, &link.name, &mirrors).await;
         let mut topics: Vec<_> =
             mirrors.into_iter().zip(statuses).map(|(topic, all)| of_mirror(&link, topic, all, &report)).collect();
@@ -146,7 +147,8 @@ fn of_mirror(
 }
 
 fn of_promoted(link: &Link, name: String, promotion: &Promotion, report: &Report) -> MirrorTopicStatus {
-    let (state, lag) = (MirrorState::Promoted, Some(0));
+    let state = MirrorState::Promoted;
+    let lag = Some(0);
     let ends = promotion.ends.iter().zip(0_u32..);
     let source_ends = report.source_ends.get(&name).map(Vec::as_slice).unwrap_or_default();
     let partitions = ends.map(|(end, number)| {

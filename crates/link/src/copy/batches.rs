@@ -28,11 +28,13 @@ impl Continuation {
     /// Continues a log that ends at `end`. The error is the reason why the batches cannot do that.
     pub(super) fn new(end: Offset, row: MirrorRow, fetched: Vec<FetchedBatch>) -> Result<Self, String> {
         let mut next = Self { batches: Vec::with_capacity(fetched.len()), end, row, is_compacted: false };
-        let (mut read_end, mut timestamp) = (end, TimestampMs(-1));
+        let mut read_end = end;
+        let mut timestamp = TimestampMs(-1);
         for batch in fetched {
             let has_records = matches!(&batch, FetchedBatch::Records(batch) if batch.view().record_count() != 0);
             let (FetchedBatch::Records(batch) | FetchedBatch::Skipped(batch)) = batch;
-            let (base_offset, end_offset) = (batch.view().base_offset(), batch.end_offset());
+            let base_offset = batch.view().base_offset();
+            let end_offset = batch.end_offset();
             if end_offset <= read_end {
                 continue;
             }

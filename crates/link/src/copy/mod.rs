@@ -58,7 +58,8 @@ struct Copier<'a> {
 
 /// Copies a link's partitions in a data group until it is cancelled.
 pub(crate) async fn run(links: Links, link: Arc<Link>, term: MirrorTerm) {
-    let (source, mut catalog) = (links.connect(link.clone()), links.broker.mirrors().watch_catalog());
+    let source = links.connect(link.clone());
+    let mut catalog = links.broker.mirrors().watch_catalog();
     let mut copier = Copier {
         links: &links,
         link: &link,
@@ -94,7 +95,8 @@ pub(crate) async fn run(links: Links, link: Arc<Link>, term: MirrorTerm) {
 impl Copier<'_> {
     /// Follows the catalog.
     fn assign(&mut self) {
-        let (group, before) = (self.term.group(), std::mem::take(&mut self.assigned));
+        let group = self.term.group();
+        let before = std::mem::take(&mut self.assigned);
         let mut all = self.local.progress.lock();
         let progress = all.entry(group).or_default();
         let mut known = std::mem::take(progress);
@@ -111,7 +113,8 @@ impl Copier<'_> {
     }
 
     fn read_metadata(&mut self) {
-        let (now, source) = (Instant::now(), self.source);
+        let now = Instant::now();
+        let source = self.source;
         let is_due = self.metadata.as_ref().is_none_or(|&(_, read_at)| {
             // A stop may last for weeks, so it causes no request of its own.
             let mut retried = self.idle.iter().filter(|partition| !partition.progress.is_stopped());
@@ -136,7 +139,8 @@ impl Copier<'_> {
 
     fn start_rounds(&mut self) {
         let Some((cluster, read_at)) = &self.metadata else { return };
-        let (mut by_node, mut failed) = (BTreeMap::<i32, Vec<Partition>>::new(), Vec::new());
+        let mut by_node = BTreeMap::<i32, Vec<Partition>>::new();
+        let mut failed = Vec::new();
         for mut partition in std::mem::take(&mut self.idle) {
             let Some(topic) = self.assigned.get(&partition.id) else { continue };
             partition.topic = topic.clone();
@@ -178,7 +182,9 @@ impl Copier<'_> {
         let mut all = self.local.progress.lock();
         for Partition { id, topic, progress, .. } in &partitions {
             let Some(published) = all.get_mut(&self.term.group()).and_then(|group| group.get_mut(id)) else { continue };
-            let (link, topic, partition) = (&self.link.name, &topic.name, id.partition);
+            let link = &self.link.name;
+            let topic = &topic.name;
+            let partition = id.partition;
             match (&progress.problem, &published.problem) {
                 (Some(problem), _) if problem.is_stop() && !published.is_stopped() => {
                     let reason = problem.reason();

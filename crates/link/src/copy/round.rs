@@ -185,7 +185,8 @@ impl Round<'_> {
 
     /// Appends the batches of a response, and follows its log starts.
     async fn store(&self, mut all: Vec<(&mut Partition, Fetched)>, sent_at: Instant) {
-        let (mut changed, now) = (Vec::new(), self.links.broker.clock().now());
+        let mut changed = Vec::new();
+        let now = self.links.broker.clock().now();
         for (partition, fetched) in &mut all {
             inject_bugs(self.links.broker.mirrors().injected_bugs(), &mut fetched.batches);
             match self.continuation(partition, fetched, now) {
@@ -212,7 +213,8 @@ impl Round<'_> {
         fetched: &mut Fetched,
         now: TimestampMs,
     ) -> Result<Option<Continuation>, Problem> {
-        let (position, stored) = (Offset(partition.position().offset), &partition.stored);
+        let position = Offset(partition.position().offset);
+        let stored = &partition.stored;
         // The first batch may begin below the log start. So only an empty source shows where the gap before it ends.
         let is_at_end = fetched.high_watermark == position.0;
         let has_news = || {
@@ -223,7 +225,8 @@ impl Round<'_> {
         if fetched.batches.is_empty() && !(is_at_end && has_news()) {
             return Ok(None);
         }
-        let (batches, diverged) = (std::mem::take(&mut fetched.batches), |cause| partition.diverged(cause));
+        let batches = std::mem::take(&mut fetched.batches);
+        let diverged = |cause| partition.diverged(cause);
         let mut next = Continuation::new(stored.end, partition.next_row(now), batches).map_err(diverged)?;
         next.fill_gap(position, TimestampMs(-1)).map_err(diverged)?;
         next.row.has_caught_up |= next.end.0 >= fetched.last_stable;
@@ -234,7 +237,8 @@ impl Round<'_> {
     }
 
     async fn append(&self, mut changed: Vec<(&mut Partition, Continuation)>) {
-        let (mut appends, mut volumes) = (Vec::new(), Vec::new());
+        let mut appends = Vec::new();
+        let mut volumes = Vec::new();
         for (partition, next) in &mut changed {
             let row = (partition.stored.row.as_ref() != Some(&next.row)).then(|| next.row.clone());
             let batches = std::mem::take(&mut next.batches);
@@ -243,7 +247,8 @@ impl Round<'_> {
             appends.push(MirrorAppend { partition: partition.id, row, batches });
         }
         let results = self.term.append(appends).await;
-        let (link, now) = (&self.source.link.name, Instant::now());
+        let link = &self.source.link.name;
+        let now = Instant::now();
         let local = self.links.local(link);
         for (((partition, next), (records, bytes)), result) in changed.into_iter().zip(volumes).zip(results) {
             if let Err(error) = result {
@@ -253,7 +258,8 @@ impl Round<'_> {
             }
             let offsets = next.row.skipped - std::mem::replace(&mut partition.progress.skipped, next.row.skipped);
             if offsets > 0 {
-                let (topic, partition) = (&partition.topic.name, partition.id.partition);
+                let topic = &partition.topic.name;
+                let partition = partition.id.partition;
                 tracing::warn!(%link, %topic, partition, offsets, "skipped offsets that the source has deleted");
             }
             local.copied_records.inc_by(records);

@@ -28,7 +28,9 @@ pub(crate) async fn sync(broker: &Broker, source: &Source) -> Result<Vec<String>
     let mirrors: BTreeSet<String> =
         mirrors.into_iter().filter(|topic| !topic.mirror.is_fenced).map(|topic| topic.name).collect();
     acls.retain(|acl| !local.contains(acl) && is_copied(acl, &mirrors, |group| source.selects_group(group)));
-    let (mut problems, mut denials, mut grants) = (Problems::default(), Vec::new(), Vec::new());
+    let mut problems = Problems::default();
+    let mut denials = Vec::new();
+    let mut grants = Vec::new();
     // A denial for a kind of principal that Duolog lacks, such as a group, may limit any grant.
     let lacks_denial = acls.iter().any(|acl| acl.permission == AclPermission::Deny && acl.check().is_err());
     for acl in acls {
@@ -112,7 +114,9 @@ mod tests {
             (Allow, Group, Literal, "other", false),
             (Allow, Cluster, Literal, Acl::CLUSTER_NAME, false),
         ] {
-            let (name, principal, host) = (name.to_owned(), Acl::principal_of("alice"), "*".to_owned());
+            let name = name.to_owned();
+            let principal = Acl::principal_of("alice");
+            let host = "*".to_owned();
             let acl = Acl { resource_type, pattern, name, principal, host, operation: AclOperation::All, permission };
             assert_eq!(is_copied(&acl, &mirrors, |group| group == "g"), expected, "{acl}");
             assert!(!is_copied(&acl, &BTreeSet::new(), |_| true), "{acl}");

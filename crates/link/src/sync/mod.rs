@@ -44,7 +44,8 @@ async fn complete_promotions(links: &Links, link: &Link) {
 }
 
 async fn run_passes(links: &Links, link: &Arc<Link>) {
-    let (source, local) = (links.connect(link.clone()), links.local(&link.name));
+    let source = links.connect(link.clone());
+    let local = links.local(&link.name);
     let mut report = local.report.lock().get_or_insert_default().clone();
     if link.is_paused {
         return;

@@ -74,7 +74,8 @@ impl Comparison {
 
     /// Compares the records of the next range of offsets.
     pub(super) fn merge(&mut self, source: Vec<Digest>, mirror: Vec<Digest>, report: &mut Verified) {
-        let (mut sources, mut mirrors) = (source.into_iter().peekable(), mirror.into_iter().peekable());
+        let mut sources = source.into_iter().peekable();
+        let mut mirrors = mirror.into_iter().peekable();
         while let Some(offset) = sources.peek().into_iter().chain(mirrors.peek()).map(|next| next.offset).min() {
             let source = sources.next_if(|next| next.offset == offset);
             let mirror = mirrors.next_if(|next| next.offset == offset);

@@ -148,7 +148,8 @@ struct Job {
 
 impl Job {
     fn start(scan: Scan) -> Self {
-        let ((mut sender, outcome), requested) = (oneshot::channel(), Arc::new(Notify::new()));
+        let (mut sender, outcome) = oneshot::channel();
+        let requested = Arc::new(Notify::new());
         let job = Self { report: scan.report.clone(), requested: requested.clone(), outcome };
         let idle = async move { while timeout(IDLE_MAX, requested.notified()).await.is_ok() {} };
         let task = async move {

@@ -89,7 +89,9 @@ impl Reader {
         let (start, end) = match &mut self.side {
             Side::Source(partition) => partition.bounds().await?,
             Side::Mirror(topic, partition) => {
-                let (service, topic, partition) = (self.links.broker.partitions(), *topic, *partition);
+                let service = self.links.broker.partitions();
+                let topic = *topic;
+                let partition = *partition;
                 let find = |query| service.list_offset(TopicRef::Id(topic), partition, query, EpochCheck::default());
                 let start = find(OffsetQuery::Earliest).await?.offset.0;
                 (start, find(OffsetQuery::LastStable).await?.offset.0)

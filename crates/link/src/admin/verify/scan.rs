@@ -47,7 +47,8 @@ impl Scan {
         let end = mirror.refresh_bounds().await?.min(copied_end);
         // A partition that was added after the promotion has no source.
         let source_end = if copied_end == 0 { 0 } else { source.refresh_bounds().await? };
-        let (lower, start) = (source.log_start.min(mirror.log_start), source.log_start.max(mirror.log_start).min(end));
+        let lower = source.log_start.min(mirror.log_start);
+        let start = source.log_start.max(mirror.log_start).min(end);
         let (cursor, deleted_offsets) = match request.cursor {
             None => (VerifyCursor { start, offset: start, end }, start.abs_diff(lower.min(start))),
             Some(cursor) if (0..=cursor.end).contains(&cursor.offset) && cursor.end <= end => (cursor, 0),
@@ -124,7 +125,8 @@ impl Scan {
     async fn confirm(&mut self) -> Result<Vec<RecordDifference>, LinkError> {
         self.source.seek(0);
         self.mirror.seek(0);
-        let (suspects, mut confirmed) = (self.comparison.suspects(), Vec::new());
+        let suspects = self.comparison.suspects();
+        let mut confirmed = Vec::new();
         for suspect in suspects {
             if suspect.offset < self.source.log_start.max(self.mirror.log_start) {
                 continue;
