@@ -81,7 +81,8 @@ impl Directory {
 
     /// Checks that the directory holds a cluster of this size, or marks it as that of a new one.
     pub fn claim(&self, node_count: u16) -> Result<()> {
-        let (marker, dir) = (self.path.join(NODE_COUNT_FILE), self.path.display());
+        let marker = self.path.join(NODE_COUNT_FILE);
+        let dir = self.path.display();
         if let Ok(text) = fs::read_to_string(&marker) {
             // The supervisor neither adds nor removes members.
             let found = text.trim();
@@ -149,7 +150,8 @@ mod tests {
         let dir = Directory::lock(None).unwrap();
         assert!(Directory::lock(Some(&dir.path)).is_err());
         dir.claim(3).unwrap();
-        let (own, foreign) = (node_dir(&dir.path, 2), dir.path.join("notes"));
+        let own = node_dir(&dir.path, 2);
+        let foreign = dir.path.join("notes");
         [&own, &foreign].into_iter().try_for_each(fs::create_dir).unwrap();
         assert!(dir.claim(1).unwrap_err().to_string().contains("--nodes 3"));
         dir.clear().unwrap();

@@ -39,7 +39,8 @@ impl SecurityFiles {
         for name in ["password", "secret", "secrets-key"] {
             fs::write(self.path(name), random_text()?)?;
         }
-        let (ca, password) = (self.path("ca.crt").display().to_string(), self.read("password")?);
+        let ca = self.path("ca.crt").display().to_string();
+        let password = self.read("password")?;
         let exports = self.client_environment()?.map(|(name, value)| format!("export {name}='{value}'\n"));
         fs::write(self.path("client.env"), exports.concat())?;
         let common = "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256";

@@ -60,7 +60,8 @@ impl Supervisor {
     pub fn start(settings: Settings, dir: Option<&Path>, is_fresh: bool) -> Result<Self> {
         let dir = Directory::lock(dir)?;
         let listener = control::listen(&dir.path)?;
-        let (mut members, mut port_blocks) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut port_blocks = Vec::new();
         for id in 0..settings.node_count {
             let ports = match settings.ports {
                 PortChoice::Default => Ports::default_of(id),
@@ -158,7 +159,8 @@ impl Supervisor {
     }
 
     fn check_same(&self, requested: &Settings) -> Result<()> {
-        let (running, dir) = (self.settings.command_line(), self.dir.path.display());
+        let running = self.settings.command_line();
+        let dir = self.dir.path.display();
         ensure!(
             running == requested.command_line(),
             "the cluster is running as `{running}`: use the same binary and options, or stop it first \
