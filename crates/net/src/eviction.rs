@@ -20,7 +20,8 @@ mod tests {
 
     #[test]
     fn flood_replaces_only_its_own_connections() {
-        let (node, stranger) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 9]));
+        let node = IpAddr::from([10, 0, 0, 1]);
+        let stranger = IpAddr::from([10, 0, 0, 9]);
         assert_eq!(oldest_of_busiest([node, stranger, node, stranger, stranger].into_iter().enumerate()), Some(1));
         assert_eq!(oldest_of_busiest([stranger, node].into_iter().enumerate()), Some(0));
     }
