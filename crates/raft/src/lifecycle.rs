@@ -18,7 +18,8 @@ use crate::maintenance::{cleaner, holes};
 /// Recovers a replica, or creates its files. Its Raft core does not run yet.
 pub fn open(dir: &Path, options: GroupOptions) -> BoxFuture<'_, io::Result<Arc<RaftGroup>>> {
     Box::pin(async move {
-        let (id, tasks) = (options.id, options.tasks.clone());
+        let id = options.id;
+        let tasks = options.tasks.clone();
         let spawn_scrubber = |state, peers, scrub, schedule| {
             tasks.spawn("log-scrubber", Some(id), Scrubber::new(id, state, peers, scrub, schedule).run());
         };
@@ -50,7 +51,8 @@ pub fn start_tasks(group: &Arc<RaftGroup>, epoch: Instant, is_fit: FitnessCheck)
     group.spawn("heartbeat", heartbeat::run(group.clone(), epoch));
     group.spawn("election-timer", election::timer::run(group.clone(), is_fit));
     group.spawn("quorum-check", suspension::run(group.clone()));
-    let (tasks, id) = (group.tasks(), Some(group.id()));
+    let tasks = group.tasks();
+    let id = Some(group.id());
     tasks.spawn("log-failure-watcher", id, watch_failure(group.clone()));
     tasks.spawn("raft-core-watcher", id, watch_core(group.clone()));
     tasks.spawn("log-recovery", id, holes::fill(group.clone()));

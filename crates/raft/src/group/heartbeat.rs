@@ -38,7 +38,9 @@ pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant) {
     let round_down =
         |time: Instant, step: Duration| time - Duration::from_nanos_u128((time - epoch).as_nanos() % step.as_nanos());
     let mut core_check_at = epoch;
-    let (mut log_end, mut appended_at, mut has_renewed) = (None, epoch, false);
+    let mut log_end = None;
+    let mut appended_at = epoch;
+    let mut has_renewed = false;
     loop {
         let Ok(term) = leadership.wait_for(|known| known.is_self).await.map(|known| known.term) else { return };
         let now = Instant::now();

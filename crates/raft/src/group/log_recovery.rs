@@ -28,7 +28,8 @@ pub(crate) async fn open_log(
     options: &GroupOptions,
     observer: Arc<dyn LogObserver>,
 ) -> io::Result<(CommitLog, Recovered)> {
-    let (disk, log_dir) = (&options.disk, dir.join("log"));
+    let disk = &options.disk;
+    let log_dir = dir.join("log");
     // Except in a fork, the state is created after the log. A new, empty log would let this replica vote twice in a term.
     if options.fork.is_none()
         && dir.join("state").exists()
@@ -37,7 +38,10 @@ pub(crate) async fn open_log(
         return Err(io::Error::other(LogError::NewestSegmentMissing { dir: log_dir }));
     }
     let open = {
-        let (disk, log_dir, options, observer) = (disk.clone(), log_dir.clone(), options.log.clone(), observer.clone());
+        let disk = disk.clone();
+        let log_dir = log_dir.clone();
+        let options = options.log.clone();
+        let observer = observer.clone();
         move || Ok(CommitLog::open(disk, &log_dir, options, observer))
     };
     let opened = match blocking(open).await? {

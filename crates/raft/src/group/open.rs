@@ -288,7 +288,8 @@ impl RaftGroup {
     /// Stops the Raft core and closes the log; everything is flushed when this returns.
     pub async fn close(&self) -> io::Result<()> {
         self.stop_core().await;
-        let (cell, log) = (self.cell.clone(), self.log.clone());
+        let cell = self.cell.clone();
+        let log = self.log.clone();
         let close = move || {
             cell.make_durable()?;
             log.close().map_err(io::Error::other)
@@ -301,7 +302,9 @@ impl RaftGroup {
     pub async fn discard(self: Arc<Self>) {
         self.tasks.end().await;
         self.stop_core().await;
-        let (broker_group, cell, log) = (self.id, self.cell.clone(), self.log.clone());
+        let broker_group = self.id;
+        let cell = self.cell.clone();
+        let log = self.log.clone();
         drop(self);
         // Requests in flight still read both. The last handles are dropped on a blocking thread, because closing does I/O.
         until_released(broker_group, || Arc::strong_count(&cell) == 1).await;

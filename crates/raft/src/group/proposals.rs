@@ -118,7 +118,8 @@ impl RaftGroup {
     /// Returns `false` when the term ends or is suspended first.
     pub async fn received_by(&self, count: usize, term: Term, index: LogIndex) -> bool {
         self.marks.await_all(tokio::time::Instant::now());
-        let (mut marks, mut leadership) = (self.marks.subscribe(), self.leadership());
+        let mut marks = self.marks.subscribe();
+        let mut leadership = self.leadership();
         loop {
             let current = *leadership.borrow_and_update();
             if !current.is_self || current.term != term {

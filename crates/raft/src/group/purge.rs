@@ -79,7 +79,8 @@ impl RaftGroup {
             let is_voter = self.transfers.is_voter(id);
             // A full follower may have no room for the log. A snapshot brings it the deletions, without the deleted records.
             if !self.lease.is_full(id) && !self.transfers.is_lost(id) && (is_voter || responds) {
-                let (matched, snapshot) = (matched.map(|last| last.index), self.transfers.snapshot_index(id));
+                let matched = matched.map(|last| last.index);
+                let snapshot = self.transfers.snapshot_index(id);
                 let index = matched.max(snapshot).unwrap_or_default();
                 replicas.push(ReplicaProgress {
                     id,

@@ -100,7 +100,9 @@ pub(crate) struct Peers {
 impl Peers {
     pub(crate) fn new(options: &GroupOptions) -> Self {
         let GroupOptions { id, node_id, identity, dialer, nodes, .. } = options;
-        let (identity, dialer, configured) = (identity.clone(), dialer.clone(), nodes.clone());
+        let identity = identity.clone();
+        let dialer = dialer.clone();
+        let configured = nodes.clone();
         Self { id: *id, node_id: *node_id, identity, dialer, configured, group: OnceLock::new() }
     }
 

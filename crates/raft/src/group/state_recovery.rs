@@ -39,7 +39,10 @@ use crate::util::blocking::blocking;
 /// The state cannot be opened, or it is corrupt and cannot be recovered.
 pub(crate) async fn open_state(dir: &Path, log: &CommitLog, options: &GroupOptions) -> io::Result<Arc<StateDir>> {
     let opened = {
-        let (id, dir, log, factory) = (options.id, dir.to_owned(), log.clone(), options.factory.clone());
+        let id = options.id;
+        let dir = dir.to_owned();
+        let log = log.clone();
+        let factory = options.factory.clone();
         blocking(move || StateDir::open(id, &dir, log, factory)).await
     };
     let corruption = match opened.and_then(|cell| not_behind(log, cell)) {

@@ -149,11 +149,13 @@ impl DiskMonitor {
 
     /// Runs until shutdown.
     pub async fn run(self: Arc<Self>) {
-        let (mut reserved_bytes, mut is_full_logged, mut has_failed) = (None, false, false);
+        let mut reserved_bytes = None;
+        let mut is_full_logged = false;
+        let mut has_failed = false;
         loop {
             let polled = self.poll(&mut reserved_bytes).await;
-            let (DiskSpace { usage: DiskUsage { free_bytes, .. }, state }, dir) =
-                (self.space(), self.data_dir.display());
+            let DiskSpace { usage: DiskUsage { free_bytes, .. }, state } = self.space();
+            let dir = self.data_dir.display();
             if let Err(error) = &polled
                 && !has_failed
             {
@@ -171,7 +173,8 @@ impl DiskMonitor {
 
     /// Measures the disk, and creates or deletes the reserve file. `reserved_bytes` is `None` until it has done either.
     async fn poll(self: &Arc<Self>, reserved_bytes: &mut Option<u64>) -> io::Result<()> {
-        let (free_bytes, reserve_bytes) = (self.measure()?.usage.free_bytes, self.reserve_bytes());
+        let free_bytes = self.measure()?.usage.free_bytes;
+        let reserve_bytes = self.reserve_bytes();
         let is_ample = reserve_bytes > 0 && free_bytes.saturating_sub(2 * reserve_bytes) >= self.free_bytes_min;
         let wanted_bytes = if is_ample { reserve_bytes } else { 0 };
         if (is_ample || free_bytes < reserve_bytes) && *reserved_bytes != Some(wanted_bytes) {
@@ -244,7 +247,8 @@ mod tests {
     #[tokio::test]
     async fn reserve_file_is_deleted_last_and_returns_with_the_space() {
         let disk = SimDisk::new();
-        let (monitor, mut reserved_bytes) = (open(&disk), None);
+        let monitor = open(&disk);
+        let mut reserved_bytes = None;
         for (free_bytes, reserved, is_fit) in [
             (2_400, 400, true),
             (400, 400, false),
@@ -278,7 +282,8 @@ mod tests {
             let disk = SimDisk::new();
             leave_free(&disk, free_bytes);
             let monitor = open(&disk);
-            let (room_bytes, mut stored) = (monitor.room_bytes(), 0);
+            let room_bytes = monitor.room_bytes();
+            let mut stored = 0;
             while monitor.admit(1) {
                 stored += 1;
                 leave_free(&disk, free_bytes - stored);

@@ -90,7 +90,8 @@ mod tests {
             for continued in 0..10 {
                 let copy = history(original[..copied].iter().copied().chain(std::iter::repeat_n(9, continued)));
                 for (run, number) in original.into_iter().zip(1..) {
-                    let (generation, is_copied) = (Generation { run, number }, number <= copied as u64);
+                    let generation = Generation { run, number };
+                    let is_copied = number <= copied as u64;
                     assert_eq!(copy.contains(generation), is_copied, "{generation} in {copy:?}");
                     let start = Generation { run: 9, number: copied as u64 };
                     assert_eq!(generation.is_missing_from_run(start), !is_copied, "{generation} after {start}");

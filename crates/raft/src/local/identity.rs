@@ -456,8 +456,10 @@ mod tests {
 
     #[test]
     fn rpcs_with_mismatched_identity_are_rejected() {
-        let (dir_a, dir_b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (a, b) = (identity(dir_a.path(), 1), identity(dir_b.path(), 2));
+        let dir_a = tempfile::tempdir().unwrap();
+        let dir_b = tempfile::tempdir().unwrap();
+        let a = identity(dir_a.path(), 1);
+        let b = identity(dir_b.path(), 2);
         let incarnation = b.get().incarnation.0;
         let call = |to: u64, incarnation: &str| {
             let mut request = Request::new(());
@@ -475,7 +477,8 @@ mod tests {
     #[test]
     fn first_rpc_in_either_direction_reveals_an_older_copy() {
         let [dir, copy_dir, peer_dir] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-        let (original, peer) = (identity(dir.path(), 1), identity(peer_dir.path(), 2));
+        let original = identity(dir.path(), 1);
+        let peer = identity(peer_dir.path(), 2);
         let incarnation = original.get().incarnation.0;
         original.save_generations(true).unwrap();
         std::fs::copy(dir.path().join("node.json"), copy_dir.path().join("node.json")).unwrap();
@@ -484,7 +487,8 @@ mod tests {
         peer.save_generations(false).unwrap();
 
         // The peer restarts, and the copy overtakes the original's number.
-        let (copy, peer) = (identity(copy_dir.path(), 1), identity(peer_dir.path(), 2));
+        let copy = identity(copy_dir.path(), 1);
+        let peer = identity(peer_dir.path(), 2);
         (0..2).for_each(|_| copy.save_generations(true).unwrap());
         peer.remember(&incarnation, &copy.get().history);
         let call = |from: &Identity, to: &Identity| {

@@ -22,7 +22,8 @@ pub(crate) async fn fill(group: Arc<RaftGroup>) {
         return;
     }
     let broker_group = group.id();
-    let (mut is_first_attempt, mut is_failure_logged) = (true, false);
+    let mut is_first_attempt = true;
+    let mut is_failure_logged = false;
     loop {
         let holes = match needed_holes(&group).await {
             Ok(holes) if holes.is_empty() => break,
@@ -67,7 +68,8 @@ pub(crate) async fn fill(group: Arc<RaftGroup>) {
 /// The holes with a live batch. The cleaner leaves the others.
 async fn needed_holes(group: &RaftGroup) -> io::Result<Vec<Hole>> {
     // The repair restores redundancy, so its search does not yield to clients.
-    let (live, mut needed) = (group.live_batches(Work::UrgentCleaning), Vec::new());
+    let live = group.live_batches(Work::UrgentCleaning);
+    let mut needed = Vec::new();
     for hole in live.step(|live| live.sources.log.holes().map_err(io::Error::other)).await? {
         if live.measure(hole.range.clone(), 0).await?.batches > 0 {
             needed.push(hole);

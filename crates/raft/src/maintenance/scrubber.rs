@@ -71,7 +71,8 @@ impl Scrubber {
         scrub: Arc<Scrub>,
         schedule: Arc<ScrubSchedule>,
     ) -> Self {
-        let (searches, (rewriting, corrupt_packs)) = (Semaphore::new(SEARCHES_MAX), Default::default());
+        let searches = Semaphore::new(SEARCHES_MAX);
+        let (rewriting, corrupt_packs) = Default::default();
         Self { group, log: cell.log(), cell, peers, scrub, schedule, searches, rewriting, corrupt_packs }
     }
 
@@ -139,7 +140,8 @@ impl Scrubber {
     /// Verifies the entries of a file, and queues corrupt ones for repair.
     async fn verify_file(&self, mut range: Range<u64>, pass: &mut ScrubPass<'_>) {
         while !range.is_empty() {
-            let (log, from) = (self.log.clone(), range.clone());
+            let log = self.log.clone();
+            let from = range.clone();
             let step = self.schedule.scheduler.step(pass.work(), blocking(move || verify(&log, &from)));
             let (bytes, next, corrupt) = match step.await {
                 Ok(Some(verified)) => verified,
@@ -177,7 +179,9 @@ impl Scrubber {
     /// Without a pass, it verifies for a repair and does not pause.
     async fn verify_pack(&self, pack: &SegmentInfo, mut pass: Option<&mut ScrubPass<'_>>) -> io::Result<()> {
         let work = pass.as_ref().map_or(Work::UrgentScrubbing, |pass| pass.work());
-        let (scheduler, log, path) = (&self.schedule.scheduler, self.log.clone(), pack.path.clone());
+        let scheduler = &self.schedule.scheduler;
+        let log = self.log.clone();
+        let path = pack.path.clone();
         let mut scan = scheduler.step(work, blocking(move || log.scan_pack(&path).map_err(io::Error::other))).await?;
         // A scan may take hours, and its handle would keep the space of a deleted pack.
         while self.files_at(pack.range.start).contains(pack) {
@@ -251,7 +255,8 @@ impl Scrubber {
             return true;
         };
         self.scrub.corrupt.lock().insert(index, corruption.clone());
-        let (broker_group, log_index) = (self.group, index);
+        let broker_group = self.group;
+        let log_index = index;
         if !has_failed {
             self.scrub.counts.corrupt.fetch_add(1, Ordering::Relaxed);
             tracing::warn!(%broker_group, %log_index, corruption, "found a corrupt log entry");

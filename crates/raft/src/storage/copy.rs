@@ -243,7 +243,8 @@ impl BatchReader<'_> {
     }
 
     async fn read_locally(&mut self) -> io::Result<Option<Vec<LocalRead>>> {
-        let (mut listed, mut is_listed) = (std::mem::take(&mut self.listed), self.is_listed);
+        let mut listed = std::mem::take(&mut self.listed);
+        let mut is_listed = self.is_listed;
         if is_listed && listed.is_empty() {
             return Ok(None);
         }

@@ -102,7 +102,9 @@ impl Forks {
         if !self.is_due(&claimed, &intent)? {
             return Ok(());
         }
-        let (broker_group, child, index) = (intent.parent, intent.child, entry.index);
+        let broker_group = intent.parent;
+        let child = intent.child;
+        let index = entry.index;
         let previous = parent.copy_to(&self.link(parent, child, index)?)?.filter(|mark| mark.index + 1 == index.0);
         let previous =
             previous.ok_or_else(|| io::Error::other(format!("the checkpoint is not just before entry {index}")))?;

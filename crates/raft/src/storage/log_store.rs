@@ -140,7 +140,8 @@ impl LogStore {
 
     /// The first corrupt entry in the range of one read.
     async fn first_corrupt(&self, start: u64, end: u64) -> io::Result<Option<LogIndex>> {
-        let (log, indexes) = (self.log.clone(), start..end.min(start + READ_ENTRIES_MAX));
+        let log = self.log.clone();
+        let indexes = start..end.min(start + READ_ENTRIES_MAX);
         blocking(move || Ok(indexes.map(LogIndex).find(|index| log.verify_stored(*index).is_err()))).await
     }
 }
@@ -472,7 +473,8 @@ mod tests {
             *store.observer.awaited.lock() = last_async.map(|index| Mark { term: 1, index });
             let mut body = vec![0_u8; 64 << 10];
             body[4..8].copy_from_slice(&slots.to_be_bytes());
-            let (index, kind) = (LogIndex(2_000), EntryKind::Batches.to_byte());
+            let index = LogIndex(2_000);
+            let kind = EntryKind::Batches.to_byte();
             let entry = LogEntry { index, term: Term(1), kind, flush: FlushPolicy::Now, body: body.into() };
             assert_eq!(store.caching(&[entry]), expected, "{is_follower} {slots} {last_async:?}");
         }

@@ -60,7 +60,8 @@ mod tests {
         let add = |&(index, slots): &(u64, u32)| {
             let mut body = vec![0_u8; 64 << 10];
             body[4..8].copy_from_slice(&slots.to_be_bytes());
-            let (index, kind) = (LogIndex(index), EntryKind::Batches);
+            let index = LogIndex(index);
+            let kind = EntryKind::Batches;
             eviction.add(&[AppliedEntry { index, term: Term(1), kind, body: body.into() }])
         };
         entries.iter().filter_map(add).flat_map(|range| range.start.0..range.end.0).collect()

@@ -51,7 +51,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_transfer_fails_when_the_disk_needs_its_pinned_files() {
-        let (state, checkpoint) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let state = tempfile::tempdir().unwrap();
+        let checkpoint = tempfile::tempdir().unwrap();
         let table = state.path().join("table");
         for path in [&table, &checkpoint.path().join("copied")] {
             File::create(path).unwrap().set_len(2 * PINNED_BYTES_MIN).unwrap();

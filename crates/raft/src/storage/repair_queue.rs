@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn waiters_share_one_repair() {
-        let (mut repairs, now) = (Repairs::default(), Instant::now());
+        let mut repairs = Repairs::default();
+        let now = Instant::now();
         assert!(repairs.suspect(ENTRY, None, now));
         let (first, mut first_hears) = waiter();
         let (second, mut second_hears) = waiter();
@@ -106,7 +107,8 @@ mod tests {
 
     #[test]
     fn unrepairable_entry_is_retried_after_backoff() {
-        let (mut repairs, now) = (Repairs::default(), Instant::now());
+        let mut repairs = Repairs::default();
+        let now = Instant::now();
         assert!(repairs.suspect(ENTRY, None, now));
         assert!(!repairs.has_failed(ENTRY));
         repairs.ended(ENTRY, false, now);
@@ -128,7 +130,8 @@ mod tests {
 
     #[test]
     fn repair_is_skipped_without_waiters() {
-        let (mut repairs, now) = (Repairs::default(), Instant::now());
+        let mut repairs = Repairs::default();
+        let now = Instant::now();
         assert!(repairs.suspect(ENTRY, None, now));
         repairs.ended(ENTRY, false, now);
         let (waiter, hears) = waiter();

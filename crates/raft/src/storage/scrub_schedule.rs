@@ -99,7 +99,8 @@ impl ScrubSchedule {
         if self.options.bytes_per_second == 0 {
             return None;
         }
-        let (path, now_ms) = (self.path(target), self.now_ms());
+        let path = self.path(target);
+        let now_ms = self.now_ms();
         let delay = Duration::from_millis(self.pass_ms()).min(START_DELAY_MAX);
         let stored = blocking(move || files::read_json::<Progress>(&path)).await.ok().flatten();
         let is_first_pass = stored.is_none();
@@ -187,7 +188,8 @@ impl ScrubPass<'_> {
 
     /// Waits for the share of the remaining time that belongs to these verified bytes.
     pub async fn pace(&mut self, bytes: u64) {
-        let (schedule, verified_bytes) = (self.schedule, self.progress.verified_bytes);
+        let schedule = self.schedule;
+        let verified_bytes = self.progress.verified_bytes;
         let remaining_bytes = self.total_bytes.saturating_sub(verified_bytes).max(verified_bytes / 8).max(bytes);
         // A pass that follows a late one has less time.
         let due_ms = self.progress.pass_start_ms.min(self.progress.verified_at_ms + schedule.pass_ms());
@@ -214,7 +216,8 @@ impl ScrubPass<'_> {
 
     /// Records that the pass is complete, and schedules the next one.
     pub async fn finish(&mut self) {
-        let (verified_at_ms, pass_ms) = (self.progress.pass_start_ms, self.schedule.pass_ms());
+        let verified_at_ms = self.progress.pass_start_ms;
+        let pass_ms = self.schedule.pass_ms();
         let pass_start_ms = (verified_at_ms + pass_ms).max(self.schedule.now_ms());
         self.progress =
             Progress { verified_at_ms, pass_start_ms, verified_bytes: 0, position: ScrubPosition::default() };
@@ -227,7 +230,9 @@ impl ScrubPass<'_> {
 
     async fn save(&mut self) {
         self.saved_at_ms = self.schedule.now_ms();
-        let (path, progress, log) = (self.schedule.path(self.target), self.progress.clone(), self.log.clone());
+        let path = self.schedule.path(self.target);
+        let progress = self.progress.clone();
+        let log = self.log.clone();
         let write = move || {
             // The replica's directory is not deleted while its log has a handle.
             let _log = log;

@@ -149,7 +149,8 @@ pub async fn send(transfer: Transfer) -> io::Result<RaftVote> {
     let mut request = Request::new(tokio_stream::StreamExt::map_while(ReceiverStream::new(receiver), Result::ok));
     identity.sign(&mut request, target.node(), &target_incarnation);
     let header = proto::SnapshotHeader { replica: target.0, ..header(group, &vote, point, applied_next, kept) };
-    let (feed, live) = (Feed { sender, pacer }, LiveBatches::new(source.files(), sources, Work::Transfer));
+    let feed = Feed { sender, pacer };
+    let live = LiveBatches::new(source.files(), sources, Work::Transfer);
     let install_time = Duration::from_secs(state_bytes / INSTALL_BYTES_PER_SECOND);
     let failure = async move {
         let fed = tokio::select! {
@@ -180,7 +181,8 @@ fn stalled() -> io::Error {
 
 /// The entries from `applied_next` on that no pack of an earlier transfer covers, ascending.
 pub fn needed_entries(log: &CommitLog, applied_next: u64) -> Vec<proto::PackRange> {
-    let (mut needed, mut first) = (Vec::new(), applied_next);
+    let mut needed = Vec::new();
+    let mut first = applied_next;
     for pack in log.segments().into_iter().filter(|file| file.role == SegmentRole::Pack) {
         if first < pack.range.start.0 {
             needed.push(proto::PackRange { first, end: pack.range.start.0 });
@@ -360,7 +362,8 @@ impl Feed {
                 self.put(Kind::Kept(file)).await?;
                 continue;
             }
-            let (file, mut last) = (Arc::new(File::open(entry.path())?), false);
+            let file = Arc::new(File::open(entry.path())?);
+            let mut last = false;
             while !last {
                 let data = read_chunk(file.clone()).await?;
                 last = data.len() < CHUNK_BYTES;
@@ -456,7 +459,8 @@ pub async fn receive(
     let scratch = Scratch(dir);
     let last = header.last.ok_or_else(|| Status::invalid_argument("snapshot header has no last log id"))?;
     let kept = KeptFiles::new(scratch_dir);
-    let (earlier, wanted) = (kept.clone(), header.kept.clone());
+    let earlier = kept.clone();
+    let wanted = header.kept.clone();
     blocking(move || earlier.retain(&wanted)).await.map_err(internal)?;
     receive_files(stream, &scratch.0, &kept, entries_of(&header), log.clone(), staged_bytes).await?;
     blocking(move || kept.retain(&[])).await.map_err(internal)?;
@@ -484,7 +488,8 @@ async fn receive_files(
     log: CommitLog,
     staged_bytes: Option<&AtomicU64>,
 ) -> Result<(), Status> {
-    let (mut open, unused) = (None, AtomicU64::new(0));
+    let mut open = None;
+    let unused = AtomicU64::new(0);
     let mut packs = Packs { log, rest: entries, writer: None, staged_bytes: staged_bytes.unwrap_or(&unused) };
     loop {
         let Some(chunk) = stream.try_next().await? else {
@@ -665,10 +670,12 @@ mod tests {
     /// Receives a snapshot of the entries 4 to 7. Also returns the number of readable batches, and of files that it left behind,
     /// and the entries that the next transfer needs.
     async fn received(chunks: Vec<Kind>) -> (Result<(), Status>, usize, usize, Vec<u64>) {
-        let (dir, disk) = (tempfile::tempdir().unwrap(), SimDisk::new());
-        let (log, header) = (open_log(&disk), header_with(Vec::new()));
-        let (files_before, chunks) =
-            (disk.paths().len(), chunks.into_iter().map(|kind| Ok(proto::SnapshotChunk { kind: Some(kind) })));
+        let dir = tempfile::tempdir().unwrap();
+        let disk = SimDisk::new();
+        let log = open_log(&disk);
+        let header = header_with(Vec::new());
+        let files_before = disk.paths().len();
+        let chunks = chunks.into_iter().map(|kind| Ok(proto::SnapshotChunk { kind: Some(kind) }));
         let arrived = receive(header, futures_util::stream::iter(chunks), dir.path(), &log, None).await;
         let readable =
             log.read_batches(&[4, 5, 6, 7].map(location)).iter().filter(|read| matches!(read, Ok(Some(_)))).count();
@@ -707,8 +714,10 @@ mod tests {
 
     #[tokio::test]
     async fn unchanged_state_files_are_not_sent_again_after_a_restart() {
-        let (dir, disk) = (tempfile::tempdir().unwrap(), SimDisk::new());
-        let (log, kept) = (open_log(&disk), KeptFiles::new(dir.path()));
+        let dir = tempfile::tempdir().unwrap();
+        let disk = SimDisk::new();
+        let log = open_log(&disk);
+        let kept = KeptFiles::new(dir.path());
         let stream =
             |chunks: Vec<proto::SnapshotChunk>| futures_util::stream::iter(chunks.into_iter().map(Ok::<_, Status>));
         let mut chunks = sent(&[("changed", 1), ("same", 2), ("stale", 3)], &[]).await;

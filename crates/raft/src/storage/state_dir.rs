@@ -285,7 +285,8 @@ impl StateDir {
         let mut state = self.factory.open_copy(self.group, dir)?;
         let mut next = state.applied().map_or(0, |mark| mark.index + 1);
         while next < end {
-            let (mut chunk, mut bytes) = (Vec::new(), 0);
+            let mut chunk = Vec::new();
+            let mut bytes = 0;
             while next < end && chunk.len() < APPLY_ENTRIES_MAX && bytes < APPLY_BYTES_MAX {
                 let entry = self.log.read_any(LogIndex(next)).map_err(io::Error::other)?;
                 let LogEntry { index, term, kind, body, .. } = entry.ok_or_else(|| {
@@ -652,7 +653,8 @@ pub(crate) mod tests {
     #[test]
     fn received_state_at_wrong_position_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        let (log, opener) = (empty_log(), Opener::new());
+        let log = empty_log();
+        let opener = Opener::new();
         let cell = StateDir::open(GROUP, dir.path(), log.clone(), Arc::new(opener.clone())).unwrap();
         let state_dir = dir.path().join("state");
         let before = current_dir(&state_dir).unwrap();

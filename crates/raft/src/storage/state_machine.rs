@@ -87,7 +87,8 @@ impl StateMachine {
 
     /// Returns the task that flushes the state on request. Apply never waits for it.
     pub(crate) fn flusher(&self) -> impl Future<Output = ()> + use<> {
-        let (cell, request) = (self.cell.clone(), self.flush_request.clone());
+        let cell = self.cell.clone();
+        let request = self.flush_request.clone();
         let is_catalog = self.group.is_system();
         async move {
             loop {
@@ -155,7 +156,8 @@ impl StateMachine {
         }
         let changes_catalog = self.group.is_system() && entries.iter().any(|entry| entry.kind == EntryKind::Command);
         let evicted = self.eviction.add(&entries).filter(|_| (self.store.is_follower)());
-        let (cell, may_block) = (self.cell.clone(), self.cell.may_block(&entries));
+        let cell = self.cell.clone();
+        let may_block = self.cell.may_block(&entries);
         let apply = move || {
             // Otherwise openraft would notice the dead worker only at the next apply.
             let panicked =

@@ -82,7 +82,8 @@ impl Transfers {
 
     /// Whether the data directory of `target` is known to be gone.
     pub(crate) fn is_lost(&self, target: u64) -> bool {
-        let (topology, target) = (self.throttle.topology(), ReplicaId(target));
+        let topology = self.throttle.topology();
+        let target = ReplicaId(target);
         // An old topology does not know the newer replicas, which are not lost.
         topology.groups.get(&self.group).is_some_and(|placement| placement.all().any(|known| known == target))
             && topology.is_lost(self.group, target)

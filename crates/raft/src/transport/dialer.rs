@@ -99,7 +99,8 @@ impl Dialer {
     /// Records a node's description of itself, unless it would move a node that still runs at its previous address.
     /// `known` is the node in the membership.
     pub async fn learn(&self, wire: &proto::Member, known: Option<&Member>) {
-        let (node, new) = (NodeId(wire.node_id), member_from_wire(wire));
+        let node = NodeId(wire.node_id);
+        let new = member_from_wire(wire);
         let previous = |announced: &BTreeMap<NodeId, Member>| {
             announced.get(&node).into_iter().chain(known).find(|old| old.incarnation == new.incarnation).cloned()
         };
@@ -225,7 +226,8 @@ impl Dialer {
     }
 
     fn dial(&self, (host, port): Address) -> impl Fn() -> Attempt + Send + 'static {
-        let (network, tls) = (self.network.clone(), self.tls.clone());
+        let network = self.network.clone();
+        let tls = self.tls.clone();
         move || Box::pin(client::dial(network.clone(), host.clone(), port, tls.clone()))
     }
 
@@ -248,7 +250,8 @@ fn with_calls_magic(attempt: Attempt) -> Attempt {
 fn with_retry_delay(dial: impl Fn() -> Attempt + Send + 'static) -> impl Fn() -> Attempt + Send + 'static {
     let last_failure = Arc::new(Mutex::new(None::<(Instant, String)>));
     move || {
-        let (attempt, last_failure) = (dial(), last_failure.clone());
+        let attempt = dial();
+        let last_failure = last_failure.clone();
         Box::pin(async move {
             if let Some((_, cause)) = last_failure.lock().clone().filter(|(at, _)| at.elapsed() < RETRY_DELAY) {
                 return Err(io::Error::other(cause));
@@ -346,7 +349,8 @@ mod tests {
     #[scenario]
     async fn only_a_member_that_has_left_its_address_moves() {
         let running = running_node().await;
-        let (stopped, new) = (Member { grpc_port: 1, ..running.clone() }, Member { grpc_port: 2, ..running.clone() });
+        let stopped = Member { grpc_port: 1, ..running.clone() };
+        let new = Member { grpc_port: 2, ..running.clone() };
         let alias = Member { host: "localhost".to_owned(), ..running.clone() };
         for (known, claim, expected) in
             [(&running, &new, &running), (&stopped, &new, &new), (&alias, &running, &running)]

@@ -333,7 +333,8 @@ mod tests {
     #[tokio::test]
     async fn frames_of_any_size_pass_a_narrow_connection() {
         let (near, far) = duplex(1_000);
-        let (mut sender, mut receiver) = (lane(near, true), lane(far, false));
+        let mut sender = lane(near, true);
+        let mut receiver = lane(far, false);
         let body = |bytes: usize| (0..bytes).map(|at| (at % 251) as u8).collect::<Bytes>();
         let sizes = [0, 1, READ_BYTES - 40, 5, READ_BYTES, 0, 3 * READ_BYTES, 999];
         for bytes in sizes {
@@ -408,7 +409,8 @@ mod tests {
             (false, true, false, true),
         ] {
             let (near, far) = duplex(1_000);
-            let (mut dialer, mut acceptor) = (lane(near, true), lane(far, false));
+            let mut dialer = lane(near, true);
+            let mut acceptor = lane(far, false);
             let mut has_failed = false;
             for _ in 0..2 * SILENT_PERIODS_MAX {
                 has_failed |= pass_period(&mut dialer, true, there.then_some(&mut acceptor)).await.is_err();

@@ -156,7 +156,8 @@ impl InSyncTracker {
         }
         let is_same_term = mem::replace(&mut inner.term, term) == term;
         inner.followers.retain(|node, _| is_same_term && voters.contains_key(node));
-        let (mut replicas, mut changes) = (BTreeSet::from([self.own]), Vec::new());
+        let mut replicas = BTreeSet::from([self.own]);
+        let mut changes = Vec::new();
         for (&node, &received_next) in voters.iter().filter(|(node, _)| **node != self.own) {
             let follower =
                 inner.followers.entry(node).or_insert_with(|| Follower::new(previous.contains(&node), leader, now));
@@ -212,7 +213,8 @@ mod tests {
     /// `inherited` is the set of the previous leader.
     #[track_caller]
     fn check(inherited: &[u64], steps: &[Step]) {
-        let (tracker, start) = (InSyncTracker::new(0, SECOND), Instant::now());
+        let tracker = InSyncTracker::new(0, SECOND);
+        let start = Instant::now();
         tracker.learn(1, inherited.iter().copied().collect(), start);
         let mut received_next = 0;
         for &(second, entries, event, is_in_sync, change) in steps {
@@ -295,7 +297,8 @@ mod tests {
 
     #[test]
     fn follower_lags_although_nothing_commits() {
-        let (tracker, start) = (InSyncTracker::new(0, SECOND), Instant::now());
+        let tracker = InSyncTracker::new(0, SECOND);
+        let start = Instant::now();
         tracker.learn(1, BTreeSet::from([0, 1]), start);
         let changes = [start, start + LAG_MAX].map(|now| {
             tracker.responded(1, 5, now);
@@ -306,7 +309,8 @@ mod tests {
 
     #[test]
     fn lagging_or_silent_follower_is_in_sync_but_not_close() {
-        let (tracker, start) = (InSyncTracker::new(0, SECOND), Instant::now());
+        let tracker = InSyncTracker::new(0, SECOND);
+        let start = Instant::now();
         tracker.learn(1, BTreeSet::from([0, 1, 2, 3]), start);
         let voters = BTreeMap::from([(1, 6), (2, 6), (3, 6)]);
         for now in [start, start + READ_LAG_MAX] {
@@ -320,7 +324,8 @@ mod tests {
 
     #[test]
     fn follower_knows_only_a_recent_set_of_the_newest_leader() {
-        let (tracker, now) = (InSyncTracker::new(0, SECOND), Instant::now());
+        let tracker = InSyncTracker::new(0, SECOND);
+        let now = Instant::now();
         assert!(tracker.replicas(now).is_empty());
         tracker.learn(3, BTreeSet::from([1, 2]), now);
         tracker.learn(2, BTreeSet::from([0, 1, 2]), now);

@@ -78,7 +78,8 @@ impl LaggingReplicas {
         let an_hour_ago =
             self.samples.front().filter(|(at, _)| now - *at >= BEHIND_TIME_MAX).map_or(0, |(_, last)| *last);
         let receivers = std::mem::take(&mut self.receivers);
-        let (mut with_room, mut without_room) = (u64::MAX, u64::MAX);
+        let mut with_room = u64::MAX;
+        let mut without_room = u64::MAX;
         for &ReplicaProgress { id, index, is_voter, receives_snapshot } in replicas {
             let is_near = index >= an_hour_ago && self.is_within_byte_limit(files_above(index));
             if is_near {
@@ -176,7 +177,8 @@ mod tests {
 
     #[test]
     fn receiver_is_awaited_at_any_lag_while_it_makes_progress() {
-        let (mut lagging_replicas, start) = (LaggingReplicas::default(), Instant::now());
+        let mut lagging_replicas = LaggingReplicas::default();
+        let start = Instant::now();
         // Only index 100 is within the limits.
         let files = |index: u64| once(if index == 100 { 0 } else { BEHIND_BYTES_MAX });
         for (case, minute, index, is_voter, receives_snapshot, is_awaited) in [

@@ -313,7 +313,8 @@ mod tests {
 
     #[test]
     fn full_follower_gets_records_only_when_the_quorum_needs_it() {
-        let (lease, start) = (Lease::new(1), Instant::now());
+        let lease = Lease::new(1);
+        let start = Instant::now();
         lease.lead(1, &[BTreeSet::from([1, 2, 3])]);
         for (at_ms, node, support, withheld) in [
             (0, 2, Support::TakesEntries, [false, false]),

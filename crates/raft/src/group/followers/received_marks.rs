@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn only_the_first_wait_for_all_ends_the_hold() {
-        let (marks, mut now) = (ReceivedMarks::new(), Instant::now());
+        let marks = ReceivedMarks::new();
+        let mut now = Instant::now();
         for (pause, ends_hold) in [(Duration::ZERO, true), (ALL_AWAITED_FOR / 2, false), (ALL_AWAITED_FOR, true)] {
             let ended = marks.hold_ended();
             now += pause;

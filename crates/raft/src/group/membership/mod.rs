@@ -107,7 +107,8 @@ impl RaftGroup {
     /// has not heard from a leader for some seconds.
     #[must_use]
     pub fn in_sync_replicas(&self) -> Vec<NodeId> {
-        let (decided, leader) = (self.in_sync.replicas(tokio::time::Instant::now()), self.current_leadership().leader);
+        let decided = self.in_sync.replicas(tokio::time::Instant::now());
+        let leader = self.current_leadership().leader;
         let mut voters = self.voters_by_preference();
         voters.retain(|node| decided.iter().any(|id| ReplicaId(*id).node() == *node) || Some(*node) == leader);
         voters

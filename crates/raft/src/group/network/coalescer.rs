@@ -55,7 +55,8 @@ impl Coalescer {
         self.arrivals.extend(request.entries.last().map(|entry| (entry.log_id, now)));
         match &mut self.held {
             Some((held, _)) => {
-                let (last, prev) = (held.entries.last().map(|entry| entry.log_id), request.prev_log_id);
+                let last = held.entries.last().map(|entry| entry.log_id);
+                let prev = request.prev_log_id;
                 assert!(!has_entries || prev == last, "an append after {prev:?} follows the entry {last:?}");
                 held.leader_commit = request.leader_commit;
                 held.entries.extend(request.entries);

@@ -161,7 +161,8 @@ pub(crate) struct Peer {
 
 impl PeerFactory {
     fn peer(&self, target: u64, member: &Member, is_for_heartbeats: bool) -> Peer {
-        let (shared, member) = (self.0.clone(), member.clone());
+        let shared = self.0.clone();
+        let member = member.clone();
         let wake_count = shared.renewals.wake_count();
         Peer { shared, target, member, is_for_heartbeats, heartbeat_lane: None, wake_count, idle_lane: None }
     }
@@ -246,8 +247,10 @@ impl Peer {
     }
 
     fn open_lane(&self, address: Address) -> impl Future<Output = io::Result<Lane>> + use<> {
-        let (dialer, signed) = (self.shared.dialer.clone(), self.sign(()));
-        let (group, replica) = (self.shared.group, (!self.is_for_heartbeats).then_some(self.target));
+        let dialer = self.shared.dialer.clone();
+        let signed = self.sign(());
+        let group = self.shared.group;
+        let replica = (!self.is_for_heartbeats).then_some(self.target);
         async move { dialer.open_lane(address, &signed, group, replica).await }
     }
 }

@@ -286,7 +286,8 @@ mod tests {
 
     #[test]
     fn slow_responses_do_not_move_the_time() {
-        let (mut node, wall) = (running(3), Bounds { low: -400_000, high: 9_000 });
+        let mut node = running(3);
+        let wall = Bounds { low: -400_000, high: 9_000 };
         node.readings.values_mut().for_each(|reading| reading.wall = wall);
         assert_eq!(compare(&mut node, 1, &[DAY]), (0, true));
     }

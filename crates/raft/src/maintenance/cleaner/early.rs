@@ -54,13 +54,16 @@ impl EarlyPacking {
         survey: &Survey,
         files: &'a mut [MeasuredFile],
     ) -> io::Result<Vec<&'a mut MeasuredFile>> {
-        let (options, now) = (group.cleaner.options, Instant::now());
-        let (mut known, mut selected) = (std::mem::take(&mut self.candidates), Vec::new());
+        let options = group.cleaner.options;
+        let now = Instant::now();
+        let mut known = std::mem::take(&mut self.candidates);
+        let mut selected = Vec::new();
         for file in files {
             if options.pack_idle_ms == 0 || !file.is_worth_packing_early(group.log().segment_size_bytes()) {
                 continue;
             }
-            let (first, live_bytes) = (file.info.range.start, file.live.batch_bytes);
+            let first = file.info.range.start;
+            let live_bytes = file.live.batch_bytes;
             let mut candidate = known.remove(&first).unwrap_or(Candidate { written_at: now, checked: (0, false) });
             if self.activity.is_idle || now - candidate.written_at >= BURST_MAX {
                 if live_bytes >= 2 * candidate.checked.0 {
@@ -103,7 +106,8 @@ mod tests {
 
     #[test]
     fn a_log_is_idle_after_a_whole_window_of_slow_growth() {
-        let (mut activity, start) = (Activity::default(), Instant::now());
+        let mut activity = Activity::default();
+        let start = Instant::now();
         // The second, the first index and the KiB of the active segment, and whether the log is idle.
         let samples = [
             (0, 0, 0, false),

@@ -154,7 +154,8 @@ struct Task<'a> {
 impl Task<'_> {
     /// Replaces the files that are worth the effort. Returns the first reason for which it left one.
     async fn pass(&mut self, effort: Effort) -> io::Result<Option<io::Error>> {
-        let (group, segment_size_bytes) = (self.group, self.group.log().segment_size_bytes());
+        let group = self.group;
+        let segment_size_bytes = self.group.log().segment_size_bytes();
         self.failed.retain(|_, (retry_at, _)| effort != Effort::Full && *retry_at > Instant::now());
         self.early.observe(group);
         let mut files = self.measure(effort).await?;
@@ -188,7 +189,8 @@ impl Task<'_> {
 
     /// Surveys the files, and publishes their sizes.
     async fn measure(&mut self, effort: Effort) -> io::Result<Vec<MeasuredFile>> {
-        let (group, cleaner) = (self.group, &self.group.cleaner);
+        let group = self.group;
+        let cleaner = &self.group.cleaner;
         self.measured_split = last_split(&group.topology(), group.id());
         let split =
             self.measured_split.filter(|index| Some(*index) != self.freed_split && *index < group.applied_next());
@@ -238,7 +240,8 @@ impl Task<'_> {
 
     /// Performs one round, or all steps on request. Returns the first reason for which it left a file, and whether it tried all.
     async fn execute(&mut self, mut steps: Vec<Step>, effort: Effort) -> (Option<io::Error>, bool) {
-        let (group, cleaner) = (self.group, &self.group.cleaner);
+        let group = self.group;
+        let cleaner = &self.group.cleaner;
         let mut problem = None;
         if let Some(end) = steps.iter().filter(|step| step.has_segment).map(|step| step.range.end).max() {
             problem = archive_below(group, end).await.err();
@@ -272,7 +275,8 @@ impl Task<'_> {
 
     /// Replaces the files of these steps, and records the steps that fail.
     async fn round(&mut self, steps: &[&Step], work: Work) {
-        let (group, cleaner) = (self.group, &self.group.cleaner);
+        let group = self.group;
+        let cleaner = &self.group.cleaner;
         let _files = cleaner.files.lock().await;
         let live = LiveBatches {
             cursors: self.cursors.clone(),
@@ -297,7 +301,8 @@ impl Task<'_> {
     }
 
     async fn replace(&mut self, live: &LiveBatches, step: &Step, packs: Vec<WrittenPack>) -> io::Result<()> {
-        let (range, copied) = (step.range.clone(), packs.iter().map(WrittenPack::size_bytes).sum::<u64>());
+        let range = step.range.clone();
+        let copied = packs.iter().map(WrittenPack::size_bytes).sum::<u64>();
         // A summary that stayed wrong would select the new pack again and again.
         let is_summary_wrong = copied != step.copy_bytes;
         if is_summary_wrong {
@@ -311,7 +316,8 @@ impl Task<'_> {
             log.replace_cold(&range, &packs).map_err(io::Error::other)
         };
         live.step(replace).await?;
-        let (freed, Range { start, end }) = (step.file_bytes.saturating_sub(copied), step.range.clone());
+        let freed = step.file_bytes.saturating_sub(copied);
+        let Range { start, end } = step.range.clone();
         tracing::info!(broker_group = %self.group.id(), first = %start, %end, copied, freed, "cleaned log files");
         self.group.cleaner.status.send_modify(|status| {
             status.freed_bytes += freed;
@@ -328,7 +334,8 @@ impl Task<'_> {
 
 /// How many of the first steps form a round; at least one. Deletions wait for no copy, and the packs of a round need room together.
 fn round_length(steps: &[&Step], room_bytes: u64) -> usize {
-    let (bytes_max, mut bytes) = (if steps[0].copy_bytes == 0 { 0 } else { ROUND_BYTES_MAX.min(room_bytes / 4) }, 0);
+    let bytes_max = if steps[0].copy_bytes == 0 { 0 } else { ROUND_BYTES_MAX.min(room_bytes / 4) };
+    let mut bytes = 0;
     let fits = |step: &&&Step| {
         bytes += step.copy_bytes;
         bytes <= bytes_max
@@ -387,7 +394,8 @@ async fn write_packs(
     range: Range<LogIndex>,
     caching: Caching,
 ) -> io::Result<Vec<WrittenPack>> {
-    let (mut packs, mut next) = (Vec::new(), range.start);
+    let mut packs = Vec::new();
+    let mut next = range.start;
     while let Some((part, needed_bytes)) = live.next_pack(next..range.end).await? {
         next = part.end;
         packs.extend(write_pack(group, live, part, needed_bytes, caching).await?);
@@ -402,12 +410,14 @@ async fn write_pack(
     needed_bytes: u64,
     caching: Caching,
 ) -> io::Result<Option<WrittenPack>> {
-    let (cleaner, scheduler) = (&group.cleaner, group.scheduler());
+    let cleaner = &group.cleaner;
+    let scheduler = group.scheduler();
     // The pack must leave space for the log and the state.
     if needed_bytes > cleaner.disk_monitor.free_bytes_now()? / 2 {
         return Err(no_room(needed_bytes));
     }
-    let (mut reader, mut writer) = (live.read(range.clone()), group.log().pack_writer(range).with_caching(caching));
+    let mut reader = live.read(range.clone());
+    let mut writer = group.log().pack_writer(range).with_caching(caching);
     while let Some(mut page) = reader.next().await? {
         if group.injected_bugs().deferred_batches() {
             // Only the batch of a half or delayed message has a negative base offset.
@@ -505,7 +515,8 @@ pub(crate) async fn repair(group: &RaftGroup, index: LogIndex) -> io::Result<()>
     }
     let _files = group.cleaner.pause().await;
     let range = holders().map(|file| file.range).reduce(|a, b| a.start.min(b.start)..a.end.max(b.end));
-    let (log, applied_next) = (group.log().clone(), group.applied_next());
+    let log = group.log().clone();
+    let applied_next = group.applied_next();
     let holes = blocking(move || log.holes().map_err(io::Error::other)).await?;
     let hole = holes.into_iter().map(|hole| hole.range).find(|hole| hole.contains(&index));
     match (range, hole) {

@@ -60,7 +60,8 @@ impl MeasuredFile {
     }
 
     pub(super) fn is_worth_cleaning(&self, effort: Effort) -> bool {
-        let (freed, copied) = (self.reclaimable_bytes(), self.live.file_bytes());
+        let freed = self.reclaimable_bytes();
+        let copied = self.live.file_bytes();
         match effort {
             Effort::Normal if !self.predates_split => freed >= copied,
             Effort::Normal | Effort::High => freed * 9 >= copied,
@@ -137,7 +138,9 @@ fn plan_neighbours(mut files: &[MeasuredFile], effort: Effort, segment_size_byte
 /// How many of the first files to merge into one pack; 0 for none. The result is at least twice as large as each of them, so a byte
 /// is merged only a logarithmic number of times.
 fn mergeable(files: &[MeasuredFile], segment_size_bytes: u64) -> usize {
-    let (mut total, mut largest, mut count) = (0, 0, 0);
+    let mut total = 0;
+    let mut largest = 0;
+    let mut count = 0;
     for (file, number) in files.iter().take_while(|file| file.info.is_cold()).zip(1..) {
         total += file.info.size_bytes;
         largest = largest.max(file.info.size_bytes);
@@ -236,7 +239,8 @@ mod tests {
     #[test]
     fn a_trickle_of_early_packs_leaves_few_files_and_is_merged_few_times() {
         const PACKS: u64 = 320;
-        let (mut files, mut merged) = (Vec::new(), 0);
+        let mut files = Vec::new();
+        let mut merged = 0;
         for at in 0..PACKS {
             files.push(file(Pack, at..at + 1, 0, 63));
             for (start, end) in ranges(&files, Effort::Normal) {

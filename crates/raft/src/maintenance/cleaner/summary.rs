@@ -162,9 +162,11 @@ mod tests {
     /// The logs have retention, deleted topics, compaction, tiering and deferred messages.
     #[test]
     fn each_verdict_without_rows_agrees_with_the_rows() {
-        let (mut unchanged, mut dead) = (0, 0);
+        let mut unchanged = 0;
+        let mut dead = 0;
         for seed in 0..20 {
-            let (mut sample, mut machine) = (SampleLog::new(seed), Machine::open(MemoryTables::new()).unwrap());
+            let mut sample = SampleLog::new(seed);
+            let mut machine = Machine::open(MemoryTables::new()).unwrap();
             let mut summaries: Vec<Summary> = Vec::new();
             for count in 1..12 {
                 machine.apply(&sample.by_ref().take(FILE_ENTRIES as usize).collect::<Vec<_>>()).unwrap();
@@ -189,8 +191,8 @@ mod tests {
 
     #[test]
     fn a_torn_corrupt_or_foreign_summary_is_rejected() {
-        let (mut summary, partition) =
-            (Summary::new(TimestampMs(7)), TopicPartition { topic: TopicId([1; 16]), partition: 3 });
+        let mut summary = Summary::new(TimestampMs(7));
+        let partition = TopicPartition { topic: TopicId([1; 16]), partition: 3 };
         summary.add(&BatchLocation { partition, index: LogIndex(1), start: 0, size_bytes: 90 }, Some(Offset(5)));
         let range = LogIndex(1)..LogIndex(2);
         let (bytes, decode) = (summary.encode(&range), |bytes: &[u8]| Summary::decode(bytes, &range));

@@ -138,7 +138,8 @@ impl Survey {
 
     fn measured(&self, group: &RaftGroup) -> Vec<MeasuredFile> {
         let due_until = TimestampMs(group.clock.now().0.saturating_sub_unsigned(group.cleaner.options.pack_after_ms));
-        let (mut files, mut follows_gap) = (Vec::with_capacity(self.known.len()), false);
+        let mut files = Vec::with_capacity(self.known.len());
+        let mut follows_gap = false;
         for KnownFile { info, measurement, .. } in &self.known {
             if let Some(Measurement { live, written_at, .. }) = *measurement {
                 files.push(MeasuredFile {
@@ -187,8 +188,10 @@ impl Reader<'_> {
         active: &mut Option<Prefix>,
     ) -> io::Result<Summary> {
         let prefix = active.take_if(|known| known.range.start == range.start && known.range.end <= range.end);
-        let (mut is_stored, mut end) = (prefix.is_none(), prefix.as_ref().map_or(range.end, |known| known.range.end));
-        let (own_range, mut deletions) = (range.clone(), std::mem::take(&mut self.deletions));
+        let mut is_stored = prefix.is_none();
+        let mut end = prefix.as_ref().map_or(range.end, |known| known.range.end);
+        let own_range = range.clone();
+        let mut deletions = std::mem::take(&mut self.deletions);
         let compare = move |live: &LiveBatches| {
             let is_released = prefix.as_ref().is_none_or(|known| known.is_released);
             let summary = prefix.map(|known| known.summary).or_else(|| load(live, &own_range));
