@@ -41,10 +41,14 @@ impl RecordBatch {
     /// # Errors
     /// As [`RecordBatch::records`].
     pub fn retain(&self, limit: usize, mut keep: impl FnMut(KeyedRecord<'_>) -> bool) -> Result<Retained, BatchError> {
-        let (view, codec) = (self.view(), self.view().compression()?);
+        let view = self.view();
+        let codec = self.view().compression()?;
         let records = codec.decompress(&self.record_bytes(), limit)?;
-        let (mut kept, mut count, mut max_timestamp) = (Vec::new(), 0, TimestampMs(-1));
-        let (mut run_start, mut start) = (0, 0);
+        let mut kept = Vec::new();
+        let mut count = 0;
+        let mut max_timestamp = TimestampMs(-1);
+        let mut run_start = 0;
+        let mut start = 0;
         for frame in Parser::new(view, Cursor::new(&records[..])) {
             let frame = frame?;
             let key = frame.key.map(|key| &records[key]);

@@ -104,7 +104,8 @@ pub fn queues_of_batch(
     partition: TopicPartition,
     flags: u8,
 ) -> Result<Vec<(Offset, BTreeSet<LightQueue>)>, LightQueueError> {
-    let (mut all, mut rows) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut rows = 0;
     for record in batch.records(BATCH_BYTES_MAX)? {
         let record = record?;
         let queues = queues_of_record(&record, partition, flags)?;

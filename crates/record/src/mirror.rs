@@ -25,7 +25,8 @@ impl RecordBatch {
     pub fn mirrored(self) -> Result<Self, BatchError> {
         let view = self.view();
         view.compression()?;
-        let (count, last_offset_delta) = (view.record_count(), view.last_offset_delta());
+        let count = view.record_count();
+        let last_offset_delta = view.last_offset_delta();
         if view.offset_count().is_none() {
             return Err(BatchError::Count { count, last_offset_delta });
         }
@@ -73,7 +74,8 @@ pub fn gap_marker(batch: &[u8]) -> Option<RecordBatch> {
     let mut builder =
         BatchBuilder::new().base_offset(last_offset).leader_epoch(gap.leader_epoch()).transactional().control();
     // Version 0 and the type COMMIT; version 0 and coordinator epoch 0.
-    let (key, value) = ([0_u8, 0, 0, 1], [0_u8; 6]);
+    let key = [0_u8, 0, 0, 1];
+    let value = [0_u8; 6];
     builder.push(gap.max_timestamp(), Some(&key), Some(&value)).expect("one small record");
     Some(builder.build().expect("one small record"))
 }

@@ -94,7 +94,8 @@ impl RecordBatch {
             let frame = frame?;
             let mut input = Input::at(&records[frame.headers_start..], frame.headers_start);
             for _ in 0..frame.header_count {
-                let (key, _value) = (input.blob().flatten(), input.blob());
+                let key = input.blob().flatten();
+                let _value = input.blob();
                 if key.is_some_and(|key| records[key] == *name) {
                     return Ok(true);
                 }
@@ -114,13 +115,15 @@ impl RecordBatch {
         from: Offset,
         record_bytes_max: usize,
     ) -> Result<impl Iterator<Item = Result<Record, BatchError>> + '_, BatchError> {
-        let (view, codec) = (self.view(), self.view().compression()?);
+        let view = self.view();
+        let codec = self.view().compression()?;
         let mut stream =
             BufReader::with_capacity(STREAM_BUFFER_BYTES, codec.decoder(&self.bytes()[BATCH_HEADER_BYTES..])?);
         let mut next = move |index: u32| {
             let length = decode_i32(|| (&mut stream).bytes().next()?.ok()).filter(|length| *length >= 0);
             let length = length.ok_or(BatchError::Record { index, what: "truncated length" })?;
-            let (found, mut body) = (length as usize, (&mut stream).take(length as u64));
+            let found = length as usize;
+            let mut body = (&mut stream).take(length as u64);
             let mut bytes = Vec::new();
             write_i32(&mut bytes, length);
             let head_start = bytes.len();
@@ -186,7 +189,8 @@ impl Iterator for RecordIter {
         let headers = (0..frame.header_count)
             .map(|_| RecordHeader { key: blob().expect("the parser rejects null header keys"), value: blob() })
             .collect();
-        let (key, value) = (self.slice(frame.key), self.slice(frame.value));
+        let key = self.slice(frame.key);
+        let value = self.slice(frame.value);
         Some(Ok(Record {
             offset: frame.offset,
             timestamp: frame.timestamp,

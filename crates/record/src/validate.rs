@@ -88,14 +88,16 @@ fn check_header(batch: &RecordBatch, rules: &ValidationRules) -> Result<(), Batc
         return Err(BatchError::TooLarge { found: batch.size_bytes(), limit: rules.batch_bytes_max });
     }
     batch.check_crc()?;
-    let (count, last_offset_delta) = (view.record_count(), view.last_offset_delta());
+    let count = view.record_count();
+    let last_offset_delta = view.last_offset_delta();
     if count < 1 || last_offset_delta != count - 1 {
         return Err(BatchError::Count { count, last_offset_delta });
     }
     if view.is_control() {
         return Err(BatchError::ControlBatch);
     }
-    let (producer_id, base_sequence) = (view.producer_id().0, view.base_sequence());
+    let producer_id = view.producer_id().0;
+    let base_sequence = view.base_sequence();
     if producer_id >= 0 && base_sequence < 0 {
         return Err(BatchError::BaseSequence { producer_id, base_sequence });
     }
@@ -106,7 +108,9 @@ fn check_header(batch: &RecordBatch, rules: &ValidationRules) -> Result<(), Batc
 fn check_records(batch: &RecordBatch, rules: &ValidationRules) -> Result<TimestampMs, BatchError> {
     let allowed = rules.create_times.clone().unwrap_or(i64::MIN..=i64::MAX);
     let limit = if batch.view().compression()? == Compression::None { usize::MAX } else { rules.record_bytes_max };
-    let (mut max_timestamp, mut records, mut first_error) = (TimestampMs(-1), Vec::new(), None);
+    let mut max_timestamp = TimestampMs(-1);
+    let mut records = Vec::new();
+    let mut first_error = None;
     let mut without_key = Vec::new();
     batch.for_each_frame(|frame| {
         if rules.requires_keys && frame.key.is_none() && without_key.len() < REPORTED_RECORDS_MAX {

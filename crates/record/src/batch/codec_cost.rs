@@ -76,8 +76,8 @@ fn zstd_ratio_max(records: &[u8]) -> usize {
     let count_blocks = || {
         let flags = usize::from(*records.strip_prefix(b"\x28\xb5\x2f\xfd")?.first()?);
         let is_single_segment = flags >> 5 & 1;
-        let (mut at, mut count) =
-            (6 - is_single_segment + [0, 1, 2, 4][flags & 3] + [is_single_segment, 2, 4, 8][flags >> 6], 0);
+        let mut at = 6 - is_single_segment + [0, 1, 2, 4][flags & 3] + [is_single_segment, 2, 4, 8][flags >> 6];
+        let mut count = 0;
         loop {
             let [low, middle, high] = *records.get(at..)?.first_chunk()?;
             let is_repetition = low >> 1 & 3 == 1;

@@ -226,7 +226,8 @@ impl Read for SnappyDecoder<'_> {
 fn compress_xerial(mut records: impl Read, mut out: impl Write) -> io::Result<()> {
     out.write_all(XERIAL_MAGIC)?;
     out.write_all(&[1_u32.to_be_bytes(); 2].concat())?;
-    let (mut encoder, mut plain) = (snap::raw::Encoder::new(), Vec::new());
+    let mut encoder = snap::raw::Encoder::new();
+    let mut plain = Vec::new();
     while records.by_ref().take(XERIAL_BLOCK_BYTES as u64).read_to_end(&mut plain)? > 0 {
         let block = encoder.compress_vec(&plain)?;
         out.write_all(&(block.len() as u32).to_be_bytes())?;

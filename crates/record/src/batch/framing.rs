@@ -61,7 +61,8 @@ enum HeaderKind {
 impl RecordBatch {
     /// Calls `visit` for each record. Compressed records are streamed, so memory does not grow with their size.
     pub(crate) fn for_each_frame(&self, mut visit: impl FnMut(Frame)) -> Result<(), BatchError> {
-        let (view, records) = (self.view(), &self.bytes()[BATCH_HEADER_BYTES..]);
+        let view = self.view();
+        let records = &self.bytes()[BATCH_HEADER_BYTES..];
         match view.compression()? {
             Compression::None => Parser::new(view, records).try_for_each(|frame| frame.map(&mut visit)),
             codec => {
@@ -135,7 +136,8 @@ impl<R: BufRead> Parser<R> {
 
     #[inline(always)]
     fn fields(&mut self, size_bytes: usize) -> Result<Frame, &'static str> {
-        let (input, index) = (&mut self.input, self.index);
+        let input = &mut self.input;
+        let index = self.index;
         input.byte().ok_or("truncated attributes")?;
         let timestamp_delta = input.varlong().ok_or("truncated timestamp delta")?;
         let create_time = self.base_timestamp.0.checked_add(timestamp_delta).ok_or("timestamp out of range")?;
@@ -154,7 +156,8 @@ impl<R: BufRead> Parser<R> {
             return Err("more than 65536 headers");
         }
         let headers_start = input.position;
-        let (mut has_step, mut has_origin) = (false, false);
+        let mut has_step = false;
+        let mut has_origin = false;
         for _ in 0..header_count {
             let kind = input.header_key().ok_or("header key length out of range")?.ok_or("null header key")?;
             has_step |= kind == HeaderKind::Step;

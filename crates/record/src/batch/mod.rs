@@ -83,7 +83,8 @@ impl RecordBatch {
     /// # Errors
     /// [`BatchError::Crc`].
     pub fn check_crc(&self) -> Result<(), BatchError> {
-        let (expected, found) = (self.view().crc(), crc32c(&self.0[ATTRIBUTES_AT..]));
+        let expected = self.view().crc();
+        let found = crc32c(&self.0[ATTRIBUTES_AT..]);
         if expected == found { Ok(()) } else { Err(BatchError::Crc { expected, found }) }
     }
 }

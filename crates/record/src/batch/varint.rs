@@ -39,7 +39,8 @@ fn decode_u64(mut next_byte: impl FnMut() -> Option<u8>, bytes_max: u32) -> Opti
     let mut value = 0u64;
     for at in 0..bytes_max {
         let byte = next_byte()?;
-        let (group, shift) = (u64::from(byte & 0x7f), 7 * at);
+        let group = u64::from(byte & 0x7f);
+        let shift = 7 * at;
         // The tenth byte holds one bit only.
         if group.leading_zeros() < shift {
             return None;

@@ -164,7 +164,8 @@ impl Payload {
         check_reserved(&body[28..])?;
         let address =
             Address { index: LogIndex(u64::from_be_bytes(field(body, 0))), slot: u32::from_be_bytes(field(body, 16)) };
-        let (start, size_bytes) = (u32::from_be_bytes(field(body, 20)), u32::from_be_bytes(field(body, 24)));
+        let start = u32::from_be_bytes(field(body, 20));
+        let size_bytes = u32::from_be_bytes(field(body, 24));
         let is_behind_table = start as usize >= ENTRY_HEADER_BYTES + SLOT_BYTES + DEFERRED_HEAD_BYTES;
         let holds_a_batch = size_bytes as usize >= BATCH_HEADER_BYTES && start.checked_add(size_bytes).is_some();
         if !is_behind_table || !holds_a_batch {

@@ -145,7 +145,8 @@ impl Slot {
     }
 
     pub(super) fn read(row: &[u8; SLOT_BYTES], body: &[u8]) -> Result<Self, &'static str> {
-        let (range_start, end) = (u32::from_be_bytes(field(row, 32)), u32::from_be_bytes(field(row, 36)));
+        let range_start = u32::from_be_bytes(field(row, 32));
+        let end = u32::from_be_bytes(field(row, 36));
         let range = body.get(range_start as usize..end as usize).ok_or("byte range out of place")?;
         let kind = match row[49] & KIND_BITS {
             0 => SlotKind::Batch,
