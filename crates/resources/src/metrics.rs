@@ -23,7 +23,8 @@ impl EncodeMetric for ByPool {
     fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
         let Self(resources, metric_type, figure) = self;
         PoolKind::ALL.into_iter().try_for_each(|pool| {
-            let (labels, value) = ([("pool", pool.name())], figure(resources.usage(pool)));
+            let labels = [("pool", pool.name())];
+            let value = figure(resources.usage(pool));
             let mut series = encoder.encode_family(&labels)?;
             match metric_type {
                 MetricType::Counter => series.encode_counter::<NoLabelSet, _, u64>(&value, None),

@@ -188,7 +188,8 @@ impl Pool {
 
     /// Serves every waiter that fits, the oldest first.
     fn grant(&self, queue: &mut Queue) {
-        let (mut granted, now) = (Vec::new(), Instant::now());
+        let mut granted = Vec::new();
+        let now = Instant::now();
         for (id, Waiter { holder, bytes, since, .. }) in &queue.waiters {
             // A response can be made smaller, and its memory outlives the reservation that waits here.
             let may_overdraw = self.kind != PoolKind::Responses && queue.overdraft_bytes.is_none();

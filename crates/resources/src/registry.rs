@@ -145,7 +145,8 @@ impl Resources {
         admission: Admission,
     ) -> Result<(), TooManyConnections> {
         let count = |scope| connections.counts.get(&(protocol, scope)).copied().unwrap_or(0);
-        let (of_address, of_owner) = (count(Scope::Address(session.host.clone())), count(owner_of(session)));
+        let of_address = count(Scope::Address(session.host.clone()));
+        let of_owner = count(owner_of(session));
         match (admission, owner_of(session)) {
             (Admission::Always, _) => Ok(()),
             _ if of_address >= self.limits.connections_per_address_max => {

@@ -79,7 +79,8 @@ impl Reservation {
         if bytes == self.bytes {
             return;
         }
-        let (pool, before) = (self.client.pool(self.pool), mem::replace(&mut self.bytes, bytes));
+        let pool = self.client.pool(self.pool);
+        let before = mem::replace(&mut self.bytes, bytes);
         if bytes > before {
             pool.add(self.client.holder(), bytes - before);
         } else {

@@ -49,15 +49,18 @@ fn smaller_request_of_the_same_user_passes() {
 #[test]
 fn allowance_is_granted_in_a_full_pool() {
     let node = node();
-    let (_full, client) = (connect(&node, "ann").count(Requests, 100 * MIB), connect(&node, "ann"));
+    let _full = connect(&node, "ann").count(Requests, 100 * MIB);
+    let client = connect(&node, "ann");
     assert_eq!(Vec::from_iter(from_fn(|| client.try_reserve(Requests, 1 << 10))).len(), 32);
 }
 
 #[tokio::test(start_paused = true)]
 async fn release_serves_the_user_that_holds_less() {
     let node = node();
-    let (mut held, _rest) = (exhaust(&node, "ann"), exhaust(&node, "bob"));
-    let (ann, bob) = (connect(&node, "ann"), connect(&node, "bob"));
+    let mut held = exhaust(&node, "ann");
+    let _rest = exhaust(&node, "bob");
+    let ann = connect(&node, "ann");
+    let bob = connect(&node, "bob");
     let [mut first, mut second] = [&ann, &bob].map(|client| Box::pin(client.reserve(Requests, MIB)));
     assert!((&mut first).now_or_never().is_none() && (&mut second).now_or_never().is_none());
     held.truncate(45);
