@@ -59,12 +59,14 @@ impl FrontEnds {
     /// Serves clients until `stop` is cancelled, and then closes their connections.
     pub fn serve(&self, ports: Ports, stop: CancellationToken) -> BoxFuture<'_, ()> {
         let Self { broker, grpc, remoting } = self;
-        let (grpc, remoting) = (grpc.as_ref(), remoting.as_ref());
+        let grpc = grpc.as_ref();
+        let remoting = remoting.as_ref();
         let shutdown = || Box::pin(stop.clone().cancelled_owned());
         let serve_grpc = grpc.map(|server| server.serve(ports.grpc, shutdown()));
         let serve_remoting = remoting.map(|server| server.serve(ports.remoting, ports.added_remoting, shutdown()));
         let checks = (grpc.is_some() || remoting.is_some()).then(|| {
-            let (grpc, remoting) = (grpc.map(RocketmqServer::producers), remoting.map(RemotingServer::producers));
+            let grpc = grpc.map(RocketmqServer::producers);
+            let remoting = remoting.map(RemotingServer::producers);
             stop.run_until_cancelled_owned(check_transactions(broker.clone(), grpc, remoting))
         });
         Box::pin(async move {

@@ -136,7 +136,8 @@ impl Frame {
     }
 
     fn binary_header(&self) -> Vec<u8> {
-        let (mut header, mut fields) = (Vec::<u8>::new(), Vec::<u8>::new());
+        let mut header = Vec::<u8>::new();
+        let mut fields = Vec::<u8>::new();
         for (name, value) in &self.fields {
             fields.put_u16(name.len() as u16);
             fields.put_slice(name.as_bytes());
@@ -155,7 +156,8 @@ impl Frame {
 
     /// Decodes a frame without its length field.
     pub fn decode(mut frame: Bytes) -> Self {
-        let (is_binary, length) = (frame.get_u8() == 1, frame.get_uint(3) as usize);
+        let is_binary = frame.get_u8() == 1;
+        let length = frame.get_uint(3) as usize;
         let header = frame.split_to(length);
         let head = if is_binary { Self::of_binary_header(header) } else { Self::of_json_header(&header) };
         Self { is_binary, body: frame.to_vec(), ..head }
@@ -177,7 +179,9 @@ impl Frame {
         }
         let code = i32::from(header.get_i16());
         header.advance(3);
-        let (opaque, flag, remark) = (header.get_i32(), header.get_i32(), text(&mut header, 4));
+        let opaque = header.get_i32();
+        let flag = header.get_i32();
+        let remark = text(&mut header, 4);
         let fields_bytes = header.get_u32() as usize;
         assert_eq!(fields_bytes, header.len());
         let mut fields = BTreeMap::new();
@@ -208,7 +212,9 @@ impl PulledMessage {
         let mut message = input.split_to(size - 4);
         // Magic, body CRC, queue id and flag.
         message.advance(16);
-        let (queue_offset, commit_log_offset, flags) = (message.get_i64(), message.get_i64(), message.get_i32());
+        let queue_offset = message.get_i64();
+        let commit_log_offset = message.get_i64();
+        let flags = message.get_i32();
         // The time and the host of its birth and of its storage. A flag marks an IPv6 host.
         for bit in [16, 32] {
             message.advance(if flags & bit == 0 { 16 } else { 28 });
@@ -235,7 +241,8 @@ mod tests {
 
     #[test]
     fn messages_of_the_server_are_decoded() {
-        let (mut body, mut expected) = (BytesMut::new(), Vec::new());
+        let mut body = BytesMut::new();
+        let mut expected = Vec::new();
         for (queue_offset, host) in [(3, "[2001:db8::1]:1"), (4, "10.0.0.1:1")] {
             let message = Message {
                 topic: "t".to_owned(),
@@ -252,7 +259,8 @@ mod tests {
                 body: Bytes::from_static(b"abcd"),
             };
             message.encode(&mut body);
-            let (body, properties) = (message.body, message.properties);
+            let body = message.body;
+            let properties = message.properties;
             let properties = properties.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
             expected.push(PulledMessage { queue_offset, commit_log_offset: 70, body, properties });
         }

@@ -43,7 +43,8 @@ impl Delivery {
     ) -> Self {
         let is_timestamp_pending = !messages.is_empty();
         let receiver = Arc::new(Receiver { server, context, group });
-        let (slow, responses) = (receiver.clone(), &receiver.server.responses);
+        let slow = receiver.clone();
+        let responses = &receiver.server.responses;
         let counted = receiver.context.count_response(messages.iter().map(Message::encoded_len).sum());
         let messages = UnreadItems::new(responses, messages, move |left| {
             drop(counted);

@@ -32,7 +32,8 @@ impl LocalClients for ServerState {
 
     fn encode(&self, record: &Record, queue: &Queue, _: SocketAddr) -> Bytes {
         let topic = Resource { resource_namespace: String::new(), name: queue.topic.to_string() };
-        let (is_fifo, host) = (queue.head.message_type == MessageType::Fifo, self.config.own_address.as_str());
+        let is_fifo = queue.head.message_type == MessageType::Fifo;
+        let host = self.config.own_address.as_str();
         let mut message =
             to_message(record, RecordLocation { topic: &topic, partition: queue.partition, is_fifo, host });
         message.system_properties.get_or_insert_default().delivery_attempt = Some(1);

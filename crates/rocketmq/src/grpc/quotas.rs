@@ -46,7 +46,8 @@ pub(crate) async fn admit_send(
     request: &impl prost::Message,
 ) -> Result<(), RequestError> {
     let Some(quota) = quota(server, context, QuotaKind::Produce) else { return Ok(()) };
-    let (limiter, bytes) = (server.broker.metadata().quota_limiter(), request.encoded_len());
+    let limiter = server.broker.metadata().quota_limiter();
+    let bytes = request.encoded_len();
     let wait = reserve_send(limiter, quota, bytes, wait_max(context, SEND_WAIT_MAX))
         .map_err(|reason| RequestError::new(Code::TooManyRequests, reason))?;
     if !wait.is_zero() {

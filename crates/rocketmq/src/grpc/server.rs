@@ -117,7 +117,8 @@ async fn expire_clients(server: ServerState) {
 /// Performs the handshake and passes the connection to the HTTP/2 server. A shutdown does not wait for a handshake.
 async fn begin_connection(server: ServerState, accepted: Accepted, established: mpsc::Sender<io::Result<Connection>>) {
     let limit = Duration::from_millis(server.config.handshake_timeout_ms);
-    let (peer, listener) = (accepted.peer, accepted.config.name.clone());
+    let peer = accepted.peer;
+    let listener = accepted.config.name.clone();
     let begin = async {
         match handshake::begin(accepted, limit).await {
             Ok(connection)

@@ -92,7 +92,8 @@ impl MessagingService for Service {
         &self,
         request: Request<ReceiveMessageRequest>,
     ) -> Result<Response<Self::ReceiveMessageStream>, Status> {
-        let (started_at, metrics) = (Instant::now(), &self.server.metrics);
+        let started_at = Instant::now();
+        let metrics = &self.server.metrics;
         metrics.count_request(Call::ReceiveMessage);
         let (context, request) = RequestContext::of_request(Call::ReceiveMessage, request);
         let original = request.clone();
@@ -137,7 +138,8 @@ impl MessagingService for Service {
         &self,
         request: Request<PullMessageRequest>,
     ) -> Result<Response<Self::PullMessageStream>, Status> {
-        let (started_at, metrics) = (Instant::now(), &self.server.metrics);
+        let started_at = Instant::now();
+        let metrics = &self.server.metrics;
         metrics.count_request(Call::PullMessage);
         let (context, request) = RequestContext::of_request(Call::PullMessage, request);
         let original = request.clone();

@@ -75,7 +75,9 @@ impl Producers for ServerState {
 }
 
 async fn send_all(server: &ServerState, checks: Vec<TransactionCheck>) -> Vec<(DeferredHandle, u32)> {
-    let (mut by_topic, mut failed_nodes, mut sent) = (BTreeMap::new(), Vec::new(), Vec::new());
+    let mut by_topic = BTreeMap::new();
+    let mut failed_nodes = Vec::new();
+    let mut sent = Vec::new();
     'checks: for orphan in checks {
         let producers = match by_topic.entry(orphan.topic.clone()) {
             Entry::Occupied(known) => known.into_mut(),

@@ -84,7 +84,8 @@ pub(super) async fn poll_at_leader_with<F: Future<Output = Result<Command>>>(
     if request.is_forwarded() {
         return serve_locally().await;
     }
-    let (target, until): (Target, _) = (target.into(), Instant::now() + hold);
+    let target: Target = target.into();
+    let until = Instant::now() + hold;
     let attempt = || async {
         let group = target.host(server)?;
         server.broker.metadata().check_quorum(group)?;

@@ -24,7 +24,8 @@ pub(crate) async fn handle(
         return Err(RequestError::new(Code::BadRequest, "the request has no entries"));
     }
     let mut statuses: Vec<Option<Status>> = vec![None; request.entries.len()];
-    let (mut items, mut indexes) = (Vec::new(), Vec::new());
+    let mut items = Vec::new();
+    let mut indexes = Vec::new();
     for (index, entry) in request.entries.iter().enumerate() {
         match handles::read_receipt(&entry.receipt_handle) {
             Ok(receipt) => {

@@ -55,7 +55,8 @@ pub(crate) async fn handle(
     quotas::admit_send(&server, &context, &request).await?;
     let ids: Vec<String> = request.messages.iter().map(message_id).collect();
     let mut entries: Vec<Option<SendResultEntry>> = vec![None; ids.len()];
-    let (mut items, mut indexes) = (Vec::new(), Vec::new());
+    let mut items = Vec::new();
+    let mut indexes = Vec::new();
     for (index, message) in request.messages.into_iter().enumerate() {
         match prepare(&server, &context, message) {
             Ok(item) => {
@@ -276,7 +277,8 @@ mod tests {
 
     #[test]
     fn message_type_determines_delivery_time() {
-        let (plain, at) = (SystemProperties::default(), TimestampMs(1_000));
+        let plain = SystemProperties::default();
+        let at = TimestampMs(1_000);
         assert_eq!(delivery_of(&plain, None, Kind::Normal, at), Ok(Delivery::Now));
         let late = |ms| {
             let time = Some(to_timestamp(TimestampMs(ms)));

@@ -68,7 +68,8 @@ pub(crate) async fn handle(
 }
 
 fn sync_of(context: &RequestContext, request: SyncLiteSubscriptionRequest) -> Result<LiteSync, RequestError> {
-    let (group, topic) = (names::group(request.group.as_ref())?, names::topic(request.topic.as_ref())?);
+    let group = names::group(request.group.as_ref())?;
+    let topic = names::topic(request.topic.as_ref())?;
     let (action, names) = match LiteSubscriptionAction::try_from(request.action) {
         Ok(LiteSubscriptionAction::PartialAdd) => {
             let start = start_of(request.offset_option.and_then(|option| option.offset_type))?;

@@ -178,7 +178,8 @@ pub(crate) fn authorize(
             // One event suffices for the alternatives. None of them is administrative, so only denials are audited.
             let call = context.call.map(|call| format!("{call:?}")).unwrap_or_default();
             audit::decision(session, action(need.any_of[0]), &call, false);
-            let (user, host) = (session.principal.name(), &session.host);
+            let user = session.principal.name();
+            let host = &session.host;
             let operations: Vec<String> =
                 need.any_of.iter().map(|operation| format!("{operation:?}").to_uppercase()).collect();
             let what = format!("{:?}", need.resource_type).to_lowercase();

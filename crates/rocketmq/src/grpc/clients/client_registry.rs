@@ -106,7 +106,8 @@ impl Client {
             (_, ClientType::PullConsumer) => clients::Role::PullConsumer,
             _ => clients::Role::SimpleConsumer,
         };
-        let (profile, stream) = (self.profile.as_ref()?, self.streams.last()?);
+        let profile = self.profile.as_ref()?;
+        let stream = self.streams.last()?;
         Some(ConnectedClient {
             protocol: Protocol::Rocketmq,
             client_id: id.to_owned(),
@@ -466,7 +467,8 @@ mod tests {
         clients.described("a", &producer(), vec!["other".to_owned()], None).unwrap();
         assert!(!is_listed(), "it has subscribed once, but publishes to another topic");
         clients.publishes("a", "t");
-        let (command, others) = (TelemetryCommand::default(), |context: &RequestContext| context.client_id != "a");
+        let command = TelemetryCommand::default();
+        let others = |context: &RequestContext| context.client_id != "a";
         assert!(clients.producers("t", others).is_empty() && !clients.send_if("a", &command, others));
         assert!(received.try_recv().is_err());
         assert!(is_listed() && clients.send_if("a", &command, anybody) && received.try_recv().is_ok());

@@ -29,7 +29,8 @@ impl Profile {
             Language::Unspecified => "OTHER",
             other => other.as_str_name(),
         };
-        let (mut filters, mut bytes) = (BTreeMap::new(), 0);
+        let mut filters = BTreeMap::new();
+        let mut bytes = 0;
         if let Some(PubSub::Subscription(subscription)) = &settings.pub_sub {
             for entry in &subscription.subscriptions {
                 let Ok(topic) = names::topic(entry.topic.as_ref()) else { continue };

@@ -107,7 +107,8 @@ where
         let peer = Peer::of(request.extensions());
         let is_signed = (self.budgets.is_signed)(peer, request.headers());
         let path = request.uri().path();
-        let (is_stream, shape) = (path.ends_with(STREAM_PATH_END), MessageSchema::of_path(path));
+        let is_stream = path.ends_with(STREAM_PATH_END);
+        let shape = MessageSchema::of_path(path);
         let client =
             peer.client.get().and_then(|client| client.as_ref().ok()).unwrap_or(&self.budgets.unauthenticated).clone();
         let is_poll = POLL_PATH_ENDS.iter().any(|end| path.ends_with(end));
@@ -203,7 +204,9 @@ where
             return Poll::Ready(Some(Ok(frame)));
         }
         this.client.count_request(bytes);
-        let (client, pool, wait_max) = (this.client.clone(), this.pool, this.stall_max / 2);
+        let client = this.client.clone();
+        let pool = this.pool;
+        let wait_max = this.stall_max / 2;
         let bytes = bytes + if pool == PoolKind::LongPolls { POLL_OVERHEAD_BYTES } else { 0 };
         let mut admitting: PermitFuture =
             Box::pin(async move { timeout(wait_max, client.reserve(pool, bytes)).await.ok() });
@@ -237,12 +240,14 @@ impl<T> BudgetedBody<T> {
         if self.is_stream && self.messages.is_between() {
             return Poll::Pending;
         }
-        let (stall_max, total_max) = (self.stall_max, STALLS_MAX * self.stall_max);
+        let stall_max = self.stall_max;
+        let total_max = STALLS_MAX * self.stall_max;
         let end = self.started_at + total_max;
         let stall = self.stall.get_or_insert_with(|| Box::pin(sleep_until(end.min(Instant::now() + stall_max))));
         ready!(stall.as_mut().poll(context));
         self.metrics.requests_stalled.inc();
-        let (stall_ms, total_ms) = (stall_max.as_millis(), total_max.as_millis());
+        let stall_ms = stall_max.as_millis();
+        let total_ms = total_max.as_millis();
         let reason = format!("request timed out: no data for {stall_ms} ms, or incomplete after {total_ms} ms");
         Poll::Ready(Some(Err(Status::deadline_exceeded(reason))))
     }

@@ -214,7 +214,9 @@ mod tests {
             context.client = resources.forwarded(context.session(), Protocol::Rocketmq);
             context
         };
-        let (greedy, neighbour, other) = (context(1), context(1), context(2));
+        let greedy = context(1);
+        let neighbour = context(1);
+        let other = context(2);
         let mut unread = Vec::new();
         while greedy.has_capacity() {
             unread.push(greedy.count_response(32 << 20));
@@ -237,10 +239,8 @@ mod tests {
         let started_at = Instant::now();
         let empty = UnreadItems::new(&responses, Vec::new(), on_timeout());
         assert_eq!((empty.next().unwrap(), responses.open.lock().len()), (None, 0));
-        let (kept, dropped) = (
-            UnreadItems::new(&responses, vec![1], on_timeout()),
-            UnreadItems::new(&responses, vec![2, 3], on_timeout()),
-        );
+        let kept = UnreadItems::new(&responses, vec![1], on_timeout());
+        let dropped = UnreadItems::new(&responses, vec![2, 3], on_timeout());
         assert_eq!(responses.open.lock().len(), 2);
         drop(dropped);
         assert_eq!(responses.open.lock().len(), 1);

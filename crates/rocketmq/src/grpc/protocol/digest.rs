@@ -58,7 +58,8 @@ mod tests {
     #[test]
     fn parses_every_clients_digest_format() {
         // The CRC-32 of this body begins with a zero.
-        let (body, crc) = (b"message 4", crc32fast::hash(b"message 4"));
+        let body = b"message 4";
+        let crc = crc32fast::hash(b"message 4");
         for good in [
             digest(DigestType::Md5, "5d41402abc4b2a76b9719d911017c592"),
             digest(DigestType::Sha1, "AAF4C61DDCC5E8A2DABEDE0F3B482CD9AEA9434D"),

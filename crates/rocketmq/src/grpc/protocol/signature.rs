@@ -44,7 +44,9 @@ impl<'a> Signature<'a> {
         if algorithm != ALGORITHM {
             return Err(format!("algorithm {algorithm:?}: expected {ALGORITHM}"));
         }
-        let (mut credential, mut headers, mut hex) = (None, None, None);
+        let mut credential = None;
+        let mut headers = None;
+        let mut hex = None;
         for part in rest.split(',').map(str::trim) {
             match part.split_once('=') {
                 Some(("Credential", value)) => credential = Some(value),

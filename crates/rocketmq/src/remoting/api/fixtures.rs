@@ -6,7 +6,8 @@ use duolog_types::{BrokerGroupId, MessageType, TimestampType, TopicId, TopicPart
 
 /// A queue of the topic `t`, with partition number 1.
 pub(super) fn queue_at(group: BrokerGroupId, id: u32) -> Queue {
-    let (message_type, timestamp_type) = (MessageType::Mixed, TimestampType::CreateTime);
+    let message_type = MessageType::Mixed;
+    let timestamp_type = TimestampType::CreateTime;
     let head = TopicHead {
         id: TopicId([1; 16]),
         partitions: 8,

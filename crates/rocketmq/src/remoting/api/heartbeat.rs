@@ -83,7 +83,8 @@ pub(super) async fn heartbeat(server: &Server, request: &Request) -> Result<Comm
     let items = producer_data_set.iter().flatten().count()
         + consumer_data_set.iter().flatten().map(subscriptions).sum::<usize>();
     let bytes = command.body.len() + items * ITEM_BYTES;
-    let (mut consumer_groups, mut response) = (BTreeMap::new(), Ok(Command::success()));
+    let mut consumer_groups = BTreeMap::new();
+    let mut response = Ok(Command::success());
     for data in consumer_data_set.unwrap_or_default() {
         let group = group_named(&data.group_name)
             .and_then(|group| access::require_group(server, request, AclOperation::Read, &group).map(|()| group));

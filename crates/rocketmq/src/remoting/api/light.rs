@@ -65,12 +65,14 @@ impl Light {
     }
 
     pub(super) async fn offsets(&self, server: &Server) -> Result<Range<Offset>> {
-        let (host, queue) = (self.host(server)?, self.queue.clone());
+        let host = self.host(server)?;
+        let queue = self.queue.clone();
         Ok(call_host(server, host, ReadLightOffsets { host, queue, group: None }).await?.0)
     }
 
     pub(super) async fn committed(&self, server: &Server, group: &GroupId) -> Result<Option<Offset>> {
-        let (host, queue) = (self.host(server)?, self.queue.clone());
+        let host = self.host(server)?;
+        let queue = self.queue.clone();
         Ok(call_host(server, host, ReadLightOffsets { host, queue, group: Some(group.clone()) }).await?.1)
     }
 
@@ -81,13 +83,15 @@ impl Light {
         limit: usize,
         group: Option<&GroupId>,
     ) -> Result<Vec<LightQueueView>> {
-        let (host, from) = (self.host(server)?, self.queue.clone());
+        let host = self.host(server)?;
+        let from = self.queue.clone();
         call_host(server, host, ListLightQueues { host, from, limit, group: group.cloned() }).await
     }
 
     /// The store time of a message in milliseconds; `None` if it is not retained.
     pub(super) async fn time_at(&self, server: &Server, offset: Offset) -> Result<Option<i64>> {
-        let (host, queue) = (self.host(server)?, self.queue.clone());
+        let host = self.host(server)?;
+        let queue = self.queue.clone();
         call_host(server, host, ReadLightTime { host, queue, offset }).await
     }
 
@@ -104,7 +108,8 @@ impl Light {
             Boundary::AtOrAfter(time) => (time.0, 0),
             Boundary::AtOrBefore(time) => (time.0.saturating_add(1), 1),
         };
-        let (mut low, mut high) = (offsets.start.0, offsets.end.0);
+        let mut low = offsets.start.0;
+        let mut high = offsets.end.0;
         while low < high {
             let middle = low.midpoint(high);
             match self.time_at(server, Offset(middle)).await? {

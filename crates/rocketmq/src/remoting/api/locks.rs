@@ -74,7 +74,8 @@ impl Locks {
 
     /// Returns the keys of the locks that were granted.
     async fn change(&self, server: &Server, operation: Operation) -> Result<Vec<TopicPartition>> {
-        let (mut calls, mut granted) = (Vec::new(), Vec::new());
+        let mut calls = Vec::new();
+        let mut granted = Vec::new();
         for (host, keys) in by_host(server, &Vec::from_iter(self.queues.keys().copied()))? {
             let call = ChangeLocks { operation, group: self.group.clone(), owner: self.owner.clone(), keys };
             calls.push(call_host(server, host, call));

@@ -179,7 +179,8 @@ requests! {
 
 /// Makes this node serve the calls of the remoting front ends.
 pub(super) fn register_calls(server: &Server) {
-    let (calls, server) = (server.broker.calls(), &Arc::new(server.clone()));
+    let calls = server.broker.calls();
+    let server = &Arc::new(server.clone());
     calls.register::<routing::Forwarded>(server);
     calls.register::<members::ListMembers>(server);
     calls.register::<members::MembersChanged>(server);

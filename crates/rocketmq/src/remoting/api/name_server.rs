@@ -87,7 +87,8 @@ pub(in crate::remoting) fn rejection(
     if !is_template || error.code != codes::NO_PERMISSION {
         return error.into();
     }
-    let (nodes, own) = (server.broker.metadata().cluster().nodes, server.broker.node_id());
+    let nodes = server.broker.metadata().cluster().nodes;
+    let own = server.broker.node_id();
     let node = nodes.iter().find(|node| node.id == own);
     let Some(endpoint) = node.and_then(|node| node.endpoint(Protocol::Remoting, &origin.session.listener)) else {
         return error.into();
@@ -144,7 +145,8 @@ fn brokers(
     request: &Request,
     groups: impl IntoIterator<Item = BrokerGroupId>,
 ) -> Result<BTreeMap<String, Value>> {
-    let (nodes, listener) = (server.broker.metadata().cluster().nodes, &request.origin.session.listener);
+    let nodes = server.broker.metadata().cluster().nodes;
+    let listener = &request.origin.session.listener;
     let endpoint = |id| nodes.iter().find(|node| node.id == id)?.endpoint(Protocol::Remoting, listener);
     let own = endpoint(server.broker.node_id());
     let broker = |group| {

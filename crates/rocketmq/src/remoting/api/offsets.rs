@@ -29,7 +29,8 @@ pub(super) enum Source {
 
 /// Authorizes a consumer's request, and returns its group and queue. The group's retry topic is created on first use.
 pub(super) async fn consumed_queue(server: &Server, request: &Request) -> Result<(GroupId, Source)> {
-    let (group, topic) = (request.group("consumerGroup")?, request.command.text("topic")?);
+    let group = request.group("consumerGroup")?;
+    let topic = request.command.text("topic")?;
     access::require_consumer(server, request, &group, topic)?;
     if let Some(light) = Light::named(server, topic, request.broker_group())? {
         return Ok((group, Source::Light(light)));
@@ -147,7 +148,8 @@ pub(super) async fn earliest_time(server: &Server, request: &Request) -> Result<
     }
     let queue = request.queue(server)?;
     let serve_locally = || async {
-        let (topic, number) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
+        let topic = TopicRef::Id(queue.partition.topic);
+        let number = queue.partition.partition.cast_signed();
         let query = OffsetQuery::ArrivedSince(TimestampMs(0));
         let first = server.broker.partitions().list_offset(topic, number, query, EpochCheck::default()).await?;
         Ok(Command::success().with("timestamp", first.timestamp.0))

@@ -118,7 +118,8 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
 /// The client's heartbeat may be missing or outdated, and an old filter would lose messages. Clients check tags again, so
 /// they then get all messages. They do not check SQL92 again, so they need the filter from a heartbeat to another broker.
 async fn find_subscription(server: &Server, request: &Request, group: &GroupId) -> Result<Subscription> {
-    let (command, topic) = (&request.command, request.command.text("topic")?);
+    let command = &request.command;
+    let topic = request.command.text("topic")?;
     match own_subscription(server, request, group) {
         Some(known) => Ok(known),
         // Go names the type TAG in every pull.
@@ -142,7 +143,8 @@ fn own_subscription(server: &Server, request: &Request, group: &GroupId) -> Opti
 
 /// The subscription to the pull's topic, unless it is older than the pull.
 fn current_subscription(pull: &Command, consumption: &Consumption) -> Option<Subscription> {
-    let (topic, version) = (pull.optional_text("topic")?, pull.optional::<i64>("subVersion").ok()?.unwrap_or(0));
+    let topic = pull.optional_text("topic")?;
+    let version = pull.optional::<i64>("subVersion").ok()?.unwrap_or(0);
     consumption.subscriptions.iter().find(|known| known.topic == topic && known.sub_version >= version).cloned()
 }
 
@@ -300,7 +302,8 @@ fn encode_response<'a>(
     let mut next = scanned.end;
     let mut count = 0;
     for message in messages {
-        let (offset, before_bytes) = (Offset(message.queue_offset), body.len());
+        let offset = Offset(message.queue_offset);
+        let before_bytes = body.len();
         message.encode(&mut body);
         if body.len() > DECOMPRESSED_BYTES_MAX && count > 0 {
             body.truncate(before_bytes);

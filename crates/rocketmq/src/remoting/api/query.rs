@@ -41,7 +41,8 @@ static SEARCHES: Semaphore = Semaphore::const_new(4);
 
 /// A client queries each broker of the topic and joins the results, so a broker searches only its own queues.
 pub(super) async fn query(server: &Server, request: &Request) -> Result<Command> {
-    let (topic, broker_group) = (request.command.text("topic")?, request.broker_group());
+    let topic = request.command.text("topic")?;
+    let broker_group = request.broker_group();
     access::require_topic(server, request, AclOperation::Read, topic)?;
     let mut queues = server.broker.metadata().queues(topic)?;
     queues.retain(|queue| queue.broker == broker_group);
@@ -69,13 +70,16 @@ fn search_of(command: &Command, partitions: Vec<TopicPartition>) -> Result<Searc
 
 /// `None` for the range that clients send to mean all messages.
 fn times_of(command: &Command) -> Result<Option<RangeInclusive<TimestampMs>>> {
-    let (begin, end): (i64, i64) = (command.field("beginTimestamp")?, command.field("endTimestamp")?);
+    let begin: i64 = command.field("beginTimestamp")?;
+    let end: i64 = command.field("endTimestamp")?;
     Ok((begin > 0 || end < i64::MAX).then_some(TimestampMs(begin.max(0))..=TimestampMs(end)))
 }
 
 /// Joins the newest matches of all hosts.
 async fn find(server: &Server, request: &Request, search: &Search) -> Result<Command> {
-    let (mut calls, mut messages, mut is_late) = (Vec::new(), Vec::new(), false);
+    let mut calls = Vec::new();
+    let mut messages = Vec::new();
+    let mut is_late = false;
     for (host, partitions) in by_host(server, &search.partitions)? {
         let call = FindMessages { query: request.command.clone(), store_host: request.origin.store_host, partitions };
         calls.push(call_host(server, host, call));
@@ -222,7 +226,8 @@ pub(super) async fn consume_queue(server: &Server, request: &Request) -> Result<
 }
 
 async fn queue_entries(server: &Server, request: &Request, queue: &Queue) -> Result<Command> {
-    let (from, count): (i64, usize) = (request.command.field("index")?, request.command.field("count")?);
+    let from: i64 = request.command.field("index")?;
+    let count: usize = request.command.field("count")?;
     let first = server.broker.partitions().boundary(queue, Boundary::First).await?;
     let end = server.broker.partitions().boundary(queue, Boundary::End).await?;
     let mut entries = Vec::new();
@@ -232,7 +237,8 @@ async fn queue_entries(server: &Server, request: &Request, queue: &Queue) -> Res
             entries.push(json!({ "physicOffset": -1, "msg": "no message is at this offset" }));
             continue;
         };
-        let (message, mut encoded) = (convert::to_message(&record, queue, request.origin.store_host), BytesMut::new());
+        let message = convert::to_message(&record, queue, request.origin.store_host);
+        let mut encoded = BytesMut::new();
         let tag_hash = message.properties.get(property::TAGS).map_or(0, |tag| java_hash(tag));
         message.encode(&mut encoded);
         entries.push(
@@ -276,7 +282,8 @@ mod tests {
 
     #[test]
     fn time_range_applies_only_to_keys() {
-        let (key, id) = (Criterion::Key("k".to_owned()), Criterion::Id("k".to_owned()));
+        let key = Criterion::Key("k".to_owned());
+        let id = Criterion::Id("k".to_owned());
         for (fields, criterion, times) in [
             (vec![("_UNIQUE_KEY_QUERY", "false")], &key, Some(TimestampMs(5)..=TimestampMs(9))),
             (vec![("indexType", "K"), ("beginTimestamp", "0"), ("endTimestamp", "9223372036854775807")], &key, None),

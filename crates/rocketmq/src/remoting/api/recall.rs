@@ -41,7 +41,8 @@ pub(super) async fn recall(server: &Server, request: &Request) -> Result<Command
 
 /// The recall handle of a delayed message.
 pub(super) fn write(queue: &Queue, handle: &DeferredHandle, deliver_at: TimestampMs, message_id: &str) -> String {
-    let (broker, handle) = (broker_name(queue.broker), handles::write_deferred(handle, ""));
+    let broker = broker_name(queue.broker);
+    let handle = handles::write_deferred(handle, "");
     URL_SAFE.encode(format!("v1 {} {broker} {} {message_id} {handle}", queue.topic, deliver_at.0))
 }
 

@@ -105,7 +105,8 @@ mod tests {
         let session = Session::new(Principal::Anonymous, client.ip(), "default".into());
         let origin = Origin { session, client, broker_group: BrokerGroupId(1), store_host: client };
         let header = SendHeader { system_flag: 1, properties: "CORRELATION_ID\u{1}7", ..SendHeader::default() };
-        let (plain, zlib) = (b"hello hello hello".to_vec(), hex::decode("789ccb48cdc9c957c84090003a2e067d").unwrap());
+        let plain = b"hello hello hello".to_vec();
+        let zlib = hex::decode("789ccb48cdc9c957c84090003a2e067d").unwrap();
         for body in [zlib, plain.clone()] {
             let command = pushed(&header, &Command::new(Kind::Request, 324).with_body(body), &origin, TimestampMs(9));
             assert_eq!((command.body.to_vec(), command.text("sysFlag").unwrap()), (plain.clone(), "0"));

@@ -11,7 +11,8 @@ use crate::remoting::routing::at_leader;
 use crate::remoting::server_state::Server;
 
 pub(super) async fn send_back(server: &Server, request: &Request) -> Result<Command> {
-    let (command, group) = (&request.command, request.group("group")?);
+    let command = &request.command;
+    let group = request.group("group")?;
     let number: i64 = command.field("offset")?;
     let unknown = || RemotingError::invalid(format!("no message has the commit-log offset {number}"));
     let Some(Position::Visible { partition_number, offset }) = Position::decode(number) else { return Err(unknown()) };

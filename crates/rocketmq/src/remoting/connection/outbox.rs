@@ -93,7 +93,8 @@ mod tests {
     #[tokio::test]
     async fn frames_are_intact_wherever_writes_end() {
         for pipe_bytes in [61, 5_000, 1 << 20] {
-            let (client, mut expected) = (Client::default(), Vec::new());
+            let client = Client::default();
+            let mut expected = Vec::new();
             let mut outbox = Outbox::new(&client);
             let unread = || client.pool_usage(PoolKind::Responses).reserved_bytes;
             for index in 0..=3 * SLICES_MAX {

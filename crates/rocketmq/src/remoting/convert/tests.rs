@@ -84,7 +84,8 @@ fn received(record: &Record) -> Message<'_> {
 }
 
 fn received_by_grpc(record: &Record) -> proto::Message {
-    let (topic, partition) = (proto::Resource::default(), queue(MessageType::Mixed).partition);
+    let topic = proto::Resource::default();
+    let partition = queue(MessageType::Mixed).partition;
     grpc::to_message(record, grpc::RecordLocation { topic: &topic, partition, is_fifo: false, host: "node" })
 }
 
@@ -134,7 +135,8 @@ fn grpc_message_reaches_classic_consumer_without_gzip() {
     };
     system.set_body_encoding(proto::Encoding::Gzip);
     let through = |body: Vec<u8>| {
-        let (body, system_properties) = (Bytes::from(body), Some(system.clone()));
+        let body = Bytes::from(body);
+        let system_properties = Some(system.clone());
         let sent = proto::Message { body, system_properties, ..proto::Message::default() };
         let stamp = grpc::Stamp { host: "node", now: NOW, is_log_append_time: false };
         records(grpc::to_batch(&sent, Kind::Fifo, stamp).unwrap()).remove(0)

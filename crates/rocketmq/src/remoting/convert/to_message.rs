@@ -106,7 +106,8 @@ pub(in crate::remoting) fn to_message<'a>(record: &'a Record, queue: &Queue, sto
 
 /// Separates the broker's headers from the user properties. The last of duplicates wins.
 fn split_headers(record: &Record) -> (OwnHeaders<'_>, Properties<'_>) {
-    let (mut own, mut properties) = (OwnHeaders::default(), Properties::new());
+    let mut own = OwnHeaders::default();
+    let mut properties = Properties::new();
     // RocketMQ's producers in other languages can send blank properties.
     let is_of_kafka = LazyCell::new(|| record.headers.iter().all(|header| header.key != STORE_TIME_HEADER));
     for header in &record.headers {

@@ -79,7 +79,8 @@ pub(in crate::remoting) fn to_batch(header: &SendHeader<'_>, body: &[u8], arriva
     let decompressed = header.decompress(body)?;
     let codec = if decompressed.is_some() { Compression::Lz4 } else { Compression::None };
     let body = decompressed.as_deref().unwrap_or(body);
-    let (mut builder, mut delivery) = (BatchBuilder::new().compression(codec), Delivery::Now);
+    let mut builder = BatchBuilder::new().compression(codec);
+    let mut delivery = Delivery::Now;
     let mut light_queues = Vec::new();
     if header.is_batch {
         for message in decode_batch(body)? {
@@ -207,7 +208,8 @@ struct Delay {
 
 /// Returns the system properties, and the headers of all others.
 fn split_properties(text: &str, is_retry: bool) -> (SystemProperties<'_>, Vec<Header<'_>>) {
-    let (mut system, mut headers) = (SystemProperties::default(), Vec::with_capacity(HEADERS_EXPECTED));
+    let mut system = SystemProperties::default();
+    let mut headers = Vec::with_capacity(HEADERS_EXPECTED);
     for (name, value) in properties_of(text) {
         let field = match name {
             property::UNIQ_KEY => &mut system.id,

@@ -33,7 +33,9 @@ mod tests {
 
     #[test]
     fn only_misread_errors_are_withheld() {
-        let (go, java_4, java_5) = (("GO", 317), ("JAVA", 409), ("JAVA", 513));
+        let go = ("GO", 317);
+        let java_4 = ("JAVA", 409);
+        let java_5 = ("JAVA", 513);
         for ((language, version), request, code, expected) in [
             (go, 36, codes::SERVICE_NOT_AVAILABLE, true),
             (go, 36, codes::SUCCESS, false),

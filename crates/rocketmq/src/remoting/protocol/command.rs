@@ -45,7 +45,8 @@ pub(crate) struct Command {
 
 impl Command {
     pub(crate) fn new(kind: Kind, code: i32) -> Self {
-        let (language, fields) = ("JAVA".to_owned(), BTreeMap::new());
+        let language = "JAVA".to_owned();
+        let fields = BTreeMap::new();
         Self { code, kind, opaque: 0, language, version: VERSION, remark: None, fields, body: Bytes::new() }
     }
 

@@ -69,8 +69,8 @@ pub(crate) const SQL92: &str = "SQL92";
 
 /// The filter of an expression. The broker validates an SQL92 expression when it uses it.
 pub(crate) fn filter_of(expression_type: Option<&str>, expression: Option<&str>) -> Result<Filter> {
-    let (text, invalid) =
-        (expression.unwrap_or_default(), |why| RemotingError::new(codes::SUBSCRIPTION_PARSE_FAILED, why));
+    let text = expression.unwrap_or_default();
+    let invalid = |why| RemotingError::new(codes::SUBSCRIPTION_PARSE_FAILED, why);
     match expression_type.unwrap_or_default() {
         "" | "TAG" => tag_filter(text).map_err(|why| invalid(why.to_owned())),
         SQL92 => Ok(Filter::Sql(text.to_owned())),

@@ -154,7 +154,8 @@ fn put_host(out: &mut BytesMut, host: SocketAddr) {
 
 /// Writes the length and the properties. It skips each one that no longer fits.
 fn put_properties<'a>(out: &mut BytesMut, properties: impl Iterator<Item = (&'a str, &'a str)>) {
-    let (start, mut length) = (out.len(), 0);
+    let start = out.len();
+    let mut length = 0;
     out.put_u16(0);
     for (name, value) in properties {
         let longer = length + property_bytes(name, value);
@@ -192,7 +193,8 @@ pub(crate) fn find_property<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 
 /// A properties string with one more property.
 pub(crate) fn with_property(text: &str, name: &str, value: &str) -> String {
-    let (name_end, value_end) = (char::from(NAME_END), char::from(VALUE_END));
+    let name_end = char::from(NAME_END);
+    let value_end = char::from(VALUE_END);
     format!("{}{value_end}{name}{name_end}{value}{value_end}", text.trim_end_matches(value_end))
 }
 

@@ -51,7 +51,8 @@ impl Position {
 
     /// The offset id. Clients send requests for the message to `host`.
     pub(crate) fn offset_id(self, host: SocketAddr) -> String {
-        let (port, number) = (host.port(), self.encode());
+        let port = host.port();
+        let number = self.encode();
         match host.ip() {
             IpAddr::V4(address) => format!("{:08X}{port:08X}{number:016X}", address.to_bits()),
             IpAddr::V6(address) => format!("{:032X}{port:08X}{number:016X}", address.to_bits()),

@@ -123,7 +123,8 @@ mod tests {
             ("l", "maxReconsumeTimes", "16"),
             ("m", "batch", "True"),
         ];
-        let (mut short, mut long) = (Command::new(Kind::Request, 310), Command::new(Kind::Request, 10));
+        let mut short = Command::new(Kind::Request, 310);
+        let mut long = Command::new(Kind::Request, 10);
         for (letter, name, value) in fields {
             (short, long) = (short.with(letter, value), long.with(name, value));
         }

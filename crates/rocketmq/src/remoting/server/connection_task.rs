@@ -138,7 +138,8 @@ async fn open(
 
 /// The broker's advertised address. An offset id cannot hold a host name, so the socket's address replaces one.
 fn store_host(server: &Server, listener: &ListenerConfig, local: SocketAddr) -> SocketAddr {
-    let (nodes, own) = (server.broker.metadata().cluster().nodes, server.broker.node_id());
+    let nodes = server.broker.metadata().cluster().nodes;
+    let own = server.broker.node_id();
     let advertised = nodes
         .iter()
         .find(|node| node.id == own)
@@ -299,7 +300,9 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
 
     /// The future of the request that was just read. `FuturesUnordered` first polls futures in the order of insertion.
     fn start(&self, command: Command, reservation: Reservation) -> BoxFuture<'a, ()> {
-        let (server, connection, started_at) = (self.scope.server, self.scope.connection, self.last_seen_at);
+        let server = self.scope.server;
+        let connection = self.scope.connection;
+        let started_at = self.last_seen_at;
         let request = Request {
             name: api::name(command.code).unwrap_or_default(),
             command,
@@ -392,7 +395,8 @@ impl<W: AsyncWrite + Unpin> Pipeline for Task<'_, W> {
 fn report_unreadable(server: &Server, connection: &Connection, request: &Request, reason: &str) {
     server.metrics.unreadable_requests.inc();
     connection.unreadable_warning.call_once(|| {
-        let (peer, Command { code, language, version, .. }) = (request.origin.client, &request.command);
+        let peer = request.origin.client;
+        let Command { code, language, version, .. } = &request.command;
         let language = format!("{language:.20}");
         tracing::warn!(%peer, language, version, code, reason, "cannot read a request; further ones of this connection are only counted");
     });

@@ -84,7 +84,8 @@ impl RemotingServer {
             let mut tasks = JoinSet::new();
             api::register_calls(server);
             tasks.spawn(members::expire(server.clone()));
-            let (request_bytes, slow_request_bytes) = (UNAUTHENTICATED_BYTES, UNAUTHENTICATED_BYTES);
+            let request_bytes = UNAUTHENTICATED_BYTES;
+            let slow_request_bytes = UNAUTHENTICATED_BYTES;
             let unauthenticated =
                 Resources::new(Limits { request_bytes, slow_request_bytes, ..Limits::default() }).unlisted();
             let serve_connection = |accepted| connection_task::run(server.clone(), unauthenticated.clone(), accepted);

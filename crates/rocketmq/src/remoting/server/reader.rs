@@ -45,7 +45,8 @@ pub(super) async fn read_frame<R: AsyncRead + Unpin>(
     client: &Client,
 ) -> Result<Frame, InputError> {
     let length = codec::frame_length(reader.read_u32().await.map_err(ReadError::from)?.to_be_bytes())?;
-    let (is_small, bytes) = (length <= UNADMITTED_BYTES_MAX, LENGTH_BYTES + length);
+    let is_small = length <= UNADMITTED_BYTES_MAX;
+    let bytes = LENGTH_BYTES + length;
     if is_small && let Some(frame) = reader.unread().get(..length) {
         // A slice would keep the whole buffer alive.
         let (command, form) = codec::decode(frame, Bytes::copy_from_slice)?;
@@ -86,7 +87,8 @@ mod tests {
         let sizes = [0, 9, UNADMITTED_BYTES_MAX, 30, READ_BYTES / 3, 3 * READ_BYTES, 1];
         let commands =
             sizes.map(|size: usize| Command::success().with_body(Vec::from_iter((0..size).map(|at| at as u8))));
-        let (stream, client) = (stream_of(&commands), Client::default());
+        let stream = stream_of(&commands);
+        let client = Client::default();
         for cut in 0..100 {
             let (first, second) = stream.split_at(cut);
             let mut reader = Reader::new(AsyncReadExt::chain(first, second));
@@ -100,8 +102,8 @@ mod tests {
     #[tokio::test]
     async fn only_a_large_frame_waits_for_memory() {
         let stream = stream_of(&[Command::success(), Command::success().with_body(vec![0_u8; UNADMITTED_BYTES_MAX])]);
-        let (mut reader, client) =
-            (Reader::new(&stream[..]), Resources::new(Limits { request_bytes: 100, ..Limits::default() }).unlisted());
+        let mut reader = Reader::new(&stream[..]);
+        let client = Resources::new(Limits { request_bytes: 100, ..Limits::default() }).unlisted();
         let taken = client.reserve(PoolKind::Requests, 100).await;
         assert!(read_frame(&mut reader, &client).await.unwrap().permit.is_none());
         let mut large = Box::pin(read_frame(&mut reader, &client));

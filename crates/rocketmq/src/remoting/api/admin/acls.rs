@@ -188,7 +188,8 @@ fn hosts_of(entry: &Entry) -> BTreeSet<String> {
 
 /// The resources that entries name, and their valid ACLs.
 fn to_acls(principal: &str, entries: &[Entry], cluster: &str) -> Result<(BTreeSet<Resource>, BTreeSet<Acl>)> {
-    let (mut resources, mut acls) = (BTreeSet::new(), BTreeSet::new());
+    let mut resources = BTreeSet::new();
+    let mut acls = BTreeSet::new();
     for entry in entries {
         let permission = DECISIONS.parse(&entry.decision)?;
         let hosts = hosts_of(entry);
@@ -199,7 +200,9 @@ fn to_acls(principal: &str, entries: &[Entry], cluster: &str) -> Result<(BTreeSe
                     return Err(RemotingError::invalid(format!("the policy has more than {ACLS_MAX} ACLs: split it")));
                 }
                 for host in &hosts {
-                    let (name, principal, host) = (name.clone(), principal.to_owned(), host.clone());
+                    let name = name.clone();
+                    let principal = principal.to_owned();
+                    let host = host.clone();
                     let acl = Acl { resource_type, pattern, name, principal, host, operation, permission };
                     acl.check().map_err(|error| RemotingError::invalid(format!("{:.400}", error.to_string())))?;
                     acls.insert(acl);

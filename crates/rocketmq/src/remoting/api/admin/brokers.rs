@@ -28,7 +28,8 @@ const HOUR_MS: u64 = 3_600_000;
 /// defaults for topics.
 pub(in crate::remoting) async fn config(server: &Server, request: &Request) -> Result<Command> {
     access::require_cluster(server, request, AclOperation::DescribeConfigs)?;
-    let (settings, defaults) = (server.broker.settings(), server.broker.metadata().topic_defaults());
+    let settings = server.broker.settings();
+    let defaults = server.broker.metadata().topic_defaults();
     let default =
         |name: &str| defaults.iter().find(|config| config.key.name == name).map_or("", |config| config.value.as_str());
     let retention_hours = default("retention.ms").parse().map_or(-1, |ms: u64| ms.div_ceil(HOUR_MS).cast_signed());

@@ -155,7 +155,8 @@ pub(in crate::remoting) async fn all_producers(server: &Server, request: &Reques
 
 /// Passes the request to a consumer, and returns its response.
 pub(in crate::remoting) async fn running_info(server: &Server, request: &Request) -> Result<Command> {
-    let (command, group) = (&request.command, request.group("consumerGroup")?);
+    let command = &request.command;
+    let group = request.group("consumerGroup")?;
     access::require_group(server, request, AclOperation::Describe, &group)?;
     let with_stacks = command.flag("jstackEnable");
     if with_stacks {
@@ -194,7 +195,8 @@ fn grpc_running_info(server: &Server, request: &Request, mut client: ConnectedCl
 
 /// Delivers a stored message to one consumer, and returns the result of its listener. No offset changes.
 pub(in crate::remoting) async fn consume_directly(server: &Server, request: &Request) -> Result<Command> {
-    let (command, group) = (&request.command, request.group("consumerGroup")?);
+    let command = &request.command;
+    let group = request.group("consumerGroup")?;
     access::require_group(server, request, AclOperation::Read, &group)?;
     // The listener gets the message even if its group does not subscribe to the topic.
     access::require_cluster(server, request, AclOperation::Alter)?;
@@ -203,7 +205,8 @@ pub(in crate::remoting) async fn consume_directly(server: &Server, request: &Req
     let offset = commit_log_offset(id)
         .ok_or_else(|| RemotingError::unreadable(format!("msgId is \"{id:.80}\": expected an offset id")))?;
     let (queue, offset) = query::locate(server, request, offset)?;
-    let (topic, store_host) = (queue.topic.to_string(), request.origin.store_host);
+    let topic = queue.topic.to_string();
+    let store_host = request.origin.store_host;
     let message = DirectMessage { partition: queue.partition, offset, topic, store_host };
     let client = consumer.find(server).await?;
     let result = clients::deliver(&server.broker, client, message).await?;

@@ -177,7 +177,8 @@ async fn store(server: &Server, request: &Request, list: Vec<Settings>) -> Resul
         access::require_group(server, request, AclOperation::AlterConfigs, &group_named(&settings.group_name)?)?;
         settings.check()?;
     }
-    let (broker, all) = (data_group(server, request)?, server.broker.metadata().brokers()?);
+    let broker = data_group(server, request)?;
+    let all = server.broker.metadata().brokers()?;
     for settings in list {
         let group = GroupId(settings.group_name.clone());
         let status = if settings.consume_enable == Some(false) { Status::Paused } else { Status::Enabled };
@@ -264,13 +265,15 @@ impl Call for DeleteProgress {
 pub(in crate::remoting) async fn config(server: &Server, request: &Request) -> Result<Command> {
     let group = request.group("group")?;
     access::require_group(server, request, AclOperation::DescribeConfigs, &group)?;
-    let (broker, config) = (data_group(server, request)?, server.broker.metadata().group_config(&group));
+    let broker = data_group(server, request)?;
+    let config = server.broker.metadata().group_config(&group);
     Ok(Command::success().with_json(&describe(&group, &config, broker)))
 }
 
 /// The groups with members, and those with configs or committed offsets on this broker.
 pub(in crate::remoting) async fn all_configs(server: &Server, request: &Request) -> Result<Command> {
-    let (broker, metadata) = (data_group(server, request)?, server.broker.metadata());
+    let broker = data_group(server, request)?;
+    let metadata = server.broker.metadata();
     let mut groups =
         find(server, None, |group| !group.members.is_empty() || has_offsets_on(server, group, broker)).await;
     let configured = metadata.configured_groups().into_iter();

@@ -28,7 +28,8 @@ pub(in crate::remoting) async fn broker_info(server: &Server, request: &Request)
     access::require_cluster(server, request, AclOperation::Describe)?;
     let broker = data_group(server, request)?;
     let serve_locally = || async {
-        let (mut expirations, mut groups) = (BTreeMap::new(), BTreeMap::new());
+        let mut expirations = BTreeMap::new();
+        let mut groups = BTreeMap::new();
         for parent in parents(server).await {
             if access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, &parent.name) {
                 expirations.insert(parent.name.clone(), expiration_minutes(&parent));
@@ -49,9 +50,11 @@ pub(in crate::remoting) async fn broker_info(server: &Server, request: &Request)
 }
 
 pub(in crate::remoting) async fn parent_info(server: &Server, request: &Request) -> Result<Command> {
-    let (parent, broker) = (parent(server, request, request.command.text("topic")?)?, data_group(server, request)?);
+    let parent = parent(server, request, request.command.text("topic")?)?;
+    let broker = data_group(server, request)?;
     let serve_locally = || async {
-        let (own, all) = (count(server, broker, Some(&parent)).await?, count_all(server, broker).await?);
+        let own = count(server, broker, Some(&parent)).await?;
+        let all = count_all(server, broker).await?;
         Ok(Command::success().with_json(&json!({
             "topic": parent.name,
             "ttl": expiration_minutes(&parent),
@@ -65,7 +68,8 @@ pub(in crate::remoting) async fn parent_info(server: &Server, request: &Request)
 
 pub(in crate::remoting) async fn topic_info(server: &Server, request: &Request) -> Result<Command> {
     let parent = parent(server, request, request.command.text("parentTopic")?)?;
-    let (name, broker) = (request.command.text("liteTopic")?, data_group(server, request)?);
+    let name = request.command.text("liteTopic")?;
+    let broker = data_group(server, request)?;
     let light = Light::lite(server, &parent.name, name, broker)?;
     let serve_locally = || async {
         let offsets = light.offsets(server).await?;
@@ -88,7 +92,8 @@ pub(in crate::remoting) async fn topic_info(server: &Server, request: &Request) 
 
 pub(in crate::remoting) async fn client_info(server: &Server, request: &Request) -> Result<Command> {
     let (group, parent) = binding(server, request)?;
-    let (client_id, broker) = (request.command.text("clientId")?, data_group(server, request)?);
+    let client_id = request.command.text("clientId")?;
+    let broker = data_group(server, request)?;
     let limit = request.command.optional::<usize>("maxCount")?.unwrap_or(PAGE);
     let serve_locally = || async {
         let mut names = server.broker.pop().lite_subscription(parent.id, &group, client_id);
@@ -110,7 +115,8 @@ pub(in crate::remoting) async fn client_info(server: &Server, request: &Request)
 
 /// A group's lag in one lite topic, or in all.
 pub(in crate::remoting) async fn group_info(server: &Server, request: &Request) -> Result<Command> {
-    let ((group, parent), broker) = (binding(server, request)?, data_group(server, request)?);
+    let (group, parent) = binding(server, request)?;
+    let broker = data_group(server, request)?;
     let name = request.command.optional_text("liteTopic");
     let limit = request.command.optional::<usize>("topK")?.unwrap_or(0).min(PAGE);
     let serve_locally = || async {
@@ -136,8 +142,10 @@ async fn progress(server: &Server, light: &Light, group: &GroupId) -> Result<Val
     let Some(view) = found.filter(|view| view.name == light.queue.name) else {
         return Ok(json!({ "totalLagCount": -1 }));
     };
-    let (consumed, end) = (view.consumed.unwrap_or(view.offsets.start), view.offsets.end);
-    let (last_ms, next_ms) = (light.time_before(server, consumed).await?, light.time_at(server, consumed).await?);
+    let consumed = view.consumed.unwrap_or(view.offsets.start);
+    let end = view.offsets.end;
+    let last_ms = light.time_before(server, consumed).await?;
+    let next_ms = light.time_at(server, consumed).await?;
     Ok(json!({
         "totalLagCount": end.0 - consumed.0,
         "earliestUnconsumedTimestamp": next_ms.unwrap_or(-1),
@@ -153,7 +161,8 @@ async fn ranking(
     group: &GroupId,
     limit: usize,
 ) -> Result<Value> {
-    let (mut total, mut top) = (0, BTreeSet::new());
+    let mut total = 0;
+    let mut top = BTreeSet::new();
     let rank = |parent: Option<TopicPartition>, view: LightQueueView| {
         let Some(consumed) = view.consumed.filter(|consumed| *consumed < view.offsets.end) else { return };
         let lag = view.offsets.end.0 - consumed.0;

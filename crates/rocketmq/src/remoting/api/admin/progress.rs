@@ -63,7 +63,8 @@ pub(super) fn only_queue(topic: &str, broker_group: BrokerGroupId) -> MessageQue
 
 /// The progress in the named topics, or else in those with a committed offset that the client may describe.
 pub(in crate::remoting) async fn consume_stats(server: &Server, request: &Request) -> Result<Command> {
-    let (command, group) = (&request.command, request.group("consumerGroup")?);
+    let command = &request.command;
+    let group = request.group("consumerGroup")?;
     access::require_group(server, request, AclOperation::Describe, &group)?;
     let named = command.optional_text("topicList").or(command.optional_text("topic")).unwrap_or_default();
     let named: BTreeSet<String> = named.split(';').filter(|topic| !topic.is_empty()).map(str::to_owned).collect();
@@ -88,7 +89,8 @@ async fn group_table(
         topics.extend(ids.into_iter().filter_map(|id| server.broker.metadata().topic_name(id).ok()));
         topics.retain(|topic| access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic));
     }
-    let (mut entries, mut subjects) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut subjects = Vec::new();
     for topic in topics {
         if let Some(light) = Light::named(server, &topic, broker_group)? {
             let offsets = light.offsets(server).await?;
@@ -123,10 +125,12 @@ async fn broker_table(server: &Server, request: &Request, broker_group: BrokerGr
     if !warnings.is_empty() {
         return Err(RemotingError::new(codes::SERVICE_NOT_AVAILABLE, warnings.join("; ")));
     }
-    let (session, only_ordered) = (&request.origin.session, request.command.flag("isOrder"));
+    let session = &request.origin.session;
+    let only_ordered = request.command.flag("isOrder");
     groups.retain(|group| access::is_group_allowed(server, session, AclOperation::Describe, &group.id));
     let groups: BTreeMap<_, _> = groups.into_iter().map(|group| (group.id.0, group.progress.committed)).collect();
-    let (mut tables, mut lag) = (Vec::new(), 0_i64);
+    let mut tables = Vec::new();
+    let mut lag = 0_i64;
     for (group, mut topics) in groups {
         topics.retain(|topic, _| access::is_topic_allowed(server, session, AclOperation::Describe, topic));
         let mut entries = Vec::new();
@@ -185,7 +189,8 @@ impl Call for ReadStoreTime {
     type Response = i64;
 
     async fn serve(self, server: &Server) -> CallResult<Self> {
-        let (Self { partition, next, is_end }, partitions) = (self, server.broker.partitions());
+        let Self { partition, next, is_end } = self;
+        let partitions = server.broker.partitions();
         if let Ok(Some(arrival)) = partitions.arrival_at(partition, Offset(next.0.saturating_sub(1))).await {
             return Ok(arrival.0.max(0));
         }
@@ -193,7 +198,8 @@ impl Call for ReadStoreTime {
             return Ok(0);
         }
         // The queue may end with the marker of a Kafka transaction, whose timestamp is the broker's.
-        let (id, number) = (TopicRef::Id(partition.topic), partition.partition.cast_signed());
+        let id = TopicRef::Id(partition.topic);
+        let number = partition.partition.cast_signed();
         let latest = partitions.list_offset(id, number, OffsetQuery::MaxTimestamp, EpochCheck::default());
         Ok(latest.await?.timestamp.0.max(0))
     }

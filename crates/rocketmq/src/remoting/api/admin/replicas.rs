@@ -33,7 +33,8 @@ pub(in crate::remoting) async fn ha_status(server: &Server, request: &Request) -
 
 /// As in RocketMQ, a follower without a connection is omitted.
 async fn followers(server: &Server, request: &Request, group: BrokerGroupId) -> Result<Command> {
-    let (status, own) = (server.broker.replication().group_status(group).await, server.broker.node_id().0);
+    let status = server.broker.replication().group_status(group).await;
+    let own = server.broker.node_id().0;
     let mut replicas =
         status.filter(|status| status.leader == Some(own)).ok_or(BrokerError::LeaderNotAvailable)?.replicas;
     let end = replicas.iter().find(|replica| replica.node_id == own).and_then(|leader| leader.last_index).unwrap_or(0);
@@ -74,7 +75,8 @@ pub(in crate::remoting) async fn controller(server: &Server, request: &Request) 
 /// The in-sync replicas of the named brokers, as Kafka clients of this node see them.
 pub(in crate::remoting) async fn sync_state(server: &Server, request: &Request) -> Result<Command> {
     access::require_cluster(server, request, AclOperation::Describe)?;
-    let (names, mut table): (BTreeSet<String>, _) = (request.command.json()?, BTreeMap::new());
+    let names: BTreeSet<String> = request.command.json()?;
+    let mut table = BTreeMap::new();
     for group in server.broker.metadata().brokers()? {
         let name = broker_name(group);
         if !names.contains(&name) {
@@ -89,7 +91,8 @@ pub(in crate::remoting) async fn sync_state(server: &Server, request: &Request) 
             })
         };
         let route = server.broker.replication().route(group);
-        let (in_sync, mut others) = (route.in_sync, route.replicas);
+        let in_sync = route.in_sync;
+        let mut others = route.replicas;
         others.retain(|node| !in_sync.contains(node));
         let state = json!({
             "masterBrokerId": route.leader.map(|node| node.0),

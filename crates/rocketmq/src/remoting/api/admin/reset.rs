@@ -58,9 +58,11 @@ impl Reset {
 }
 
 pub(in crate::remoting) async fn reset(server: &Server, request: &Request) -> Result<Command> {
-    let (group, topic) = (request.group("group")?, request.command.text("topic")?);
+    let group = request.group("group")?;
+    let topic = request.command.text("topic")?;
     access::require_consumer(server, request, &group, topic)?;
-    let (reset, broker_group) = (Reset::of(&request.command)?, data_group(server, request)?);
+    let reset = Reset::of(&request.command)?;
+    let broker_group = data_group(server, request)?;
     if let Some(light) = Light::named(server, topic, broker_group)? {
         let serve_locally = || apply_light(server, &group, topic, &light, reset);
         return Box::pin(at_leader(server, request, light.target(), serve_locally)).await;
@@ -83,9 +85,11 @@ async fn apply(
     let partitions: Vec<TopicPartition> = queues.iter().map(|queue| queue.partition).collect();
     let committed: BTreeMap<TopicPartition, Offset> =
         server.broker.groups().fetch_at_coordinator(group, Some(partitions)).await?.into_iter().collect();
-    let (mut moved, mut entries) = (Vec::new(), Vec::new());
+    let mut moved = Vec::new();
+    let mut entries = Vec::new();
     for queue in &queues {
-        let (old, target) = (committed.get(&queue.partition).copied(), resolve(server, queue, reset.target).await?);
+        let old = committed.get(&queue.partition).copied();
+        let target = resolve(server, queue, reset.target).await?;
         let new = reset.limited(target, old);
         // Consumers are ahead of their committed offsets, so a queue that stays must not send them back.
         if new == target {
@@ -135,11 +139,13 @@ async fn running(server: &Server, group: &GroupId, topic: &str) -> RunningConsum
 
 /// Copies a group's offsets on this broker to another group, for one topic or for all.
 pub(in crate::remoting) async fn clone_offsets(server: &Server, request: &Request) -> Result<Command> {
-    let (source, target) = (request.group("srcGroup")?, request.group("destGroup")?);
+    let source = request.group("srcGroup")?;
+    let target = request.group("destGroup")?;
     access::require_group(server, request, AclOperation::Describe, &source)?;
     access::require_group(server, request, AclOperation::Read, &target)?;
     let topic = request.command.optional_text("topic").filter(|topic| !topic.trim().is_empty());
-    let (broker_group, mut offsets) = (data_group(server, request)?, Vec::new());
+    let broker_group = data_group(server, request)?;
+    let mut offsets = Vec::new();
     for (partition, offset) in server.broker.groups().fetch_at_coordinator(&source, None).await? {
         let Some(queue) = server.broker.metadata().queue_of(partition) else { continue };
         let is_selected = topic.map_or_else(|| *queue.topic != retry_topic(&source), |topic| *queue.topic == *topic);

@@ -29,7 +29,8 @@ const BYTES: Figure = |tally| tally.bytes;
 
 /// Tools take code 1 as "no data", and log any other error.
 pub(in crate::remoting) async fn view(server: &Server, request: &Request) -> Result<Command> {
-    let (name, key) = (request.command.text("statsName")?, request.command.text("statsKey")?);
+    let name = request.command.text("statsName")?;
+    let key = request.command.text("statsKey")?;
     let (subject, figure) = select(server, request, name, key)?;
     // A Kafka consumer group is never measured, so 0 would be wrong.
     let if_idle = (!matches!(subject, Subject::ConsumedBy(..))).then(Statistic::default);

@@ -82,7 +82,8 @@ fn traffic(produced: &Statistic, consumed: &Statistic, empty_reads: &Statistic) 
         let windows = [Window::TenSeconds, Window::Minute, Window::TenMinutes];
         windows.map(|window| format!("{:.3}", statistic.rate(window, figure))).join(" ")
     };
-    let (mut reads, total) = (*consumed, produced.total);
+    let mut reads = *consumed;
+    let total = produced.total;
     reads += *empty_reads;
     vec![
         ("putTps", rates(produced, MESSAGES)),
@@ -105,11 +106,15 @@ fn traffic(produced: &Statistic, consumed: &Statistic, empty_reads: &Statistic) 
 }
 
 fn storage(log: &LogStatus, now: TimestampMs) -> Figures {
-    let (free, total) = (log.disk_free_bytes, log.disk_total_bytes);
+    let free = log.disk_free_bytes;
+    let total = log.disk_total_bytes;
     let used_share = format!("{:.4}", total.saturating_sub(free) as f64 / total.max(1) as f64);
     let gib = |bytes: u64| bytes as f64 / f64::from(1_u32 << 30);
     let up_s = now.0.abs_diff(log.started_at.0) / 1_000;
-    let (days, hours, minutes, seconds) = (up_s / 86_400, up_s / 3_600 % 24, up_s / 60 % 60, up_s % 60);
+    let days = up_s / 86_400;
+    let hours = up_s / 3_600 % 24;
+    let minutes = up_s / 60 % 60;
+    let seconds = up_s % 60;
     vec![
         ("bootTimestamp", log.started_at.0.to_string()),
         ("runtime", format!("[ {days} days, {hours} hours, {minutes} minutes, {seconds} seconds ]")),
@@ -128,7 +133,8 @@ fn storage(log: &LogStatus, now: TimestampMs) -> Figures {
 }
 
 fn latency(counts: &LatencyCounts) -> Figures {
-    let (mut buckets, mut below) = (Vec::new(), 0);
+    let mut buckets = Vec::new();
+    let mut below = 0;
     for (name, limit_ms) in LATENCY_BUCKETS {
         let within = counts.count_within(Duration::from_millis(limit_ms));
         buckets.push(format!("[{name}]:{}", within - below));

@@ -156,7 +156,8 @@ pub(in crate::remoting) async fn update_list(server: &Server, request: &Request)
 }
 
 async fn put(server: &Server, request: &Request, spec: TopicSpec) -> Result<()> {
-    let (group, topic) = (data_group(server, request)?, spec.name.as_str());
+    let group = data_group(server, request)?;
+    let topic = spec.name.as_str();
     let is_visible = access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic);
     // Another node may have served the tool's previous request.
     server.broker.controller().catch_up(CHANGE_TIMEOUT).await?;
@@ -173,7 +174,8 @@ async fn put(server: &Server, request: &Request, spec: TopicSpec) -> Result<()> 
 }
 
 fn new_topic(spec: &TopicSpec, group: BrokerGroupId) -> Result<NewTopic> {
-    let (partitions, mut configs) = (spec.queues.open_count().max(1), spec.configs.clone());
+    let partitions = spec.queues.open_count().max(1);
+    let mut configs = spec.configs.clone();
     configs.entry(MESSAGE_TYPE.to_owned()).or_insert_with(|| type_name(MessageType::Mixed).to_owned());
     let config = TopicConfig::new(configs)
         .and_then(|config| config.with_queue_settings(&BTreeMap::from([(group, partitions)]), group, Some(spec.queues)))
@@ -224,7 +226,8 @@ fn operations_to_set(topic: &TopicView, group: BrokerGroupId, new: QueueSettings
 
 /// Deletes a topic's queues and messages on one broker, if it has any. The topic goes with its last broker.
 pub(in crate::remoting) async fn delete(server: &Server, request: &Request) -> Result<Command> {
-    let (topic, group) = (request.command.text("topic")?, data_group(server, request)?);
+    let topic = request.command.text("topic")?;
+    let group = data_group(server, request)?;
     require_on_topic_or_cluster(server, request, AclOperation::Delete, topic)?;
     // The first node changes the catalog, so that its routes have changed when it responds.
     if !request.is_forwarded() {
@@ -304,7 +307,8 @@ pub(in crate::remoting) async fn config(server: &Server, request: &Request) -> R
 }
 
 pub(in crate::remoting) async fn all_configs(server: &Server, request: &Request) -> Result<Command> {
-    let (group, mut topics) = (data_group(server, request)?, server.broker.metadata().topic_names());
+    let group = data_group(server, request)?;
+    let mut topics = server.broker.metadata().topic_names();
     topics.retain(|topic| access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic));
     let configs: BTreeMap<&String, Value> =
         topics.iter().filter_map(|topic| Some((topic, config_in(server, topic, group).ok()?))).collect();
@@ -396,7 +400,8 @@ mod tests {
             (typed, 2, (2, 1, 6), vec![Create]),
             (None, 2, (1, 1, 6), vec![Alter]),
         ] {
-            let (partitions, config) = (vec![partition.clone()], TopicConfig::new(config).unwrap());
+            let partitions = vec![partition.clone()];
+            let config = TopicConfig::new(config).unwrap();
             let topic = TopicView { name: "t".to_owned(), id: TopicId([1; 16]), partitions, config };
             let queues = spec(read, write, perm, "").unwrap().queues;
             assert_eq!(operations_to_set(&topic, BrokerGroupId(group), queues), expected, "{queues:?}");

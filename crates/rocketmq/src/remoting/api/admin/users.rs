@@ -120,7 +120,8 @@ pub(in crate::remoting) async fn list(server: &Server, request: &Request) -> Res
 
 /// The password is empty, so a tool that writes the user back keeps the secret.
 fn describe(name: &str, user: &User) -> Value {
-    let (user_type, status) = (TYPES.name(user.user_type), STATUSES.name(user.status));
+    let user_type = TYPES.name(user.user_type);
+    let status = STATUSES.name(user.status);
     json!({ "username": name, "password": "", "userType": user_type, "userStatus": status })
 }
 

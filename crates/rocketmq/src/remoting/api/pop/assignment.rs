@@ -42,7 +42,8 @@ struct Query {
 /// Broadcasting and orderly consumers never send this request.
 pub(in crate::remoting) async fn query_assignment(server: &Server, request: &Request) -> Result<Command> {
     let query: Query = request.command.json()?;
-    let (group, topic) = (group_named(&query.consumer_group)?, query.topic.as_str());
+    let group = group_named(&query.consumer_group)?;
+    let topic = query.topic.as_str();
     if is_pop_retry_topic(&group, topic) {
         return Ok(response(Some(Vec::new()), Mode::Pull));
     }
@@ -154,7 +155,8 @@ mod tests {
 
     #[test]
     fn pulled_queues_are_divided_as_the_client_would() {
-        let (counts, members) = ([(BrokerGroupId(2), 2), (BrokerGroupId(10), 1)], ["a", "b"].map(str::to_owned));
+        let counts = [(BrokerGroupId(2), 2), (BrokerGroupId(10), 1)];
+        let members = ["a", "b"].map(str::to_owned);
         let of = |client_id: &str, strategy: &str| {
             let body = json!({ "topic": "t", "consumerGroup": "g", "clientId": client_id, "strategyName": strategy });
             share(&serde_json::from_value(body).unwrap(), &counts, &members)

@@ -46,8 +46,11 @@ impl Invisibility {
 
 /// The client sends its acknowledgement to the broker named here, which need not be the one that it polled.
 pub(super) fn write(queue: &Queue, receipt: &ReceiptHandle, invisibility: Invisibility) -> String {
-    let (offset, since, duration_ms) = (receipt.offset.0, invisibility.since.0, invisibility.duration_ms);
-    let (broker, receipt) = (broker_name(queue.broker), write_receipt(receipt));
+    let offset = receipt.offset.0;
+    let since = invisibility.since.0;
+    let duration_ms = invisibility.duration_ms;
+    let broker = broker_name(queue.broker);
+    let receipt = write_receipt(receipt);
     format!("{offset} {since} {duration_ms} 0 0 {broker} {} {offset} {receipt}", queue.id)
 }
 

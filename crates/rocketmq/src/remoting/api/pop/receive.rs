@@ -41,7 +41,8 @@ const BYTES_MAX: usize = 4 << 20;
 const ATTEMPTS_MAX: u32 = 16;
 
 pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Result<Command> {
-    let (command, group) = (&request.command, request.group("consumerGroup")?);
+    let command = &request.command;
+    let group = request.group("consumerGroup")?;
     let topic = command.text("topic")?;
     access::require_consumer(server, request, &group, topic)?;
     if topic.starts_with(LIGHT_QUEUE_PREFIX) {
@@ -262,7 +263,8 @@ mod tests {
 
     #[test]
     fn response_ends_before_the_first_message_that_does_not_fit() {
-        let (partition, offset) = (TopicPartition { topic: TopicId([1; 16]), partition: 0 }, Offset(0));
+        let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
+        let offset = Offset(0);
         let message = |mebibytes: &usize| {
             let value = Some(Bytes::from(vec![0_u8; *mebibytes << 20]));
             let record = Record {

@@ -44,7 +44,8 @@ pub(in crate::remoting) async fn change_invisible_time(server: &Server, request:
 
 /// Authorizes a request for the topic of its receipt.
 fn authorize(server: &Server, request: &Request) -> Result<(Consumer, ReceiptHandle)> {
-    let (group, receipt) = (request.group("consumerGroup")?, checkpoint::read(request.command.text("extraInfo")?)?);
+    let group = request.group("consumerGroup")?;
+    let receipt = checkpoint::read(request.command.text("extraInfo")?)?;
     let unknown = || RemotingError::new(codes::TOPIC_NOT_EXIST, "the queue of the receipt does not exist");
     let queue = server.broker.metadata().queue_of(receipt.partition).ok_or_else(unknown)?;
     access::require_consumer(server, request, &group, &queue.topic)?;

@@ -75,7 +75,8 @@ async fn store(
         lite::dispatched_to(list)
             .try_for_each(|name| access::require_topic(server, request, AclOperation::Write, name))?;
     }
-    let (topic, partition) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
+    let topic = TopicRef::Id(queue.partition.topic);
+    let partition = queue.partition.partition.cast_signed();
     let left = deadline.saturating_duration_since(Instant::now());
     let timeout = left.max(TIMEOUT_MIN);
     let message = SendMessage { topic, partition, batch, delivery, has_light_queues: !light_queues.is_empty() };
@@ -139,7 +140,8 @@ fn convert(server: &Server, request: &Request, header: &SendHeader<'_>, topic: O
 /// The response for `count` stored messages. A producer returns a half message's offset id and queue offset when it ends
 /// the transaction.
 fn acknowledgement(queue: &Queue, sent: &Sent, count: u32, host: SocketAddr) -> Command {
-    let (partition_number, first) = (queue.number, sent.offset.unwrap_or_default());
+    let partition_number = queue.number;
+    let first = sent.offset.unwrap_or_default();
     let host = SocketAddr::new(host.ip().to_canonical(), host.port());
     let (ids, queue_offset) = match sent.handle {
         Some(handle) => {

@@ -45,7 +45,8 @@ pub(super) fn find(server: &Server, request: &Request, header: &SendHeader<'_>) 
 /// The queue of a send for which [`find`] has none. Creates the topic if that is allowed.
 pub(super) async fn find_missing(server: &Server, request: &Request, header: &SendHeader<'_>) -> Result<Queue> {
     let has_template = header.template == TEMPLATE_TOPIC && server.broker.settings().auto_create_topics;
-    let (group, id) = (request.broker_group(), header.queue_id.unwrap_or(0));
+    let group = request.broker_group();
+    let id = header.queue_id.unwrap_or(0);
     // A producer that was rejected may still have a route to the name server's port. Any queue would break its order.
     let is_broker = server.broker.metadata().brokers()?.contains(&group);
     let topic = new_topic(header, server.broker.metadata().brokers()?.len());
@@ -70,7 +71,8 @@ pub(super) async fn find_missing(server: &Server, request: &Request, header: &Se
     let is_of_template = has_template && is_broker && id < queues_per_broker(header);
     let substitute = any_of(candidates(server, header.topic)?, group, id).filter(|_| is_of_template);
     let queue = substitute.ok_or_else(|| {
-        let (topic, broker) = (header.topic, broker_name(group));
+        let topic = header.topic;
+        let broker = broker_name(group);
         // After TOPIC_NOT_EXIST, a synchronous send is repeated at another broker.
         let is_absent = is_broker && server.broker.metadata().queue(topic, group, 0).is_err();
         let code = if is_absent { codes::TOPIC_NOT_EXIST } else { codes::INVALID_PARAMETER };
