@@ -205,7 +205,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn concurrent_steps_follow_the_cores() {
         for (cores, rounds) in [(1, 3), (4, 2), (32, 1)] {
-            let (scheduler, start) = (Scheduler::new(cores), Instant::now());
+            let scheduler = Scheduler::new(cores);
+            let start = Instant::now();
             let step = |work| scheduler.step(work, work_for(100));
             tokio::join!(step(Work::Cleaning), step(Work::Compaction), step(Work::Expiry), step(Work::Transfer));
             assert_eq!(start.elapsed().as_millis() / 100, rounds, "{cores} cores");
@@ -235,7 +236,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_long_queue_does_not_bypass_the_slots() {
-        let (scheduler, start) = (std::sync::Arc::new(Scheduler::default()), Instant::now());
+        let scheduler = std::sync::Arc::new(Scheduler::default());
+        let start = Instant::now();
         let mut tasks = tokio::task::JoinSet::new();
         for _ in 0..50 {
             let scheduler = scheduler.clone();
@@ -247,7 +249,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_blocked_waiter_delays_only_its_own_kind() {
-        let (scheduler, start) = (Scheduler::default(), Instant::now());
+        let scheduler = Scheduler::default();
+        let start = Instant::now();
         scheduler.note_client_activity();
         scheduler.step(Work::Cleaning, work_for(20)).await;
         let mut blocked = Box::pin(scheduler.step(Work::Upload, ready(())));
@@ -262,7 +265,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stuck_step_loses_its_slot() {
-        let (scheduler, start) = (Scheduler::default(), Instant::now());
+        let scheduler = Scheduler::default();
+        let start = Instant::now();
         let mut stuck = Box::pin(scheduler.step(Work::Cleaning, pending::<()>()));
         timeout(Duration::from_millis(1), &mut stuck).await.unwrap_err();
         for _ in 0..10 {
@@ -274,7 +278,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_the_two_kinds_of_cleaning_share_a_rate() {
         for (other, seconds) in [(Work::UrgentCleaning, 4), (Work::Compaction, 2)] {
-            let (scheduler, start) = (Scheduler::default(), Instant::now());
+            let scheduler = Scheduler::default();
+            let start = Instant::now();
             tokio::join!(scheduler.pace(Work::Cleaning, 2_200, || 1_000), scheduler.pace(other, 2_200, || 1_000));
             assert_eq!((start.elapsed().as_secs(), scheduler.usage(other).bytes), (seconds, 2_200));
         }

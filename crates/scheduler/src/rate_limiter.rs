@@ -20,7 +20,8 @@ impl RateLimiter {
     ///
     /// With a limit it always yields, so that a slow loop does not block its thread.
     pub async fn wait(&self, bytes: u64, bytes_per_second: impl Fn() -> u64) {
-        let (mut unpaid_bytes, mut needed_bytes) = (bytes, 0.0);
+        let mut unpaid_bytes = bytes;
+        let mut needed_bytes = 0.0;
         while let rate @ 1.. = bytes_per_second() {
             let rate = rate as f64;
             let delay = self.0.lock().delay(needed_bytes, rate, Instant::now());
@@ -40,7 +41,8 @@ impl RateLimiter {
     /// Charges `bytes`, and waits only until the earlier charges are paid. So a long operation overlaps with its own
     /// payment. It always yields. A rate of 0 is unlimited.
     pub(crate) async fn admit(&self, bytes: u64, bytes_per_second: u64) {
-        let (rate, now) = (bytes_per_second as f64, Instant::now());
+        let rate = bytes_per_second as f64;
+        let now = Instant::now();
         let earlier_bytes = self.0.lock().charge(bytes, rate, now) - bytes as f64;
         let delay = self.0.lock().delay(earlier_bytes, rate, now);
         match delay {
@@ -86,7 +88,8 @@ mod tests {
 
     #[test]
     fn copies_share_the_rate_in_order() {
-        let (mut bucket, start) = (Bucket::default(), Instant::now());
+        let mut bucket = Bucket::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         bucket.charge(0, 1_000.0, start);
         let copies = [10_020, 10_000].map(|bytes| bucket.charge(bytes, 1_000.0, at(60)));
@@ -100,7 +103,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn admitted_work_starts_at_once_and_its_duration_does_not_lower_the_rate() {
         for (bytes_per_second, starts_s) in [(1_000, [0, 10, 20]), (0, [0, 6, 12])] {
-            let (limiter, start) = (RateLimiter::default(), Instant::now());
+            let limiter = RateLimiter::default();
+            let start = Instant::now();
             for start_s in starts_s {
                 limiter.admit(10_000, bytes_per_second).await;
                 assert_eq!(start.elapsed().as_secs(), start_s);
@@ -111,7 +115,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_cancelled_caller_leaves_no_debt() {
-        let (limiter, start) = (RateLimiter::default(), Instant::now());
+        let limiter = RateLimiter::default();
+        let start = Instant::now();
         tokio::time::timeout(Duration::from_secs(1), limiter.wait(1 << 20, || 1_000)).await.unwrap_err();
         limiter.wait(2_500, || 1_000).await;
         assert_eq!(start.elapsed().as_secs(), 3);
