@@ -88,12 +88,14 @@ mod tests {
 
     #[test]
     fn keys_match_the_example_of_rfc_7677() {
-        let (mechanism, salt) = (ScramMechanism::Sha256, BASE64_STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap());
+        let mechanism = ScramMechanism::Sha256;
+        let salt = BASE64_STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
         let nonce = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
         let messages =
             format!("n=user,r=rOprNGfwEbeRWgbNEkqO,r={nonce},s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,c=biws,r={nonce}");
         let salted = salted_password(mechanism, "pencil", &salt, 4_096);
-        let (known, proof) = (verifier(mechanism, &salted, &salt, 4_096), proof(mechanism, &salted, &messages));
+        let known = verifier(mechanism, &salted, &salt, 4_096);
+        let proof = proof(mechanism, &salted, &messages);
         assert_eq!(BASE64_STANDARD.encode(&proof), "dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=");
         let signature = sign(mechanism, &known.server_key, &messages);
         assert_eq!(BASE64_STANDARD.encode(signature), "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");

@@ -49,7 +49,8 @@ impl SecretsKey {
     /// Encrypts any text. An owner that is no user has a control character, which no user name has.
     #[must_use]
     pub fn encrypt_text(&self, owner: &str, text: &str) -> EncryptedSecret {
-        let (nonce, mut text) = (random::<NONCE_LEN>(), text.as_bytes().to_vec());
+        let nonce = random::<NONCE_LEN>();
+        let mut text = text.as_bytes().to_vec();
         let sealed =
             self.0.0.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(owner), &mut text);
         sealed.expect("a secret is shorter than the limit of AES-GCM");
@@ -68,7 +69,8 @@ impl SecretsKey {
     #[must_use]
     pub fn decrypt_text(&self, owner: &str, secret: &EncryptedSecret) -> Option<String> {
         let (nonce, text) = secret.0.split_first_chunk()?;
-        let (nonce, mut text) = (Nonce::assume_unique_for_key(*nonce), text.to_vec());
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let mut text = text.to_vec();
         let plain = self.0.0.open_in_place(nonce, Aad::from(owner), &mut text).ok()?;
         String::from_utf8(plain.to_vec()).ok()
     }
@@ -96,7 +98,8 @@ mod tests {
 
     #[test]
     fn secret_needs_its_key_and_its_user() {
-        let (key, secret) = (SecretsKey::derive("one"), Secret::new("a-good-secret").unwrap());
+        let key = SecretsKey::derive("one");
+        let secret = Secret::new("a-good-secret").unwrap();
         let encrypted = key.encrypt("ann", &secret);
         assert!(!encrypted.0.windows(6).any(|bytes| bytes == b"secret"));
         assert_ne!(encrypted, key.encrypt("ann", &secret), "the nonce was reused");

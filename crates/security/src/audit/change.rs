@@ -154,7 +154,8 @@ mod tests {
 
     #[test]
     fn only_the_start_of_a_series_is_logged() {
-        let (mut series, start) = (Series(BTreeMap::new()), Instant::now());
+        let mut series = Series(BTreeMap::new());
+        let start = Instant::now();
         let logged = [0, 30, 60, 90, 120, 180].map(|second| series.admit(1, start + Duration::from_secs(second)));
         assert_eq!(logged, [true, true, true, false, false, true]);
     }

@@ -55,8 +55,11 @@ fn truncated(text: &str) -> &str {
 /// Records a failed login. `user` is the name that the client claimed, if any.
 pub fn login_failed(listener: &str, host: IpAddr, mechanism: &str, user: Option<&str>, reason: impl Display) {
     let Some(suppressed) = FAILED_LOGINS.admit() else { return };
-    let (host, user, reason) = (host.to_canonical(), user.map(truncated), reason.to_string());
-    let (mechanism, reason) = (truncated(mechanism), truncated(&reason));
+    let host = host.to_canonical();
+    let user = user.map(truncated);
+    let reason = reason.to_string();
+    let mechanism = truncated(mechanism);
+    let reason = truncated(&reason);
     tracing::info!(target: TARGET, listener, %host, mechanism, user, reason, suppressed, "login failed");
 }
 
@@ -88,6 +91,7 @@ pub fn decision(session: &Session, action: Action<'_>, request: &str, is_allowed
 pub fn changed(session: &Session, change: impl Display) {
     let mut text = Text::default();
     text.push(change);
-    let (listener, user) = (&*session.listener, truncated(session.principal.name()));
+    let listener = &*session.listener;
+    let user = truncated(session.principal.name());
     tracing::info!(target: TARGET, listener, host = %session.host, user, change = text.as_str(), "change made");
 }

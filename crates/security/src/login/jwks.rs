@@ -165,8 +165,8 @@ fn load(JwksUrl(url): &JwksUrl) -> Result<Vec<(Jwk, DecodingKey)>, Box<dyn Error
     let text = match url.strip_prefix(FILE) {
         Some(path) => std::io::read_to_string(File::open(path)?.take(BYTES_MAX))?,
         None => {
-            let (url, runtime) =
-                (url.parse::<Uri>()?, tokio::runtime::Builder::new_current_thread().enable_all().build()?);
+            let url = url.parse::<Uri>()?;
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let text = runtime.block_on(async { timeout(TIMEOUT, download(url)).await });
             // A name lookup may outlast the timeout.
             runtime.shutdown_background();
@@ -185,14 +185,16 @@ fn load(JwksUrl(url): &JwksUrl) -> Result<Vec<(Jwk, DecodingKey)>, Box<dyn Error
 
 /// Trusts the CAs of the operating system.
 async fn download(url: Uri) -> Result<String, Box<dyn Error>> {
-    let (authority, is_tls) = (url.authority().ok_or("the URL has no host")?, url.scheme_str() == Some("https"));
+    let authority = url.authority().ok_or("the URL has no host")?;
+    let is_tls = url.scheme_str() == Some("https");
     let (login, address) = authority.as_str().rsplit_once('@').unwrap_or(("", authority.as_str()));
     let target = url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
     let mut request = Request::get(target).header(header::HOST, address).header(header::USER_AGENT, "duolog");
     if !login.is_empty() {
         request = request.header(header::AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(login)));
     }
-    let (host, port) = (authority.host(), url.port_u16().unwrap_or(if is_tls { 443 } else { 80 }));
+    let host = authority.host();
+    let port = url.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
     let tcp = connect_tcp_within(host, port, CONNECT_TIMEOUT).await?;
     let connection: Box<dyn Connection> = match is_tls {
         true => Box::new(Connector::for_client(&ClientFiles::default(), false)?.connect(host, tcp).await?),

@@ -177,7 +177,8 @@ impl Authenticator {
             matches
         };
         if !is_correct {
-            let (turn, password) = (self.hashing.clone().acquire_owned().await, password.to_owned());
+            let turn = self.hashing.clone().acquire_owned().await;
+            let password = password.to_owned();
             let check = tokio::task::spawn_blocking(move || {
                 let _turn = turn;
                 known.iter().any(|(mechanism, verifier)| scram::is_password(*mechanism, verifier, &password))
@@ -259,7 +260,8 @@ mod tests {
     #[tokio::test]
     async fn wrong_password_ends_the_shortcut() {
         let user = User { scram: scram::verifiers(&Password::new("the-password").unwrap()), ..User::default() };
-        let (server, users) = (Authenticator::default(), |_: &str| Ok(Some(user.clone())));
+        let server = Authenticator::default();
+        let users = |_: &str| Ok(Some(user.clone()));
         server.check_password("ann", "the-password", &users).await.unwrap();
         server.hashing.forget_permits(usize::MAX);
         for (password, is_immediate) in [("the-password", true), ("wrong", false), ("the-password", false)] {

@@ -34,7 +34,8 @@ fn users(name: &str) -> Result<Option<User>, String> {
 
 async fn log_in(server: &Authenticator, mechanism: Mechanism, user: &str, password: &str) -> Result<Login, LoginError> {
     let mut client = ClientExchange::new(mechanism, user, password).unwrap();
-    let (mut exchange, mut challenge) = (ServerExchange::new(mechanism), None);
+    let mut exchange = ServerExchange::new(mechanism);
+    let mut challenge = None;
     loop {
         let message = client.step(challenge.as_deref()).unwrap().unwrap();
         match exchange.step(&message, server, &users).await? {
@@ -82,8 +83,8 @@ async fn only_the_password_of_an_enabled_user_logs_in() {
 
 #[tokio::test]
 async fn remembered_password_does_not_outlive_its_verifier() {
-    let (server, header) =
-        (Authenticator::default(), format!("basic {}", BASE64_STANDARD.encode(format!("ann:{PASSWORD}"))));
+    let server = Authenticator::default();
+    let header = format!("basic {}", BASE64_STANDARD.encode(format!("ann:{PASSWORD}")));
     server.check_header(header.as_bytes(), &users).await.unwrap();
     let changed = User { scram: scram::verifiers(&Password::new("new").unwrap()), ..User::default() };
     for user in [Some(changed), users("disabled").unwrap(), None] {
@@ -101,7 +102,8 @@ async fn unknown_user_gets_a_stable_challenge_of_the_usual_shape() {
         let (challenge, _) = challenge(&node(), &format!("n,,n={name},r=abc")).await;
         challenge.split_once(",s=").unwrap().1.to_owned()
     };
-    let (known, unknown) = (parameters("ann").await, parameters("bob").await);
+    let known = parameters("ann").await;
+    let unknown = parameters("bob").await;
     assert!(unknown.len() == known.len() && unknown.ends_with(",i=4096") && known.ends_with(",i=4096"));
     assert_eq!(unknown, parameters("bob").await);
     assert_ne!(unknown, parameters("eve").await);
@@ -123,7 +125,8 @@ async fn scram_accepts_the_variants_of_real_clients() {
         let bare = format!("n=ann,r=abc{extensions}");
         let (challenge, exchange) = challenge(&server, &format!("{header}{bare}")).await;
         let [nonce, salt] = attributes(&challenge, ["r=", "s="]).unwrap();
-        let (last, salt) = (last.replace("NONCE", nonce), BASE64_STANDARD.decode(salt).unwrap());
+        let last = last.replace("NONCE", nonce);
+        let salt = BASE64_STANDARD.decode(salt).unwrap();
         let salted = scram::salted_password(ScramMechanism::Sha256, PASSWORD, &salt, 4_096);
         let proof = scram::proof(ScramMechanism::Sha256, &salted, &format!("{bare},{challenge},{last}"));
         let message = format!("{last},p={}", BASE64_STANDARD.encode(proof));
@@ -160,7 +163,8 @@ struct Issuer(EcdsaKeyPair);
 
 impl Issuer {
     fn new() -> Self {
-        let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+        let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
+        let random = SystemRandom::new();
         let key = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
         Self(EcdsaKeyPair::from_pkcs8(algorithm, key.as_ref(), &random).unwrap())
     }

@@ -59,7 +59,8 @@ impl Acceptor {
         let pairs = options.certificate.iter().chain([&files.certificate]);
         let mut paths: Vec<_> = pairs.flat_map(|pair| [pair.chain.clone(), pair.key.clone()]).collect();
         paths.extend([files.ca.clone(), files.client_ca.clone()]);
-        let (files, user_certificates) = (files.clone(), options.user_certificates);
+        let files = files.clone();
+        let user_certificates = options.user_certificates;
         let optional_node_certificate = options.optional_node_certificate && !user_certificates;
         let principal_rules = options.principal_rules.clone();
         let configs = Reloading::new(paths, move || configs(&files, &options))?;
@@ -169,7 +170,8 @@ pub(super) fn node_key(files: &NodeFiles) -> Result<CertifiedKey, TlsError> {
     let reject = |why| Err(TlsError::File { what: pem::CHAIN, path: files.certificate.chain.clone(), why });
     let (own, intermediates) = key.cert.split_first().expect("a chain has a certificate");
     if let Err(why) = verifier(pem::roots(&[&files.ca])?)?.verify_client_cert(own, intermediates, UnixTime::now()) {
-        let (ca, why) = (files.ca.display(), Reason(why));
+        let ca = files.ca.display();
+        let why = Reason(why);
         return reject(format!("expected a current certificate for server and client use, signed by {ca}: {why}"));
     }
     if !has_name(own, &files.server_name()?) {

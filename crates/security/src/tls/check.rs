@@ -30,7 +30,8 @@ impl CertificateCheck {
     /// # Errors
     /// A file is unusable.
     pub fn run(chain: &Path, ca: &Path, rules: Option<&PrincipalRules>) -> Result<Self, TlsError> {
-        let (chain, verifier) = (pem::certificates(pem::CHAIN, chain)?, acceptor::verifier(pem::roots(&[ca])?)?);
+        let chain = pem::certificates(pem::CHAIN, chain)?;
+        let verifier = acceptor::verifier(pem::roots(&[ca])?)?;
         let (own, intermediates) = chain.split_first().expect("a chain has a certificate");
         let parsed = parse(own).ok();
         let user = match verifier.verify_client_cert(own, intermediates, UnixTime::now()) {

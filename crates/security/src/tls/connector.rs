@@ -41,7 +41,8 @@ impl Connector {
     /// A file is unusable, or the certificate is not a node certificate.
     pub fn for_node(files: &NodeFiles) -> Result<Self, TlsError> {
         let paths = vec![files.certificate.chain.clone(), files.certificate.key.clone(), files.ca.clone()];
-        let (node_name, files) = (Some(files.server_name()?), files.clone());
+        let node_name = Some(files.server_name()?);
+        let files = files.clone();
         let build = move || config(pem::roots(&[&files.ca])?, Some(node_key(&files)?), true);
         Ok(Self { config: Reloading::new(paths, build)?, node_name })
     }

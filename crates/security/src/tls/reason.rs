@@ -109,7 +109,8 @@ fn webpki_error(error: &CertificateError) -> Option<&webpki::Error> {
 
 /// The name of an enum's variant in lower-case words, without its fields.
 fn words(variant: &dyn fmt::Debug) -> String {
-    let (mut text, mut previous) = (String::new(), 'A');
+    let mut text = String::new();
+    let mut previous = 'A';
     for letter in format!("{variant:?}").chars().take_while(char::is_ascii_alphanumeric) {
         if letter.is_ascii_uppercase() && !previous.is_ascii_uppercase() {
             text.push(' ');

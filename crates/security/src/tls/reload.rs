@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn failed_build_is_repeated() {
-        let (file, builds) = (tempfile::NamedTempFile::new().unwrap(), AtomicU32::new(0));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let builds = AtomicU32::new(0);
         let build = move || match builds.fetch_add(1, Ordering::Relaxed) {
             1 => Err(TlsError::Setup("not valid yet".to_owned())),
             count => Ok(count),

@@ -15,7 +15,8 @@ struct Pki {
 
 impl Pki {
     fn new() -> Self {
-        let (dir, ca) = (tempfile::tempdir().unwrap(), Authority::generate("test CA", 1).unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let ca = Authority::generate("test CA", 1).unwrap();
         let authority = Authority::open(&ca).unwrap();
         let ca = ca.write(dir.path(), "ca").unwrap().chain;
         let certificate = authority.issue_node(NODE_NAME, &["a".into()], 1).unwrap().write(dir.path(), "node").unwrap();
@@ -44,7 +45,8 @@ async fn principal(acceptor: &Acceptor, connector: &Connector, host: &str) -> Re
 
 #[tokio::test]
 async fn only_a_node_certificate_of_the_cluster_identifies_a_node() {
-    let (ours, theirs) = (Pki::new(), Pki::new());
+    let ours = Pki::new();
+    let theirs = Pki::new();
     // Users may come from another CA, and that CA must not be able to create nodes.
     let files = NodeFiles { client_ca: theirs.node.ca.clone(), ..ours.node.clone() };
     let acceptor = Acceptor::new(&files, AcceptorOptions { nodes: true, ..AcceptorOptions::default() }).unwrap();
@@ -60,7 +62,8 @@ async fn only_a_node_certificate_of_the_cluster_identifies_a_node() {
 
 #[tokio::test]
 async fn a_user_certificate_identifies_its_common_name() {
-    let (ours, theirs) = (Pki::new(), Pki::new());
+    let ours = Pki::new();
+    let theirs = Pki::new();
     let options = AcceptorOptions { user_certificates: true, ..AcceptorOptions::default() };
     let acceptor = Acceptor::new(&ours.node, options).unwrap();
     assert_eq!(
@@ -75,7 +78,8 @@ async fn a_user_certificate_identifies_its_common_name() {
 #[tokio::test]
 async fn changed_files_are_reloaded_once_they_are_valid() {
     let pki = Pki::new();
-    let (acceptor, client) = (Acceptor::new(&pki.node, AcceptorOptions::default()).unwrap(), pki.client(None));
+    let acceptor = Acceptor::new(&pki.node, AcceptorOptions::default()).unwrap();
+    let client = pki.client(None);
     assert!(principal(&acceptor, &client, "b").await.is_err());
     let renewed = pki.authority.issue_node(NODE_NAME, &["b".into()], 1).unwrap();
     std::fs::write(&pki.node.certificate.chain, &renewed.certificate).unwrap();
@@ -98,8 +102,8 @@ fn expiry_is_that_of_the_files_in_use() {
         let days = |expiry: Expiry| (expiry.is_ca, (expiry.not_after_seconds - first) / 86_400);
         acceptor.expiries().into_iter().map(days).collect::<Vec<_>>()
     };
-    let (renewed, new_ca) =
-        (pki.authority.issue_node(NODE_NAME, &[], 31).unwrap(), Authority::generate("new", 91).unwrap());
+    let renewed = pki.authority.issue_node(NODE_NAME, &[], 31).unwrap();
+    let new_ca = Authority::generate("new", 91).unwrap();
     std::fs::write(&pki.node.certificate.chain, &renewed.certificate).unwrap();
     assert_eq!(added_days(), [(false, 0), (true, 0)], "the key does not match yet");
     std::fs::write(&pki.node.certificate.key, &renewed.key).unwrap();
@@ -112,16 +116,20 @@ fn expiry_is_that_of_the_files_in_use() {
 
 #[test]
 fn an_unusable_file_is_reported_with_the_reason() {
-    let (pki, other) = (Pki::new(), Pki::new());
+    let pki = Pki::new();
+    let other = Pki::new();
     let file = |name: &str, text: &str| {
         std::fs::write(pki.dir.path().join(name), text).unwrap();
         pki.dir.path().join(name)
     };
     let CertificateFiles { chain, key } = pki.node.certificate.clone();
-    let (missing, empty) = (pki.dir.path().join("none.pem"), file("empty.pem", "no PEM\n"));
+    let missing = pki.dir.path().join("none.pem");
+    let empty = file("empty.pem", "no PEM\n");
     let broken = file("broken.pem", "-----BEGIN CERTIFICATE-----\n%%%\n-----END CERTIFICATE-----\n");
-    let (cut, ca_key) = (file("cut.pem", "-----BEGIN CERTIFICATE-----\n"), pki.dir.path().join("ca.key"));
-    let (foreign, user) = (&other.node.certificate, pki.user("ann").unwrap());
+    let cut = file("cut.pem", "-----BEGIN CERTIFICATE-----\n");
+    let ca_key = pki.dir.path().join("ca.key");
+    let foreign = &other.node.certificate;
+    let user = pki.user("ann").unwrap();
     for (chain, key, name, expected) in [
         (&missing, &key, "none.pem", "cannot be read"),
         (&chain, &missing, "none.pem", "cannot be read"),

@@ -82,7 +82,8 @@ fn first_rule(text: &str) -> Result<(Rule, &str), String> {
     };
     let compile = |pattern: &str| Regex::new(pattern).map_err(|error| error.to_string());
     let pattern = compile(&translate(pattern)?)?;
-    let (whole, replacement) = (compile(&format!("^(?:{pattern})$"))?, pieces(replacement, &pattern)?);
+    let whole = compile(&format!("^(?:{pattern})$"))?;
+    let replacement = pieces(replacement, &pattern)?;
     Ok((Rule::Replace { whole, pattern, replacement, change_case }, rest))
 }
 
@@ -103,7 +104,9 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
 
 /// Rewrites or rejects the syntax that Java and regex-lite read differently.
 fn translate(pattern: &str) -> Result<String, &'static str> {
-    let (mut translated, mut characters, mut is_in_class) = (String::new(), pattern.chars(), false);
+    let mut translated = String::new();
+    let mut characters = pattern.chars();
+    let mut is_in_class = false;
     while let Some(character) = characters.next() {
         let rest = characters.as_str();
         translated.push(character);
@@ -142,7 +145,8 @@ fn has_other_flag(flags: &str) -> bool {
 
 /// Parses a replacement: `$1` and `${name}` are groups, and a backslash makes the next character literal.
 fn pieces(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, &'static str> {
-    let (mut pieces, mut characters) = (Vec::new(), replacement.chars());
+    let mut pieces = Vec::new();
+    let mut characters = replacement.chars();
     while let Some(character) = characters.next() {
         match character {
             '\\' => pieces.extend(characters.next().map(Piece::Literal)),
@@ -174,7 +178,9 @@ fn reference<'a>(text: &'a str, pattern: &Regex) -> Option<(Piece, &'a str)> {
 
 /// Unlike [`Regex::replace_all`], Java also replaces an empty match that directly follows another match.
 fn replace_all(pattern: &Regex, replacement: &[Piece], subject: &str) -> String {
-    let (mut replaced, mut copied, mut start) = (String::new(), 0, Some(0));
+    let mut replaced = String::new();
+    let mut copied = 0;
+    let mut start = Some(0);
     while let Some(groups) = start.and_then(|start| pattern.captures_at(subject, start)) {
         let found = groups.get(0).expect("group 0 is the match");
         replaced.push_str(&subject[copied..found.start()]);
