@@ -44,7 +44,8 @@ async fn list(args: cli::list::Args) -> anyhow::Result<()> {
 }
 
 async fn verify(args: cli::verify::Args) -> anyhow::Result<()> {
-    let (bucket, progress) = (open(&args.source)?, Progress::default());
+    let bucket = open(&args.source)?;
+    let progress = Progress::default();
     let summary = backup::find(&bucket, &args.id).await?;
     showing("verified", &progress, backup::verify(&bucket, &summary, &progress)).await?;
     args.print(&describe_backup(&summary))
@@ -59,7 +60,8 @@ async fn restore(args: cli::restore::Args) -> anyhow::Result<()> {
     );
     let loaded = Loaded::read(args.source.config.as_deref());
     let config = loaded.context("a restore needs the config of one of the new nodes (--config)")?.config;
-    let (bucket, progress) = (open_with(&args.source, Some(&config))?, Progress::default());
+    let bucket = open_with(&args.source, Some(&config))?;
+    let progress = Progress::default();
     let summary = backup::find(&bucket, &args.id).await?;
     let options = RestoreOptions {
         nodes: node::node_addresses(&config),
@@ -73,7 +75,8 @@ async fn restore(args: cli::restore::Args) -> anyhow::Result<()> {
     for warning in &warnings {
         note!("warning: {warning}\n");
     }
-    let (id, nodes) = (&summary.id, Vec::from_iter(config.nodes.iter().map(|node| node.id)));
+    let id = &summary.id;
+    let nodes = Vec::from_iter(config.nodes.iter().map(|node| node.id));
     let text = format!(
         "prepared cluster {cluster_id} from backup {id}, with nodes {}\n  {}\n\n\
          Start them with empty data directories and this setting (or DUOLOG_BUCKET_RESTORE):\n\n  \
@@ -89,7 +92,8 @@ async fn restore(args: cli::restore::Args) -> anyhow::Result<()> {
 
 /// How the new cluster differs from the old one, and from its config.
 fn describe_changes(backup: &BackupSummary, planned: &PlannedRestore, config: &NodeConfig) -> Vec<String> {
-    let (nodes, groups) = (config.nodes.len(), planned.broker_groups);
+    let nodes = config.nodes.len();
+    let groups = planned.broker_groups;
     let factor = planned.replication_factor.map(|factor| format!(" {factor}")).unwrap_or_default();
     let mut notes = vec![format!(
         "it keeps the backup's replication factor{factor} and its {groups} broker groups, whatever the config says"

@@ -58,7 +58,8 @@ mod tests {
     #[test]
     fn sibling_binary_takes_precedence_over_path() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (beside, path) = (dir.path().join("beside"), dir.path().join("path"));
+        let beside = dir.path().join("beside");
+        let path = dir.path().join("path");
         let found = || find(&beside.join(PROGRAM), Some(path.clone().into_os_string()));
         for at in [&beside, &path] {
             std::fs::create_dir(at).expect("a directory");

@@ -40,7 +40,8 @@ impl VerifyCommand {
     /// Problems in the data are not errors: they are printed, and the exit code is 1.
     pub fn run(self) -> anyhow::Result<Exit> {
         let Some(dir) = &self.data_dir else { return self.replicas.run(self.output) };
-        let (mut out, report) = (Out::default(), verify(dir)?);
+        let mut out = Out::default();
+        let report = verify(dir)?;
         if self.output.is_json() {
             out.json(&report)?;
         } else {

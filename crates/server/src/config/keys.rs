@@ -73,7 +73,8 @@ fn keys_of(table: &Value, prefix: &str) -> Vec<Key> {
     let required = |name: &str| table["required"].as_array()?.iter().position(|known| known.as_str() == Some(name));
     let mut fields: Vec<(&String, &Value)> = table["properties"].as_object().into_iter().flatten().collect();
     fields.sort_by_key(|(name, _)| required(name.as_str()).unwrap_or(usize::MAX));
-    let (mut keys, mut nested) = (Vec::new(), Vec::new());
+    let mut keys = Vec::new();
+    let mut nested = Vec::new();
     for (name, field) in fields {
         // An optional key has a list of types, and null is the second.
         let kind = match field["type"].as_str().or(field["type"][0].as_str()) {

@@ -150,7 +150,8 @@ impl NodeConfig {
 
     /// All client listeners, those of `[listen]` first.
     pub fn client_listeners(&self) -> Vec<ResolvedListener> {
-        let (own, listen) = (self.own_node(), &self.listen);
+        let own = self.own_node();
+        let listen = &self.listen;
         let http_port = if own.http_port > 0 { own.http_port } else { listen.http.port() };
         let defaults = [
             ("kafka", Protocol::Kafka, Some(listen.kafka), own.kafka_port),
@@ -184,7 +185,9 @@ impl NodeConfig {
     fn inheriting(&self, key: String, address: SocketAddr, endpoint: Endpoint) -> ResolvedListener {
         let authentication =
             if self.auth.authentication_enabled { Authentication::Credentials } else { Authentication::None };
-        let (tls, proxy_protocol, advertise_client_address) = (self.tls.files().is_some(), false, false);
+        let tls = self.tls.files().is_some();
+        let proxy_protocol = false;
+        let advertise_client_address = false;
         ResolvedListener {
             key,
             address,
@@ -216,7 +219,8 @@ impl NodeConfig {
     }
 
     pub(super) fn check_listeners(&self) -> Result<(), String> {
-        let (id, own) = (self.node_id, self.own_node());
+        let id = self.node_id;
+        let own = self.own_node();
         for (key, address, port) in [
             ("rocketmq", self.listen.rocketmq, own.rocketmq_port),
             ("remoting", self.listen.remoting, own.remoting_port),

@@ -97,7 +97,8 @@ impl NodeConfig {
 
     pub(super) fn check_memory(&self) -> Result<(), String> {
         let plan = self.memory_plan();
-        let (limit_bytes, total_bytes) = (plan.limit_bytes, plan.total_bytes());
+        let limit_bytes = plan.limit_bytes;
+        let total_bytes = plan.total_bytes();
         if limit_bytes < LIMIT_BYTES_MIN {
             return Err(format!("memory.limit_bytes = {limit_bytes}: expected at least {LIMIT_BYTES_MIN} (256 MiB)"));
         }
@@ -114,7 +115,8 @@ impl NodeConfig {
 /// Reads the memory of the machine and the limits of this process's cgroups, of either version, below `root`.
 fn default_limit_bytes(root: &Path) -> usize {
     let read = |path: &Path| fs::read_to_string(root.join(path)).unwrap_or_default();
-    let (memory, cgroups) = (read("proc/meminfo".as_ref()), read("proc/self/cgroup".as_ref()));
+    let memory = read("proc/meminfo".as_ref());
+    let cgroups = read("proc/self/cgroup".as_ref());
     let kib = memory
         .lines()
         .find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse::<usize>().ok());
@@ -151,7 +153,8 @@ mod tests {
             ("4:memory:/docker/1f", "memory/memory.limit_in_bytes", "1073741824", 768),
             ("4:memory:/", "memory/memory.limit_in_bytes", "9223372036854771712", 2_048),
         ] {
-            let (root, file) = (tempfile::tempdir().unwrap(), format!("sys/fs/cgroup/{file}"));
+            let root = tempfile::tempdir().unwrap();
+            let file = format!("sys/fs/cgroup/{file}");
             for (name, text) in
                 [("proc/meminfo", "MemTotal:  8388608 kB"), ("proc/self/cgroup", cgroup), (&file, limit)]
             {

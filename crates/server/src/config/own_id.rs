@@ -31,7 +31,8 @@ pub(super) fn find<'a>(root: &DeTable<'a>, host_name: &str) -> Result<Spanned<De
 }
 
 fn is_same_host(host: &str, host_name: &str) -> bool {
-    let (host, host_name) = (host.to_ascii_lowercase(), host_name.to_ascii_lowercase());
+    let host = host.to_ascii_lowercase();
+    let host_name = host_name.to_ascii_lowercase();
     host == host_name || host.starts_with(&format!("{host_name}."))
 }
 

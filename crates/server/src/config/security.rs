@@ -153,7 +153,8 @@ impl Auth {
     }
 
     fn check_init_user(&self) -> Result<(), String> {
-        let (password, secret) = (self.init_user_password.as_ref(), self.init_user_secret.as_ref());
+        let password = self.init_user_password.as_ref();
+        let secret = self.init_user_secret.as_ref();
         let name = match (&self.init_user, password, secret) {
             (None, None, None) => return Ok(()),
             (None, Some(_), _) => return Err("auth.init_user_password: expected auth.init_user as well".to_owned()),

@@ -178,7 +178,8 @@ impl Broker {
                 return Err(format!("broker.{name} = 0: expected at least 1"));
             }
         }
-        let (min, max) = (self.group_min_session_timeout_ms, self.group_max_session_timeout_ms);
+        let min = self.group_min_session_timeout_ms;
+        let max = self.group_max_session_timeout_ms;
         if max < min {
             return Err(format!("broker.group_max_session_timeout_ms = {max}: expected at least the minimum, {min}"));
         }

@@ -71,7 +71,8 @@ mod tests {
     #[tokio::test]
     async fn only_a_changed_setting_needs_a_working_bucket() {
         let root = tempfile::tempdir().unwrap();
-        let (dir, mut config) = (root.path().join("bucket"), BucketConfig::default());
+        let dir = root.path().join("bucket");
+        let mut config = BucketConfig::default();
         let bucket = Bucket::directory(&dir).unwrap();
         run(&bucket, &config, root.path(), ready(false)).await.unwrap().record();
         fs::remove_dir(dir.join("checks")).unwrap();

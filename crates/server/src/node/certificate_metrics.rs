@@ -39,7 +39,8 @@ mod tests {
 
     #[test]
     fn the_alert_has_one_series_per_file() {
-        let (dir, ca) = (tempfile::tempdir().unwrap(), Authority::generate("test", 9).unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let ca = Authority::generate("test", 9).unwrap();
         let certificate = Authority::open(&ca).unwrap().issue_node(NODE_NAME, &[], 1).unwrap();
         let certificate = certificate.write(dir.path(), "node").unwrap();
         let ca = ca.write(dir.path(), "ca").unwrap().chain;

@@ -98,7 +98,9 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("client").build()?;
     let runtime: &Runtime = Box::leak(Box::new(runtime));
     let bind = |protocol| BoundPorts::bind(&config, protocol);
-    let (kafka, rocketmq, http) = (bind(Protocol::Kafka)?, bind(Protocol::Rocketmq)?, bind(Protocol::Http)?);
+    let kafka = bind(Protocol::Kafka)?;
+    let rocketmq = bind(Protocol::Rocketmq)?;
+    let http = bind(Protocol::Http)?;
     let remoting = bind(Protocol::Remoting)?;
     let options = cluster_options(&config)?;
     let acceptors = [&kafka, &rocketmq, &remoting, &http].into_iter().flat_map(BoundPorts::acceptors);
@@ -114,7 +116,8 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let rocketmq_protocols = usize::from(!rocketmq.is_empty()) + usize::from(!remoting.is_empty());
     let limits = ConnectionLimits::of_this_process(rocketmq_protocols);
     let listen = || runtime.block_on(async { ShutdownSignals::listen() });
-    let (signals, early_exit) = (listen()?, runtime.spawn(listen()?.exit_during_recovery()));
+    let signals = listen()?;
+    let early_exit = runtime.spawn(listen()?.exit_during_recovery());
     let http = runtime.spawn(duolog_http::serve(listener, limits.http, http_state.clone()));
     let check = options.bucket.as_ref().map(|bucket| {
         bucket_check::run(bucket, &config.bucket, &config.data_dir, duolog_cluster::reaches_member(&options))
@@ -213,11 +216,14 @@ async fn serve(
         is_accepting.clone(),
     );
     let mut serving = JoinSet::new();
-    let (known, stopped) = (broker.clone(), stop.clone());
+    let known = broker.clone();
+    let stopped = stop.clone();
     serving.spawn(async move {
         stopped.run_until_cancelled(known.wait_until_loaded(Broker::METADATA_LOAD_TIMEOUT)).await;
         let (open_ports, added_remoting) = ports.remoting.follow_topology(known.replication().watch_topology());
-        let (kafka_ports, grpc, remoting) = (ports.kafka.listen()?, ports.rocketmq.listen()?, ports.remoting.listen()?);
+        let kafka_ports = ports.kafka.listen()?;
+        let grpc = ports.rocketmq.listen()?;
+        let remoting = ports.remoting.listen()?;
         is_accepting.store(true, Ordering::Relaxed);
         tokio::join!(
             kafka.serve(kafka_ports, Box::pin(stopped.clone().cancelled_owned())),
@@ -269,7 +275,8 @@ fn http_config(config: &NodeConfig) -> HttpConfig {
 }
 
 fn rocketmq_config(config: &NodeConfig, limits: ConnectionLimits) -> RocketmqConfig {
-    let (own, auth) = (config.own_node(), &config.auth);
+    let own = config.own_node();
+    let auth = &config.auth;
     RocketmqConfig {
         own_address: format!("{}:{}", own.host, own.rocketmq_port),
         connections_max: limits.rocketmq,
@@ -343,7 +350,8 @@ fn settings(config: &NodeConfig) -> Settings {
 /// The node's configs under their Kafka names. All are read-only at runtime.
 fn broker_configs(config: &NodeConfig) -> Vec<BrokerConfigValue> {
     const MS_PER_MINUTE: u64 = 60_000;
-    let (broker, default) = (&config.broker, crate::config::Broker::default());
+    let broker = &config.broker;
+    let default = crate::config::Broker::default();
     let set = |name, value: u64, default: u64| value_of(name, value.to_string(), Some(default.to_string()));
     let fixed = |name, value: &str| value_of(name, value.to_owned(), Some(value.to_owned()));
     let listeners = config.client_listeners();

@@ -117,7 +117,8 @@ fn open_group(
     settings: &ListenerConfig,
     group: BrokerGroupId,
 ) -> anyhow::Result<[Port; 2]> {
-    let (key, first) = (&listener.key, listener.address.port().max(listener.endpoint.port));
+    let key = &listener.key;
+    let first = listener.address.port().max(listener.endpoint.port);
     let last = u32::from(first) + BrokerPorts::STRIDE * (group.0 + 1) - 1;
     anyhow::ensure!(u16::try_from(last).is_ok(), "it needs port {last}: choose a lower port for {key}");
     let BrokerPorts { vip, main } = BrokerPorts::of(listener.address.port(), group);
@@ -126,7 +127,8 @@ fn open_group(
         address.set_port(port);
         bind(listener, address)
     };
-    let (vip, main) = (bind_port(vip)?, bind_port(main)?);
+    let vip = bind_port(vip)?;
+    let main = bind_port(main)?;
     let config = ListenerConfig { broker_group: group, ..settings.clone() };
     Ok([listen(vip, config.clone())?, listen(main, config)?])
 }

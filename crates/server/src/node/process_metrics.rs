@@ -29,7 +29,8 @@ impl ProcessMetrics {
 
 impl Collector for ProcessMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let (stat, status) = (read("/proc/self/stat"), read("/proc/self/status"));
+        let stat = read("/proc/self/stat");
+        let status = read("/proc/self/status");
         if let Some((user, system)) = numbered(&stat, USER_TICKS).zip(numbered(&stat, SYSTEM_TICKS)) {
             let seconds = (user + system) as f64 / TICKS_PER_SECOND as f64;
             let mut metric =
