@@ -50,7 +50,9 @@ pub enum StoreError {
 
 impl StoreError {
     pub(crate) fn rocks(path: &Path, operation: &'static str, error: rocksdb::Error) -> Self {
-        let (path, kind, reason) = (path.to_owned(), error.kind(), error.into_string());
+        let path = path.to_owned();
+        let kind = error.kind();
+        let reason = error.into_string();
         if kind == rocksdb::ErrorKind::Corruption || (kind == rocksdb::ErrorKind::IOError && is_unreadable(&reason)) {
             return Self::Corrupt { path, operation, reason };
         }

@@ -92,7 +92,8 @@ impl RocksTables {
         for table in TableId::ALL {
             self.reader.verify(table, &[], usize::MAX)?;
         }
-        let (mark, doubted) = (self.path().join(CORRUPT), self.path().join(DOUBTED));
+        let mark = self.path().join(CORRUPT);
+        let doubted = self.path().join(DOUBTED);
         let earlier = fs::read_to_string(&doubted).unwrap_or_default();
         // Remove the marker first. Otherwise a crash in between would make this error look like a repeat.
         fs::remove_file(&mark)
@@ -576,7 +577,8 @@ mod tests {
 
     #[test]
     fn full_budget_forces_a_check_after_a_small_write() {
-        let (directory, budget) = (TempDir::new().unwrap(), StoreBudget::default());
+        let directory = TempDir::new().unwrap();
+        let budget = StoreBudget::default();
         let mut tables = RocksTables::open(directory.path(), &budget).unwrap();
         assert!(!tables.is_write_stalled());
         stall(&mut tables, "level0_slowdown_writes_trigger", 1);
