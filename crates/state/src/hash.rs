@@ -34,7 +34,8 @@ mod tests {
     use crate::tables::{MemoryTables, TableWriter, WriteSet};
 
     fn hash_of(rows: &[(TableId, &str, &str)]) -> u64 {
-        let (mut tables, mut changes) = (MemoryTables::new(), WriteSet::default());
+        let mut tables = MemoryTables::new();
+        let mut changes = WriteSet::default();
         for (table, key, value) in rows {
             changes.put(*table, key.as_bytes().to_vec(), value.as_bytes().to_vec());
         }

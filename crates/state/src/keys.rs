@@ -515,7 +515,8 @@ mod tests {
 
     #[test]
     fn offset_keys_of_groups_never_overlap() {
-        let (a, ab) = (GroupId("a".into()), GroupId("ab".into()));
+        let a = GroupId("a".into());
+        let ab = GroupId("ab".into());
         let end = prefix_end(&group_offsets(&a)).unwrap();
         let key = committed_offset(&ab, TP);
         assert!(key < group_offsets(&a) || key >= end);
@@ -525,7 +526,8 @@ mod tests {
 
     #[test]
     fn pop_keys_round_trip() {
-        let (a, ab) = (GroupId("a".into()), GroupId("ab".into()));
+        let a = GroupId("a".into());
+        let ab = GroupId("ab".into());
         assert_eq!(split_pop(&pop_cursor(TP, QueueKind::Pop, &ab)), Some((TP, ab, None)));
         let key = pop_delivery(TP, QueueKind::Share, &a, DeliveryId(7 << 100));
         assert_eq!(split_pop(&key), Some((TP, a, Some(DeliveryId(7 << 100)))));

@@ -296,7 +296,8 @@ mod tests {
 
     #[test]
     fn run_is_accepted_in_order_until_a_gap() {
-        let (mut validator, mut ends) = (EntryValidator::default(), ends());
+        let mut validator = EntryValidator::default();
+        let mut ends = ends();
         assert!(validator.barrier(Term(3), barrier(3, 0)));
         for (entry, expected) in [
             (header(3, 0, 0), accepted()),
@@ -329,7 +330,8 @@ mod tests {
 
     #[test]
     fn base_offsets_follow_the_log_end_within_and_between_entries() {
-        let (mut validator, mut ends) = (EntryValidator::default(), ends());
+        let mut validator = EntryValidator::default();
+        let mut ends = ends();
         validator.barrier(Term(1), barrier(1, 0));
         let mut validate = |number, slots: Vec<Slot>| {
             validator.batches(Term(1), header(1, 0, number), slots.into_iter(), &mut ends).unwrap()
@@ -342,7 +344,8 @@ mod tests {
 
     #[test]
     fn only_reference_assigns_offset_to_deferred_batch() {
-        let (mut validator, mut ends) = (EntryValidator::default(), ends());
+        let mut validator = EntryValidator::default();
+        let mut ends = ends();
         validator.barrier(Term(1), barrier(1, 0));
         let address = Address { index: LogIndex(3), slot: 0 };
         let without = |partition, kind| Slot { kind, ..slot(partition, NO_OFFSET.0, 1) };
@@ -368,7 +371,8 @@ mod tests {
 
     #[test]
     fn batch_for_unknown_partition_is_skipped_individually() {
-        let (mut validator, mut ends) = (EntryValidator::default(), ends());
+        let mut validator = EntryValidator::default();
+        let mut ends = ends();
         validator.barrier(Term(1), barrier(1, 0));
         let slots = vec![slot(0, 0, 1), slot(99, 7, 1), slot(0, 1, 1)];
         let found = validator.batches(Term(1), header(1, 0, 0), slots.into_iter(), &mut ends).unwrap();

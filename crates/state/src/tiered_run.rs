@@ -173,10 +173,12 @@ pub fn decode(partition: TopicPartition, run: &TieredRunRow, bytes: &Bytes) -> R
     if bytes.len() as u64 != expected_bytes {
         return Err(CorruptRun::Size { start: run.start, found: bytes.len(), expected: expected_bytes });
     }
-    let (mut batches, mut start) = (Vec::with_capacity(run.batch_count as usize), run.index_bytes as usize);
+    let mut batches = Vec::with_capacity(run.batch_count as usize);
+    let mut start = run.index_bytes as usize;
     for (batch, checks) in decode_index(run, bytes)? {
         let end = bytes.len().min(start + batch.row.size_bytes as usize);
-        let (base_offset, leader_epoch) = (batch.base_offset, Some(batch.row.term.leader_epoch()));
+        let base_offset = batch.base_offset;
+        let leader_epoch = Some(batch.row.term.leader_epoch());
         let verified = StoredBatch { base_offset, leader_epoch, ..StoredBatch::of_row(partition, &batch) }
             .verify(bytes.slice(start..end))
             .map_err(|error| CorruptRun::Batch { start: run.start + start as u64, error })?;
@@ -196,12 +198,14 @@ pub fn decode_rows(run: &TieredRunRow, bytes: &[u8]) -> Result<Vec<Batch>, Corru
 
 fn decode_index(run: &TieredRunRow, bytes: &[u8]) -> Result<Vec<(Batch, u32)>, CorruptRun> {
     let bytes = bytes.get(..run.index_bytes as usize).unwrap_or(bytes);
-    let (found, expected) = (crc32c(bytes), run.index_checksum);
+    let found = crc32c(bytes);
+    let expected = run.index_checksum;
     if found != expected {
         return Err(CorruptRun::Checksum { start: run.start, found, expected });
     }
     let RunIndex(index) = codec::decode(bytes).map_err(CorruptRun::Index)?;
-    let (mut rows, mut next) = (Vec::with_capacity(index.len()), run.base_offset);
+    let mut rows = Vec::with_capacity(index.len());
+    let mut next = run.base_offset;
     for (row, checks) in index {
         let batch = Batch { base_offset: next, row };
         next = batch.end_offset();

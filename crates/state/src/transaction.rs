@@ -119,7 +119,8 @@ impl TransactionRow {
     pub(crate) fn restore(&mut self) {
         (self.producer.epoch, self.previous) = (ProducerEpoch(i16::MAX), None);
         if self.phase == TransactionPhase::Ongoing {
-            let (producer, number) = (self.producer, self.number);
+            let producer = self.producer;
+            let number = self.number;
             self.phase =
                 TransactionPhase::Prepare(TransactionMarker { producer, number, outcome: TransactionOutcome::Abort });
         }

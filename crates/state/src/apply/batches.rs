@@ -65,7 +65,8 @@ fn apply_slot(
     slot: &Slot,
     number: u32,
 ) -> Result<(), StateError> {
-    let (own, arrival) = (Address { index, slot: number }, view.arrival());
+    let own = Address { index, slot: number };
+    let arrival = view.arrival();
     if let SlotKind::Deferred(of) = slot.kind
         && let Some(step) = of.step()
         && !check_back::apply_step(context, slot.partition, own, step, of.time)?
@@ -73,7 +74,9 @@ fn apply_slot(
         return producers::record_batch(context, slot);
     }
     if matches!(slot.kind, SlotKind::Batch | SlotKind::Marker(_) | SlotKind::Deferred(_)) {
-        let (partition, start, size_bytes) = (slot.partition, slot.start, slot.size_bytes());
+        let partition = slot.partition;
+        let start = slot.start;
+        let size_bytes = slot.size_bytes();
         let offset = (!matches!(slot.kind, SlotKind::Deferred(_))).then_some(slot.base_offset);
         context.caches.recent.push(BatchLocation { partition, index, start, size_bytes }, offset);
     }
@@ -81,8 +84,8 @@ fn apply_slot(
         SlotKind::Batch | SlotKind::Marker(_) => {
             let flags = slot.flags & !BatchRow::REFERENCE;
             let batch = view.batch(slot);
-            let (filter, has_timestamp) =
-                (BatchFilter::of_batch(&batch), batch.view().max_record_timestamp() >= TimestampMs(0));
+            let filter = BatchFilter::of_batch(&batch);
+            let has_timestamp = batch.view().max_record_timestamp() >= TimestampMs(0);
             let location = Location {
                 address: own,
                 start: slot.start,

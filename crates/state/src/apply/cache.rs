@@ -165,7 +165,8 @@ mod tests {
     fn most_producers_stay_cached_just_above_the_limit() {
         let row =
             ProducerRow { epoch: ProducerEpoch(0), batches: Vec::new(), transaction_start: None, last_marker: None };
-        let (mut caches, mut hits) = (Caches::default(), 0);
+        let mut caches = Caches::default();
+        let mut hits = 0;
         let partitions = 0..PRODUCERS_MAX as u32 + 100;
         for partition in partitions.clone().chain(partitions) {
             let key = (TopicPartition { topic: TopicId([1; 16]), partition }, ProducerId(1));

@@ -70,7 +70,8 @@ fn check(
     if total_bytes != rewrite.batches.len() as u64 {
         return invalid("the sizes of the items do not match the batches");
     }
-    let (mut changes, mut previous) = (Vec::new(), Offset(-1));
+    let mut changes = Vec::new();
+    let mut previous = Offset(-1);
     let mut end = entry.body.len() - rewrite.batches.len();
     for (item, slot) in rewrite.items.iter().zip(0_u32..) {
         if item.base_offset <= std::mem::replace(&mut previous, item.base_offset) {

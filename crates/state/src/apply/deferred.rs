@@ -54,7 +54,8 @@ pub(super) fn store(
 
 /// Marks a message as visible after a reference added it to the consume queue.
 pub(super) fn make_visible(context: &mut Context<'_>, slot: &Slot, payload: Payload, before: Option<DeferredRow>) {
-    let (tp, address) = (slot.partition, payload.address);
+    let tp = slot.partition;
+    let address = payload.address;
     if let Some(row) = &before {
         delete_timer(context, address, row);
     }

@@ -15,9 +15,11 @@ use crate::{StateError, codec, keys, reader};
 /// Takes `count` unused numbers. If there are too few, it changes nothing and returns the reason.
 pub(super) fn allocate(context: &mut Context<'_>, count: usize) -> Result<Result<Vec<u32>, String>, StateError> {
     let counter = reader::get::<Counter>(&context.tables, TableId::Catalog, keys::NEXT_PARTITION_NUMBER)?;
-    let (mut next, limit) = (counter.map_or(0, |counter| counter.0), u64::from(PARTITION_NUMBERS));
+    let mut next = counter.map_or(0, |counter| counter.0);
+    let limit = u64::from(PARTITION_NUMBERS);
     let lap_end = next + limit;
-    let (mut ranges, mut wanted) = (Vec::new(), count as u64);
+    let mut ranges = Vec::new();
+    let mut wanted = count as u64;
     while wanted > 0 && next < lap_end {
         let number = (next % limit) as u32;
         let used = next_used(context, number)?;
@@ -45,7 +47,8 @@ pub(super) fn allocate(context: &mut Context<'_>, count: usize) -> Result<Result
 /// Frees all numbers of a topic.
 pub(super) fn release(context: &mut Context<'_>, numbers: &[u32]) -> Result<(), StateError> {
     for run in numbers.chunk_by(|a, b| *a + 1 == *b) {
-        let (from, end) = (keys::used_numbers(run[0]), keys::used_numbers(run[run.len() - 1] + 1));
+        let from = keys::used_numbers(run[0]);
+        let end = keys::used_numbers(run[run.len() - 1] + 1);
         for (key, _) in context.tables.scan(TableId::Catalog, &from, Some(&end), run.len())? {
             context.tables.delete(TableId::Catalog, key);
         }
@@ -55,7 +58,8 @@ pub(super) fn release(context: &mut Context<'_>, numbers: &[u32]) -> Result<(), 
 
 /// The used range that contains or follows a number; else the empty range after all numbers.
 fn next_used(context: &Context<'_>, number: u32) -> Result<Range<u32>, StateError> {
-    let (from, end) = (keys::used_numbers(number), keys::used_numbers(PARTITION_NUMBERS));
+    let from = keys::used_numbers(number);
+    let end = keys::used_numbers(PARTITION_NUMBERS);
     match context.tables.scan(TableId::Catalog, &from, Some(&end), 1)?.first() {
         Some((_, value)) => Ok(codec::decode::<UsedNumbers>(value)?.0),
         None => Ok(Range { start: PARTITION_NUMBERS, end: PARTITION_NUMBERS }),

@@ -180,7 +180,8 @@ pub(super) fn delete_local_batches(
         let batch = reader::find_batch(&context.tables, tp, start)?;
         Ok::<_, StateError>(batch.map_or(start, |batch| batch.base_offset))
     };
-    let (first_before, first_kept) = (first_kept(row.local_start)?, first_kept(local_start)?);
+    let first_before = first_kept(row.local_start)?;
+    let first_kept = first_kept(local_start)?;
     if let Some(first) = reader::batches_in(&context.tables, tp, first_before..first_kept, 1)?.first() {
         let last = reader::batch_before(&context.tables, tp, &keys::batch(tp, first_kept))?;
         context.released.extend(last.map(|last| first.row.sequenced_at()..=last.row.sequenced_at()));
@@ -212,7 +213,8 @@ fn trim_aborted(context: &mut Context<'_>, tp: TopicPartition, log_start: Offset
 
 /// Deletes the rows of deleted batches. Time and offset grow together, so the scan stops at the first retained row.
 fn trim_time_index(context: &mut Context<'_>, tp: TopicPartition, first_kept: Offset) -> Result<(), StateError> {
-    let (mut from, end) = (keys::partition(tp), keys::partition_end(tp));
+    let mut from = keys::partition(tp);
+    let end = keys::partition_end(tp);
     loop {
         let page = context.tables.scan(TableId::TimeIndex, &from, Some(&end), TIME_ROWS)?;
         let is_last = page.len() < TIME_ROWS;

@@ -32,7 +32,9 @@ pub(super) fn record_batch(context: &mut Context<'_>, slot: &Slot) -> Result<(),
 
 /// Ends the producer's transaction in the partition. The sequences continue unless the marker raises the epoch.
 pub(super) fn record_marker(context: &mut Context<'_>, slot: &Slot, marker: Marker) -> Result<(), StateError> {
-    let (tp, producer_id, offset) = (slot.partition, slot.producer_id, slot.base_offset);
+    let tp = slot.partition;
+    let producer_id = slot.producer_id;
+    let offset = slot.base_offset;
     let row = producer_of(context, slot)?;
     if slot.producer_epoch > row.epoch {
         row.epoch = slot.producer_epoch;

@@ -18,7 +18,8 @@ const SKIPPED: u64 = 1 << 32;
 pub(super) fn apply(context: &mut Context<'_>, term: Term, at: TimestampMs) -> Result<Response, StateError> {
     let mut catalog_version = 0;
     if reader::cluster(&context.tables)?.is_some() {
-        let (id, version) = (reader::next_producer_id(&context.tables)?, reader::catalog_version(&context.tables)?);
+        let id = reader::next_producer_id(&context.tables)?;
+        let version = reader::catalog_version(&context.tables)?;
         context.put(TableId::Catalog, keys::NEXT_PRODUCER_ID.to_vec(), &Counter(id + SKIPPED));
         context.put(TableId::Catalog, keys::CATALOG_VERSION.to_vec(), &Counter(version + SKIPPED));
         catalog_version = bump_version(context, CatalogChange::Cluster)?;

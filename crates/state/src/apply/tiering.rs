@@ -28,7 +28,8 @@ pub(super) fn apply(context: &mut Context<'_>, command: TierCommand) -> Result<R
 }
 
 fn commit_upload(context: &mut Context<'_>, runs: &[(TopicPartition, TieredRunRow)]) -> Result<Response, StateError> {
-    let (epoch, mut response) = (reader::bucket_epoch(&context.tables)?, Response::Unchanged);
+    let epoch = reader::bucket_epoch(&context.tables)?;
+    let mut response = Response::Unchanged;
     for &(tp, run) in runs.iter().filter(|(_, run)| !run.object.id.is_fenced(epoch)) {
         let Some(state) = reader::partition_state(&context.tables, tp)? else { continue };
         let row = reader::partition_row(&context.tables, tp)?.expect("the partition was found above");
@@ -55,7 +56,8 @@ fn replace_runs(
     lost: ObjectId,
     runs: &[(TopicPartition, TieredRunRow)],
 ) -> Result<Response, StateError> {
-    let (epoch, mut response) = (reader::bucket_epoch(&context.tables)?, Response::Unchanged);
+    let epoch = reader::bucket_epoch(&context.tables)?;
+    let mut response = Response::Unchanged;
     for &(tp, run) in runs.iter().filter(|(_, run)| !run.object.id.is_fenced(epoch)) {
         let old = reader::find_run(&context.tables, tp, run.base_offset)?;
         let Some(old) = old.filter(|old| old.object.id == lost && old.end_offset == run.end_offset) else { continue };

@@ -69,7 +69,8 @@ pub fn references(
     offsets: Range<Offset>,
 ) -> Result<Vec<(Offset, Address)>, StateError> {
     let mut found = Vec::new();
-    let (from, end) = (keys::reference(tp, offsets.start), keys::reference(tp, offsets.end));
+    let from = keys::reference(tp, offsets.start);
+    let end = keys::reference(tp, offsets.end);
     for_each(tables, TableId::References, from, Some(&end), |key, value| {
         let (_, offset) = keys::split(TableId::References, key)?;
         found.push((Offset(offset.cast_signed()), codec::decode::<ReferenceRow>(value)?.0));

@@ -98,7 +98,8 @@ pub fn light_queues_of_group(
     tables: &dyn TableReader,
     group: &GroupId,
 ) -> Result<Vec<(LightQueue, LightQueueRow)>, StateError> {
-    let (mut queues, range) = (Vec::new(), keys::light::COMMITS);
+    let mut queues = Vec::new();
+    let range = keys::light::COMMITS;
     for_each(tables, TableId::LightQueues, range.start.to_vec(), Some(range.end), |key, value| {
         if codec::decode::<LightCommitsRow>(value)?.0.contains_key(group) {
             let queue = keys::light::parse_queue(key).ok_or_else(|| bad_key(key))?;
@@ -116,7 +117,8 @@ pub fn light_queues_of_group(
 /// See [`super::applied`].
 pub fn has_light_message_queues(tables: &dyn TableReader) -> Result<bool, StateError> {
     let first = light_queues(tables, &LightQueue { parent: None, name: String::new() }, 1)?;
-    let (mut exists, range) = (first.iter().any(|(queue, _)| queue.parent.is_none()), keys::light::DEFERRED);
+    let mut exists = first.iter().any(|(queue, _)| queue.parent.is_none());
+    let range = keys::light::DEFERRED;
     for_each(tables, TableId::LightQueues, range.start.to_vec(), Some(range.end), |_, value| {
         exists |= codec::decode::<DeferredQueuesRow>(value)?.0.iter().any(|queue| queue.parent.is_none());
         Ok(())
@@ -163,7 +165,9 @@ pub fn lite_offset(
     parent_offset: Offset,
 ) -> Result<Offset, StateError> {
     // Most consumers are near the end, so the search steps back from there until it can bisect.
-    let (mut low, mut high, mut step) = (row.start, row.end, 1_i64);
+    let mut low = row.start;
+    let mut high = row.end;
+    let mut step = 1_i64;
     while low < high {
         let probe = low.plus((high.0 - low.0) / 2).max(high.plus(-step));
         // A missing row was trimmed during the search.

@@ -22,7 +22,8 @@ pub fn links(tables: &dyn TableReader) -> Result<Vec<Link>, StateError> {
 
 /// The promotions of a link, by the name of the topic.
 pub fn promotions(tables: &dyn TableReader, link: &str) -> Result<BTreeMap<String, Promotion>, StateError> {
-    let (keys, mut promotions) = (keys::links::promotions(link), BTreeMap::new());
+    let keys = keys::links::promotions(link);
+    let mut promotions = BTreeMap::new();
     let prefix_bytes = keys.start.len();
     for_each(tables, TableId::Catalog, keys.start, Some(&keys.end), |key, value| {
         promotions.insert(String::from_utf8_lossy(&key[prefix_bytes..]).into_owned(), codec::decode(value)?);

@@ -59,7 +59,8 @@ impl StoredBatch {
     pub fn verify(&self, bytes: Bytes) -> Result<RecordBatch, CorruptBatch> {
         let batch = RecordBatch::parse(bytes)?;
         batch.check_crc()?;
-        let (base_offset, leader_epoch) = (batch.view().base_offset(), batch.view().leader_epoch());
+        let base_offset = batch.view().base_offset();
+        let leader_epoch = batch.view().leader_epoch();
         if base_offset != self.base_offset {
             return Err(CorruptBatch::BaseOffset(self.base_offset, base_offset));
         }
@@ -150,7 +151,8 @@ pub struct DeletionVersion {
 /// See [`super::applied`].
 pub fn deletions(tables: &dyn TableReader, tp: TopicPartition) -> Result<Option<Deletions>, StateError> {
     let Some(row) = partition_row(tables, tp)? else { return Ok(None) };
-    let (mut dead_end, mut last_rewrite) = (row.local_start, LogIndex(0));
+    let mut dead_end = row.local_start;
+    let mut last_rewrite = LogIndex(0);
     if dead_end > Offset(0) {
         dead_end = find_batch(tables, tp, dead_end)?.map_or(dead_end, |batch| batch.base_offset);
     }
@@ -192,7 +194,8 @@ pub fn search_live(
     cursors: &mut Cursors,
 ) -> Result<Vec<LiveBatch>, StateError> {
     let LiveQuery { ref range, partition: only, after, limit } = *query;
-    let (mut found, mut page_rows) = (Vec::new(), FIRST_PARTITIONS);
+    let mut found = Vec::new();
+    let mut page_rows = FIRST_PARTITIONS;
     let mut from = only.or(after.map(|after| after.partition)).map_or_else(|| b"p".to_vec(), keys::topic_partition);
     let end = if only.is_some() { [&from[..], &[0]].concat() } else { b"q".to_vec() };
     loop {
@@ -259,12 +262,14 @@ impl Search<'_> {
         let usable = [*start, *end].into_iter().filter(|cursor| cursor.index <= self.range.start);
         let mut first = usable.map(|cursor| cursor.offset).fold(Offset(0), Offset::max);
         loop {
-            let (mut found, mut earlier_end) = (Vec::new(), None);
+            let mut found = Vec::new();
+            let mut earlier_end = None;
             *end = Cursor { index: self.range.start, offset: first };
             if self.after.is_none() {
                 *start = *end;
             }
-            let (from, to) = (keys::batch(self.partition, first), keys::partition_end(self.partition));
+            let from = keys::batch(self.partition, first);
+            let to = keys::partition_end(self.partition);
             let mut entry_start = *end;
             self.tables.visit(TableId::ConsumeQueue, &from, &to, &mut |key, value| {
                 let batch = decode_batch((key, value))?;
@@ -307,7 +312,8 @@ impl Search<'_> {
     }
 
     fn rewritten(&self) -> Result<Vec<LiveBatch>, StateError> {
-        let (mut found, partition) = (Vec::new(), self.partition);
+        let mut found = Vec::new();
+        let partition = self.partition;
         let [from, end] =
             [self.range.start, self.range.end].map(|index| keys::rewritten(partition, Address { index, slot: 0 }));
         self.tables.visit(TableId::Compaction, &from, &end, &mut |key, value| {
@@ -346,7 +352,8 @@ impl Search<'_> {
 
     /// The first row whose base offset is at least `from`.
     fn next_row(&self, from: Offset) -> Result<Option<Batch>, StateError> {
-        let (from, end) = (keys::batch(self.partition, from), keys::partition_end(self.partition));
+        let from = keys::batch(self.partition, from);
+        let end = keys::partition_end(self.partition);
         self.tables.scan(TableId::ConsumeQueue, &from, Some(&end), 1)?.pop().map(decode_batch).transpose()
     }
 }

@@ -94,7 +94,8 @@ pub fn pop_groups(tables: &dyn TableReader, tp: TopicPartition) -> Result<Vec<Gr
 /// # Errors
 /// See [`pop_state`].
 pub fn share_queues(tables: &dyn TableReader) -> Result<Vec<(GroupId, TopicPartition)>, StateError> {
-    let (mut next, mut queues) = (Vec::new(), Vec::new());
+    let mut next = Vec::new();
+    let mut queues = Vec::new();
     while let Some((key, _)) = tables.scan(TableId::Pop, &next, None, 1)?.pop() {
         let (tp, group) = split(&key)?;
         next = keys::pop_kind(tp, QueueKind::Share);

@@ -34,7 +34,9 @@ pub fn verified_range(
     if first.row.origin.is_some() || !is_gapless()? {
         return Ok(None);
     }
-    let (mut batches, mut next, mut last) = (Vec::new(), first.base_offset, None);
+    let mut batches = Vec::new();
+    let mut next = first.base_offset;
+    let mut last = None;
     let leader_epoch = Some(first.row.term.leader_epoch());
     for (location, bytes) in packed {
         let expected = StoredBatch { location, base_offset: next, leader_epoch };

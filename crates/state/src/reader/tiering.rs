@@ -84,7 +84,8 @@ pub fn run_partition_point(
     from: Offset,
     predicate: impl Fn(&TieredRunRow) -> bool,
 ) -> Result<Offset, StateError> {
-    let (mut low, mut high) = (from, remote_end(tables, tp)?.unwrap_or(from));
+    let mut low = from;
+    let mut high = remote_end(tables, tp)?.unwrap_or(from);
     while low < high {
         let middle = Offset(low.0 + (high.0 - low.0) / 2);
         match runs_from(tables, tp, middle, 1)?.pop() {
@@ -148,7 +149,8 @@ pub fn local_retention_end(
     config: TieringConfig,
     now: TimestampMs,
 ) -> Result<Offset, StateError> {
-    let (start, tail) = (local_start(tables, tp)?, super::tail(tables, tp)?.unwrap_or_default());
+    let start = local_start(tables, tp)?;
+    let tail = super::tail(tables, tp)?.unwrap_or_default();
     let keep_from = config.local_retention_ms.map_or(i64::MIN, |ms| now.0.saturating_sub_unsigned(ms));
     let excess_end_bytes = config.local_retention_bytes.map_or(0, |bytes| tail.position_bytes.saturating_sub(bytes));
     super::partition_point(tables, tp, start..tail.end, |row| {

@@ -163,7 +163,8 @@ fn first_batch(
     mut predicate: impl FnMut(&Batch) -> bool,
 ) -> Result<Option<Batch>, StateError> {
     // Many scans stop at one of the first batches.
-    let (mut next, mut page_rows) = (from, 8);
+    let mut next = from;
+    let mut page_rows = 8;
     loop {
         let page = scan_batches(tables, tp, next, page_rows)?;
         if let Some(found) = page.iter().find(|batch| predicate(batch)) {

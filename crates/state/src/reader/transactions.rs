@@ -55,7 +55,8 @@ pub fn aborted_transactions(
     tp: TopicPartition,
     offsets: Range<Offset>,
 ) -> Result<Vec<AbortedTransaction>, StateError> {
-    let (mut from, end) = (offsets.start, key::aborted(tp, Offset(i64::MAX)));
+    let mut from = offsets.start;
+    let end = key::aborted(tp, Offset(i64::MAX));
     let mut found = Vec::new();
     loop {
         let page = tables.scan(TABLE, &key::aborted(tp, from), Some(&end), ABORTED_PAGE_ROWS)?;

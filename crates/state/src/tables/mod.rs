@@ -153,7 +153,8 @@ pub trait TableReader: Send + Sync {
     /// `Storage`, or the error of `each`.
     fn visit(&self, table: TableId, from: &[u8], to_exclusive: &[u8], each: Visitor<'_>) -> Result<(), StateError> {
         // Pages grow, because most visits stop early.
-        let (mut from, mut page_rows) = (from.to_vec(), 4);
+        let mut from = from.to_vec();
+        let mut page_rows = 4;
         loop {
             let page = self.scan(table, &from, Some(to_exclusive), page_rows)?;
             for (key, value) in &page {

@@ -151,7 +151,8 @@ impl TableReader for Overlay<'_> {
     }
 
     fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        let (put, base) = (self.last_put(table, from, to_exclusive), self.last_of_base(table, from, to_exclusive)?);
+        let put = self.last_put(table, from, to_exclusive);
+        let base = self.last_of_base(table, from, to_exclusive)?;
         Ok(match (put, base) {
             (Some(put), Some(base)) => Some(if put.0 > base.0 { put } else { base }),
             (put, base) => put.or(base),

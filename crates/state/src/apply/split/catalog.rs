@@ -57,7 +57,9 @@ fn begin(
         }
         if let Some(tp) = of_topic.iter().find(|tp| topic.partitions.get(tp.partition as usize) != Some(&intent.parent))
         {
-            let (partition, name, parent) = (tp.partition, &topic.name, intent.parent);
+            let partition = tp.partition;
+            let name = &topic.name;
+            let parent = intent.parent;
             return Ok(Response::Invalid(format!(
                 "partition {partition} of topic {name} is not in broker group {parent}"
             )));

@@ -95,7 +95,8 @@ impl SampleLog {
 
     fn push_reference(&mut self, builder: &mut EntryBuilder, tp: TopicPartition, payload: Payload, row: DeferredRow) {
         let offset = self.partitions.get(&tp).map_or(0, ModelPartition::log_end);
-        let (meta, visible_at) = (self.meta(tp, Offset(offset)), self.clock());
+        let meta = self.meta(tp, Offset(offset));
+        let visible_at = self.clock();
         builder.push_reference(meta, payload, visible_at);
         let Term(term) = self.barrier.term;
         self.partitions.entry(tp).or_default().batches.push((offset, 1, visible_at.0, term));
@@ -123,7 +124,8 @@ impl SampleLog {
         let is_check = self.below(2) == 0;
         let mut due = Vec::new();
         for (partition, address) in keys {
-            let (checks, next) = (self.below(3) as u32, self.clock());
+            let checks = self.below(3) as u32;
+            let next = self.clock();
             due.push(CheckBack { partition, address, checks, next });
             let row = self.deferred.get_mut(&(partition, address)).expect("it was listed");
             match &mut row.state {

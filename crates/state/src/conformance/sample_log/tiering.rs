@@ -29,7 +29,9 @@ impl SampleLog {
             model.local_start = model.local_start.max(batch_start(offset.clamp(0, upload_start)));
             TierCommand::AdvanceLocalStart { partition, offset: Offset(offset) }
         } else {
-            let (mut base, end, mut epoch) = (upload_start, batch_start(offset.max(0)), self.bucket_epoch);
+            let mut base = upload_start;
+            let end = batch_start(offset.max(0));
+            let mut epoch = self.bucket_epoch;
             match self.below(8) {
                 0 if epoch >= 2 => epoch -= 2,
                 1 => base = base.max(model.log_start) + 1,
