@@ -47,7 +47,8 @@ pub fn shares(strategy: AssignmentStrategy, queues: usize, consumers: &[&str]) -
 
 /// Returns consumer `own`'s contiguous range of `count` items. Range sizes differ by at most one.
 fn part(count: usize, consumers: usize, own: usize) -> Range<usize> {
-    let (each, more) = (count / consumers, count % consumers);
+    let each = count / consumers;
+    let more = count % consumers;
     let first = own * each + own.min(more);
     first..first + each + usize::from(own < more)
 }
@@ -62,7 +63,8 @@ pub fn nearby(rooms: &[Option<usize>], consumers: &[Option<usize>], own: usize) 
     let queues = |is_it: &dyn Fn(&Option<usize>) -> bool| -> Vec<usize> {
         rooms.iter().enumerate().filter(|(_, room)| is_it(room)).map(|(queue, _)| queue).collect()
     };
-    let (near, others) = (queues(&in_room), queues(&|room| !has_consumer(room)));
+    let near = queues(&in_room);
+    let others = queues(&|room| !has_consumer(room));
     let neighbours = consumers.iter().filter(|room| in_room(room)).count().max(1);
     let index_in_room = consumers[..own].iter().filter(|room| in_room(room)).count();
     let near = &near[part(near.len(), neighbours, index_in_room)];
@@ -98,7 +100,8 @@ fn sticky(queues: usize, consumers: &[&str]) -> Vec<usize> {
         })
         .collect();
     ranked.sort_unstable_by(|one, other| other.cmp(one));
-    let (each, mut more) = (queues / consumers.len(), queues % consumers.len());
+    let each = queues / consumers.len();
+    let mut more = queues % consumers.len();
     let mut counts = vec![0; consumers.len()];
     let mut owners = vec![None; queues];
     for (_, queue, own) in ranked {
@@ -171,10 +174,12 @@ mod tests {
 
     #[test]
     fn few_queues_move_when_a_consumer_leaves() {
-        let (before, mut after) = (names(5), names(5));
+        let before = names(5);
+        let mut after = names(5);
         let gone = after.remove(2);
         for (strategy, moves_max) in [(AssignmentStrategy::Sticky, 12), (AssignmentStrategy::ConsistentHashing, 0)] {
-            let (old, new) = (owners(strategy, 100, &before), owners(strategy, 100, &after));
+            let old = owners(strategy, 100, &before);
+            let new = owners(strategy, 100, &after);
             let moved = old.iter().zip(&new).filter(|(old, new)| **old != gone && old != new).count();
             assert!(moved <= moves_max, "{strategy:?}: {moved} queues moved unnecessarily");
         }
@@ -182,7 +187,9 @@ mod tests {
 
     #[test]
     fn queues_stay_in_their_machine_room_where_there_is_a_consumer() {
-        let (east, west, south) = (Some(0), Some(1), Some(2));
+        let east = Some(0);
+        let west = Some(1);
+        let south = Some(2);
         let queues = [east, west, east, south, west, None, east, south];
         let of = |consumers: &[Option<usize>]| -> Vec<Vec<usize>> {
             (0..consumers.len()).map(|own| nearby(&queues, consumers, own)).collect()

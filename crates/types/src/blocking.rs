@@ -27,7 +27,8 @@ pub fn is_on_worker() -> bool {
 pub fn may_block<T>(step: impl FnOnce() -> T) -> T {
     let Some(leave) = LEAVE_WORKER.take() else { return step() };
     let _restore = Restore(Some(leave));
-    let (mut step, mut result) = (Some(step), None);
+    let mut step = Some(step);
+    let mut result = None;
     leave(&mut || result = step.take().map(|step| step()));
     result.expect("the step was called once")
 }

@@ -143,7 +143,8 @@ impl Kind {
         let mut items = BTreeMap::new();
         for item in list.split(',') {
             let (group, value) = item.split_once(':')?;
-            let (group, value) = (broker_group(group)?, self.normalize(value.trim())?);
+            let group = broker_group(group)?;
+            let value = self.normalize(value.trim())?;
             if items.insert(group, format!("{group}:{value}")).is_some() {
                 return None;
             }
@@ -211,7 +212,8 @@ impl ConfigKeys {
 
     /// The value to store for a key.
     pub(crate) fn normalize(&self, key: &str, value: &str) -> Result<String, ConfigError> {
-        let (known, value) = (self.find(key)?, value.trim());
+        let known = self.find(key)?;
+        let value = value.trim();
         let invalid =
             || ConfigError::InvalidValue { key: known.name, value: value.to_owned(), expected: known.expected };
         known.kind.normalize(value).ok_or_else(invalid)

@@ -177,7 +177,8 @@ mod tests {
         };
         assert_eq!((targets(2), targets(3)), ([2].into(), [1, 2, 5].into()));
         for key in (0..64_u32).map(u32::to_be_bytes) {
-            let (own, chosen) = (partition_of_key(&key, 7), topic.choose(PlaceBy::Key(&key)));
+            let own = partition_of_key(&key, 7);
+            let chosen = topic.choose(PlaceBy::Key(&key));
             assert!([1, 2, 5].contains(&chosen) && (chosen == own || ![1, 2, 5].contains(&own)));
         }
         assert_eq!([0, 4, 6].map(|priority| topic.choose(PlaceBy::Priority(priority))), [1, 2, 5]);

@@ -41,7 +41,9 @@ mod tests {
 
     #[test]
     fn arithmetic_saturates() {
-        let (min, max, second) = (TimestampMs(i64::MIN), TimestampMs(i64::MAX), Duration::from_secs(1));
+        let min = TimestampMs(i64::MIN);
+        let max = TimestampMs(i64::MAX);
+        let second = Duration::from_secs(1);
         assert_eq!([TimestampMs(5) + second, TimestampMs(5) - second], [TimestampMs(1_005), TimestampMs(-995)]);
         assert_eq!([TimestampMs(5) + Duration::MAX, TimestampMs(-5) - Duration::MAX], [max, min]);
         assert_eq!([max.since(min), min.since(max)], [Some(Duration::from_millis(u64::MAX)), None]);

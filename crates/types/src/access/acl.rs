@@ -318,8 +318,9 @@ mod tests {
     #[test]
     fn filter_matches_names_by_pattern_type() {
         use AclPatternFilter::{Any, Match, Only};
-        let (literal, prefixed, every) =
-            (acl(PatternType::Literal, "pay"), acl(PatternType::Prefixed, "pay"), acl(PatternType::Literal, "*"));
+        let literal = acl(PatternType::Literal, "pay");
+        let prefixed = acl(PatternType::Prefixed, "pay");
+        let every = acl(PatternType::Literal, "*");
         for (pattern, name, expected) in [
             (Any, "pay", [true, true, false]),
             (Any, "payments", [false, false, false]),

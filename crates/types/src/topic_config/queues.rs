@@ -130,7 +130,10 @@ impl TopicConfig {
         group: BrokerGroupId,
         settings: Option<QueueSettings>,
     ) -> Result<Self, ConfigError> {
-        let (mut deleted, mut permissions, mut reads, mut writes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut deleted = Vec::new();
+        let mut permissions = Vec::new();
+        let mut reads = Vec::new();
+        let mut writes = Vec::new();
         for (&host, &partitions) in hosts {
             let current = (!self.is_deleted_in(host)).then(|| self.queue_settings(host, partitions));
             let count = |count: u32| if count < partitions { count.to_string() } else { ALL.to_owned() };

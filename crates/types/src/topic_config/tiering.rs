@@ -53,7 +53,8 @@ impl TopicConfig {
             ("remote.copy.lag.ms", "local.retention.ms", "retention.ms"),
             ("remote.copy.lag.bytes", "local.retention.bytes", "retention.bytes"),
         ] {
-            let (local, total) = (self.local_limit(local_key, total_key), self.integer(total_key));
+            let local = self.local_limit(local_key, total_key);
+            let total = self.integer(total_key);
             if total >= 0 && !(0..=total).contains(&local) {
                 let remedy = "local retention cannot exceed retention; lower the first or raise the second";
                 return Some((local_key, total_key, remedy));
