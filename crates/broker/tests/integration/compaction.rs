@@ -7,6 +7,7 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{Delivery, SendMessage};
 use duolog_broker::api::{Acks, ConfigChange, ConfigEdit, EpochCheck, OffsetQuery, ProducePartition};
 use duolog_record::{BatchBuilder, Compression, RecordBatch};
+use duolog_resources::PoolKind;
 use duolog_simulator::scenario;
 use duolog_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
@@ -179,4 +180,27 @@ fn a_delayed_message_supersedes_and_is_superseded_at_its_offset() {
         .block_on(node.broker.pop().change_invisible(crate::pop::node::consumer(), delivered[0].receipt, 0))
         .unwrap();
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["last"]);
+}
+
+#[scenario]
+fn fetch_that_waits_during_a_compaction_returns_the_new_value() {
+    let node = Node::start_with(|settings, options| {
+        settings.compaction_check_interval = Duration::from_millis(100);
+        options.log.tail_cache_bytes = 1;
+    });
+    node.create_topic_of("t", 1, &EAGER);
+    let write = |value| produce(&node, keyed(BatchBuilder::new(), 900, &[("a", Some(value))])).unwrap();
+    write("a0");
+    until_offsets(&node, 0, &[write("a1")]);
+
+    let request = fetch_request(0, 0, 1 << 20, 0);
+    let whole_pool = request.client.count(PoolKind::Responses, request.client.limit_bytes(PoolKind::Responses));
+    let mut fetch = Box::pin(node.broker.partitions().fetch(request));
+    assert!(node.runtime.block_on(async { futures_util::poll!(&mut fetch).is_pending() }));
+    until_offsets(&node, 0, &[write("a2")]);
+    drop(whole_pool);
+
+    let mut fetched = node.runtime.block_on(fetch).remove(0).unwrap();
+    assert_eq!(fetched.high_watermark, Offset(3));
+    assert_eq!(RecordBatch::parse(fetched.records.pop().unwrap()).unwrap().end_offset(), Offset(3));
 }

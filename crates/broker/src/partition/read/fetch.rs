@@ -256,7 +256,13 @@ impl Pass<'_> {
         let offsets = reader.check_replica(request.epoch, self.parked_until).await.map_err(with_leader)?;
         let Admission { limits, is_cold, is_reduced } = self.admit(reader, request, offsets).await;
 
-        let read = || read_partition(self.origin, reader, request, self.fetch.isolation, offsets, limits);
+        let read = || {
+            // A cold read may have waited. Meanwhile, compaction may have removed records that only later offsets replace.
+            let may_be_stale = is_cold && reader.topic.row.config.compacts();
+            let offsets = if may_be_stale { reader.refreshed(offsets)? } else { offsets };
+            let limits = ReadLimits { needed_end: offsets.high_watermark, ..limits };
+            read_partition(self.origin, reader, request, self.fetch.isolation, offsets, limits)
+        };
         let (read, kept_worker) = if !is_cold {
             (read(), true)
         } else if self.memory.held_bytes() + limits.bytes_max <= WARM_BYTES_MAX {

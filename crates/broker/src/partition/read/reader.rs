@@ -198,6 +198,11 @@ impl PartitionReader {
         Ok(EndOffsets { term, last_stable_offset, high_watermark, log_end, is_follower: false })
     }
 
+    /// The current offsets, for a caller that got `checked` earlier.
+    pub(super) fn refreshed(&self, checked: EndOffsets) -> ItemResult<EndOffsets> {
+        if checked.is_follower { self.applied_offsets() } else { self.leader_offsets(checked.term) }
+    }
+
     fn applied_offsets(&self) -> ItemResult<EndOffsets> {
         let tables = self.replica.tables();
         // The end is read first, so that every transaction below it is either open or has its outcome in the tables.
