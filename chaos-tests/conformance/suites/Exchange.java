@@ -29,8 +29,6 @@ public class Exchange {
     static final ClientServiceProvider GRPC = ClientServiceProvider.loadService();
     /** The user properties that are compared. Clients and brokers add others. */
     static final Set<String> PROPERTIES = Set.of("name", "text");
-    /** Only a stall takes this long, also on a busy machine. */
-    static final int TIMEOUT_MS = 30_000;
 
     static String nameServer, kafka;
     static ClientConfiguration grpc;
@@ -85,8 +83,7 @@ public class Exchange {
     static List<Seen> sendClassic(List<Content> contents) throws Exception {
         var producer = new DefaultMQProducer(TOPIC + "-producer");
         producer.setNamesrvAddr(nameServer);
-        producer.setSendMsgTimeout(TIMEOUT_MS);
-        producer.setMqClientApiTimeout(TIMEOUT_MS);
+        producer.setSendMsgTimeout(10_000);
         producer.start();
         List<Seen> sent = new ArrayList<>();
         for (Content content : contents) {
@@ -100,7 +97,6 @@ public class Exchange {
     static Receiver classicReceiver() throws Exception {
         var consumer = new DefaultLitePullConsumer(TOPIC + "-classic");
         consumer.setNamesrvAddr(nameServer);
-        consumer.setMqClientApiTimeout(TIMEOUT_MS);
         consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
         consumer.subscribe(TOPIC, "*");
         consumer.start();
@@ -224,15 +220,15 @@ public class Exchange {
         classic.start();
         var instance = classic.getDefaultMQProducerImpl().getMqClientFactory();
         var admin = instance.getMQClientAPIImpl();
-        SendResult sent = classic.send(new Message(TOPIC, "other", new byte[1]), TIMEOUT_MS);
+        SendResult sent = classic.send(new Message(TOPIC, "other", new byte[1]), 10_000);
         String broker = instance.findBrokerAddressInPublish(sent.getMessageQueue().getBrokerName());
-        ConsumerConnection members = admin.getConsumerConnectionList(broker, group, TIMEOUT_MS);
+        ConsumerConnection members = admin.getConsumerConnectionList(broker, group, 10_000);
         check(members.getConnectionSet().size() == 1, "members: " + members.toJson());
         check(members.getSubscriptionTable().get(TOPIC).getSubString().equals("unused"), "members: " + members.toJson());
         String client = members.getConnectionSet().iterator().next().getClientId();
-        ConsumerRunningInfo info = admin.getConsumerRunningInfo(broker, group, client, false, TIMEOUT_MS);
+        ConsumerRunningInfo info = admin.getConsumerRunningInfo(broker, group, client, false, 10_000);
         check(ConsumerRunningInfo.isPushType(info), info.formatString());
-        CMResult result = admin.consumeMessageDirectly(broker, group, client, TOPIC, sent.getOffsetMsgId(), TIMEOUT_MS).getConsumeResult();
+        CMResult result = admin.consumeMessageDirectly(broker, group, client, TOPIC, sent.getOffsetMsgId(), 20_000).getConsumeResult();
         check(result == CMResult.CR_SUCCESS && sent.getMsgId().equals(received.poll()), "result: " + result);
     }
 
@@ -249,7 +245,7 @@ public class Exchange {
 
     static void run(String[] args) throws Exception {
         nameServer = args[0];
-        grpc = ClientConfiguration.newBuilder().setEndpoints(args[1]).enableSsl(false).setRequestTimeout(Duration.ofMillis(TIMEOUT_MS)).build();
+        grpc = ClientConfiguration.newBuilder().setEndpoints(args[1]).enableSsl(false).setRequestTimeout(Duration.ofSeconds(10)).build();
         kafka = args[2];
         String[] provision = {
             System.getenv("PROVISION"), "topic " + TOPIC + " NORMAL 3", "group " + TOPIC + "-classic", "group " + TOPIC + "-grpc"

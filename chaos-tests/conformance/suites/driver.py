@@ -94,6 +94,5 @@ match options.part:
                   old.name_servers, old.nodes[0]["rocketmq"], new.name_servers, new.nodes[0]["rocketmq"])
     case "exchange":
         java = install.java("clients,classic", "suites/Exchange.java", heap_mib=512)
-        # `.ci/run` runs this part on the quick build. A busy machine must not cause an election.
-        broker = brokers.for_rocketmq_clients(3, raft_election_timeout_min_ms=2000, raft_election_timeout_max_ms=3000)
+        broker = brokers.for_rocketmq_clients(3)
         run_suite(*java, "Exchange", broker.name_servers, broker.nodes[0]["rocketmq"], broker.bootstrap)
