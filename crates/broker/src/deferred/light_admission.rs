@@ -2,11 +2,13 @@
 //!
 //! ```text
 //!  split:  read the topology's version ─▶ find no queue at the leader ─▶ Begin, if the version is the same
-//!  send:   find no queue ─▶ raise the topology's version ─▶ avoid the partitions of a decided split ─▶ submit
+//!  send:   find no queue ─▶ raise the topology's version ─▶ wait until a decided split has switched ─▶ submit
 //! ```
 //!
 //! The search of the split and the whole send exclude each other. If the send is first, the split finds its queue. Otherwise
 //! either `Begin` fails, or the send sees it.
+//!
+//! So the first queue follows every decided split in the group's log. A later leader that finds a queue needs no catalog.
 
 use duolog_leader::sequencer::{Item, MirrorItem};
 use duolog_state::command::{CatalogCommand, Command};
@@ -25,7 +27,8 @@ use crate::replica::{Replica, disk_read};
 /// Runs `submit` for a message with light message queues. Such messages keep their order.
 ///
 /// # Errors
-/// `LeaderNotAvailable` if the catalog does not respond, or if a split now moves the partition. Nothing was stored.
+/// `NotLeader`; `LeaderNotAvailable` if the catalog does not respond, or if a split lasts too long or moves the partition.
+/// Nothing was stored.
 pub(super) async fn admit(
     service: &PartitionService,
     replica: &Replica,
@@ -46,9 +49,12 @@ pub(super) async fn admit(
     let first = async {
         // A yield before the lock's queue would change the order.
         let mut admitted = unconstrained(replica.light_admission.write()).await;
-        if *admitted != Some(term) && !disk_read::leave_worker(|| reader::has_light_message_queues(&*replica.tables()))?
-        {
-            raise_topology_version(service, deadline).await.map_err(|_| BrokerError::LeaderNotAvailable)?;
+        if *admitted != Some(term) {
+            // Until then, the tables may have a queue that expired before a split was measured.
+            replica.served_term(deadline).await?;
+            if !disk_read::leave_worker(|| reader::has_light_message_queues(&*replica.tables()))? {
+                exclude_splits(service, replica.id(), deadline).await.map_err(|_| BrokerError::LeaderNotAvailable)?;
+            }
         }
         *admitted = Some(term);
         submit()
@@ -56,8 +62,8 @@ pub(super) async fn admit(
     timeout_at(deadline, first).await.unwrap_or(Err(BrokerError::LeaderNotAvailable))
 }
 
-/// Returns when this node has a topology that is newer than any before the call.
-async fn raise_topology_version(service: &PartitionService, deadline: Instant) -> ItemResult<()> {
+/// Stops the splits that are being planned, and waits until a decided split of `group` has switched.
+async fn exclude_splits(service: &PartitionService, group: BrokerGroupId, deadline: Instant) -> ItemResult<()> {
     service.metadata.catch_up_catalog(deadline).await?;
     let current = reader::topology(&*service.replicas.system().tables())?;
     let version = current.version + 1;
@@ -66,7 +72,9 @@ async fn raise_topology_version(service: &PartitionService, deadline: Instant) -
     service.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await?;
     let mut topology = service.replicas.cluster.watch_topology();
     topology
-        .wait_for(|topology| topology.version >= version)
+        .wait_for(|topology| {
+            topology.version >= version && topology.splits.intent.as_ref().is_none_or(|intent| intent.parent != group)
+        })
         .await
         .map(drop)
         .map_err(|_| BrokerError::LeaderNotAvailable)

@@ -166,6 +166,11 @@ fn deletion_of_light_commits_reaches_a_child_that_the_catalog_lacks() {
     assert_eq!(node.run(node.pop().light_committed(child, &queue, &group)), Ok(None));
 }
 
+fn light_message() -> SendMessage {
+    let batch = batch_with_header(LIGHT_QUEUES_HEADER, "%LMQ%a");
+    SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::Now, has_light_queues: true }
+}
+
 #[scenario]
 fn first_light_message_stops_a_split_that_was_measured_before_it() {
     let node = TestNode::start();
@@ -175,9 +180,7 @@ fn first_light_message_stops_a_split_that_was_measured_before_it() {
     let planned = version();
     node.run(node.broker.split(DATA_GROUP, true)).unwrap();
 
-    let batch = batch_with_header(LIGHT_QUEUES_HEADER, "%LMQ%a");
-    let message = SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::Now, has_light_queues: true };
-    let sent = node.run(node.deferred().send_messages(vec![message; 3], TIMEOUT));
+    let sent = node.run(node.deferred().send_messages(vec![light_message(); 3], TIMEOUT));
     let offsets = sent.into_iter().map(|sent| node.partitions().confirm(sent.unwrap()).unwrap().offset.unwrap().0);
     assert_eq!(Vec::from_iter(offsets), [0, 1, 2]);
     assert_eq!(version(), planned + 1, "only the first message needs the catalog");
@@ -187,4 +190,33 @@ fn first_light_message_stops_a_split_that_was_measured_before_it() {
     assert!(matches!(begun, Err(AdminError::Busy(_))), "{begun:?}");
     let error = node.run(node.broker.split(DATA_GROUP, false)).unwrap_err();
     assert!(error.to_string().contains("light message queues"), "{error}");
+}
+
+/// A later leader that finds the queue does not ask the catalog. It would accept messages for a partition that is still to move.
+#[scenario]
+fn first_light_message_waits_for_a_decided_split() {
+    let nodes: [TestNode; 3] = TestNode::cluster(&|_, _| {});
+    let leader = &nodes[0];
+    let follower = nodes[2].runtime().process();
+    leader.create_topic("t", 2, &[("retention.ms", "-1")]);
+    wait_for_rest(&nodes);
+    let moved = vec![TopicPartition { topic: leader.topic_id("t"), partition: 1 }];
+    let send = async {
+        let sent = leader.deferred().send_messages(vec![light_message()], TIMEOUT).await.remove(0);
+        assert!(sent.is_ok(), "{sent:?}");
+        assert!(leader.replication().topology().splits.intent.is_none(), "the queue precedes the split");
+    };
+    let resume = async {
+        sleep(Duration::from_secs(1)).await;
+        follower.resume();
+    };
+    let send_during_split = async {
+        let mut topology = leader.replication().watch_topology();
+        topology.wait_for(|topology| topology.splits.intent.is_some()).await.map(drop).unwrap();
+        // The split waits for this replica to prepare its fork.
+        follower.pause();
+        join(send, resume).await;
+    };
+    let both = join(send_during_split, leader.replication().begin_split(DATA_GROUP, moved, SplitReason::Manual, None));
+    leader.run(async { timeout(TIMEOUT, both).await }).unwrap().1.unwrap();
 }
