@@ -24,7 +24,7 @@ use crate::partition::leader_query::Leader;
 use crate::partition::produce::{self, PendingResponse};
 use crate::replica::{Replica, disk_read};
 
-/// Runs `submit` for a message with light message queues. Such messages keep their order.
+/// Runs `submit` for a message with light message queues, or one that follows it in a request. Such messages keep their order.
 ///
 /// # Errors
 /// `NotLeader`; `LeaderNotAvailable` if the catalog does not respond, or if a split lasts too long or moves the partition.

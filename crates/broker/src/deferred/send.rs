@@ -1,5 +1,6 @@
 //! The send path for single messages, immediate or deferred.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -73,7 +74,12 @@ impl DeferredService {
         messages: Vec<SendMessage>,
         timeout: Duration,
     ) -> Vec<ItemResult<Unconfirmed<Sent>>> {
-        let send = |message| send_one(&self.partitions, message, Writer::RocketMq, timeout);
+        let mut light_partitions = BTreeSet::new();
+        let send = |message: SendMessage| {
+            let follows_light = light_partitions.contains(&message.partition);
+            light_partitions.extend(message.has_light_queues.then_some(message.partition));
+            send_one(&self.partitions, message, Writer::RocketMq, follows_light, timeout)
+        };
         join_all(messages.into_iter().map(send)).await
     }
 }
@@ -84,7 +90,7 @@ pub(crate) async fn send_copy(service: &PartitionService, message: SendMessage) 
     let partition = location.partition;
     let broker = location.topic.broker_of(location.partition.partition);
     if service.metadata.hosts_of(broker).len() == 1 {
-        return service.confirm(send_one(service, message, Writer::Broker, TIMEOUT).await?);
+        return service.confirm(send_one(service, message, Writer::Broker, false, TIMEOUT).await?);
     }
     let call = SendCopy { partition, batch: message.batch, delivery: message.delivery };
     let (offset, handle) = service.call_host(partition, call).await?;
@@ -115,16 +121,18 @@ impl Call for SendCopy {
         let topic = TopicRef::Id(partition.topic);
         let partition = partition.partition.cast_signed();
         let message = SendMessage { topic, partition, batch, delivery, has_light_queues: false };
-        let sent = service.confirm(send_one(service, message, Writer::Broker, TIMEOUT).await?)?;
+        let sent = service.confirm(send_one(service, message, Writer::Broker, false, TIMEOUT).await?)?;
         Ok((sent.offset, sent.handle))
     }
 }
 
 /// Stores a message. The topic's limits apply only to a producer's. No header defers it: only its [`Delivery`] does.
+/// With `follows_light`, it stays behind an earlier message that waits for [`light_admission`].
 async fn send_one(
     service: &PartitionService,
     message: SendMessage,
     writer: Writer,
+    follows_light: bool,
     timeout: Duration,
 ) -> ItemResult<Unconfirmed<Sent>> {
     let started_at = Instant::now();
@@ -150,9 +158,9 @@ async fn send_one(
     }
     let batch = codecs::run(reservation, || validate_batch(service, &replica, message.batch, &rules))?;
     check_batch(&batch, message.delivery)?;
-    if message.has_light_queues
-        && service.metadata.light_queue_partition(location.partition) != Some(location.partition)
-    {
+    let needs_admission = (message.has_light_queues || follows_light)
+        && service.metadata.light_queue_partition(location.partition) == Some(location.partition);
+    if message.has_light_queues && !needs_admission {
         return Err(BrokerError::PolicyViolation(format!(
             "a split has separated partition {} of topic {} from the light message queues of its broker: send single messages, and \
              add queues to the topic if that fails too",
@@ -165,7 +173,7 @@ async fn send_one(
     let volume = Volume::of_batch(batch.bytes());
     let part = Part { batch, deferred, split_position: None, batch_steps: None, light_flags };
     let submit = || submit_batch(&location, &replica, part, acks, None);
-    let response = match message.has_light_queues {
+    let response = match needs_admission {
         // Boxed, because this large future would otherwise be part of every send.
         true => Box::pin(light_admission::admit(service, &replica, location.partition, deadline, submit)).await?,
         false => submit()?,

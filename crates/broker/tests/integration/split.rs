@@ -220,3 +220,15 @@ fn first_light_message_waits_for_a_decided_split() {
     let both = join(send_during_split, leader.replication().begin_split(DATA_GROUP, moved, SplitReason::Manual, None));
     leader.run(async { timeout(TIMEOUT, both).await }).unwrap().1.unwrap();
 }
+
+#[scenario]
+fn first_light_message_keeps_its_position_in_a_request() {
+    let node = TestNode::start();
+    node.create_topic("t", 2, &[("retention.ms", "-1")]);
+    wait_for_rest(std::slice::from_ref(&node));
+    let plain = SendMessage { batch: batch("plain"), has_light_queues: false, ..light_message() };
+    let messages = vec![plain.clone(), light_message(), plain, light_message()];
+    let sent = node.run(node.deferred().send_messages(messages, TIMEOUT));
+    let offsets = sent.into_iter().map(|sent| node.partitions().confirm(sent.unwrap()).unwrap().offset.unwrap().0);
+    assert_eq!(Vec::from_iter(offsets), [0, 1, 2, 3]);
+}

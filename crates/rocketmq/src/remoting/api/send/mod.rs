@@ -1,7 +1,7 @@
 //! Sends: single messages, batches, delayed messages, half messages, and a consumer's own retries.
 //!
 //! A send reaches the sequencer in its first poll, so pipelined sends keep their order. The exceptions are a send that
-//! waits for a quota, a leader or a new topic, and one that is forwarded.
+//! waits for a quota, a leader, a new topic or a group's first light message queue, and one that is forwarded.
 
 mod queue;
 
