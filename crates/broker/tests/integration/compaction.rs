@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
+use duolog_broker::api::lite::{LIGHT_QUEUES_HEADER, LightQueue};
 use duolog_broker::api::messages::{Delivery, SendMessage};
 use duolog_broker::api::{Acks, ConfigChange, ConfigEdit, EpochCheck, OffsetQuery, ProducePartition};
-use duolog_record::{BatchBuilder, Compression, RecordBatch};
+use duolog_record::{BatchBuilder, Compression, RecordBatch, RecordHeader};
 use duolog_resources::PoolKind;
 use duolog_simulator::scenario;
-use duolog_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use duolog_types::{Offset, ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 
-use crate::common::{Node, TIMEOUT, batch_at, fetch_request, pull_request, topic, until};
+use crate::common::{Node, TIMEOUT, batch_at, fetch_request, light_pull_request, pull_request, topic, until};
 use crate::pop::node::{HOUR_MS, values};
 
 /// Configs with which every record is due at once. Retention would delete the tests' records, whose timestamps are old.
@@ -203,4 +204,58 @@ fn fetch_that_waits_during_a_compaction_returns_the_new_value() {
     let mut fetched = node.runtime.block_on(fetch).remove(0).unwrap();
     assert_eq!(fetched.high_watermark, Offset(3));
     assert_eq!(RecordBatch::parse(fetched.records.pop().unwrap()).unwrap().end_offset(), Offset(3));
+}
+
+fn topic_partition(node: &Node, partition: u32) -> TopicPartition {
+    TopicPartition { topic: node.broker.metadata().topic_head(&topic()).unwrap().id, partition }
+}
+
+#[scenario]
+fn pull_that_waits_during_a_compaction_returns_the_new_value() {
+    let node = node_with(&EAGER);
+    let write = |value| produce(&node, keyed(BatchBuilder::new(), 900, &[("a", Some(value))])).unwrap();
+    write("a0");
+
+    let request = pull_request(Offset(0));
+    let whole_pool = request.client.count(PoolKind::Responses, request.client.limit_bytes(PoolKind::Responses));
+    let mut pull = Box::pin(node.broker.partitions().pull(request));
+    assert!(node.runtime.block_on(async { futures_util::poll!(&mut pull).is_pending() }));
+    until_offsets(&node, 0, &[write("a1")]);
+    drop(whole_pool);
+
+    let pulled = node.runtime.block_on(pull).unwrap();
+    assert_eq!(pulled.last_stable_offset, Offset(2));
+    assert_eq!(Vec::from_iter(pulled.records.iter().map(|record| record.offset.0)), [1]);
+}
+
+#[scenario]
+fn light_pull_that_waits_during_a_compaction_returns_the_new_value() {
+    let node = node_with(&EAGER);
+    let host = node.broker.metadata().host_of(topic_partition(&node, 0)).unwrap();
+    let queue = LightQueue { parent: None, name: "%LMQ%a".to_owned() };
+    let mut builder = BatchBuilder::new();
+    let headers = [RecordHeader::text(LIGHT_QUEUES_HEADER, "%LMQ%a")];
+    builder.push_with_headers(TimestampMs(900), Some(b"a"), Some(b"value"), &headers).unwrap();
+    let batch = builder.build().unwrap().into_bytes();
+    let message = SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::Now, has_light_queues: true };
+    let send = || {
+        let sent = node.runtime.block_on(node.broker.deferred().send_messages(vec![message.clone()], TIMEOUT));
+        assert!(sent[0].is_ok(), "{sent:?}");
+    };
+    send();
+    until("the message is applied", || {
+        node.runtime.block_on(node.broker.pop().light_offsets(host, &queue)) == Ok(Offset(0)..Offset(1))
+    });
+
+    let request = light_pull_request(host, queue);
+    let whole_pool = request.client.count(PoolKind::Responses, request.client.limit_bytes(PoolKind::Responses));
+    let mut pull = Box::pin(node.broker.pop().pull_light(request));
+    assert!(node.runtime.block_on(async { futures_util::poll!(&mut pull).is_pending() }));
+    send();
+    until_offsets(&node, 0, &[1]);
+    drop(whole_pool);
+
+    let pulled = node.runtime.block_on(pull).unwrap();
+    assert_eq!(pulled.offsets.end, Offset(2));
+    assert_eq!(Vec::from_iter(pulled.messages.iter().map(|message| message.queue_offset.0)), [1]);
 }

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use duolog_broker::api::lite::{LITE_TOPIC_HEADER, LightPull, LightQueue};
+use duolog_broker::api::lite::{LITE_TOPIC_HEADER, LightQueue};
 use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::{
     AckLease, Acks, ConfigChange, ConfigEdit, EpochCheck, Fetch, ItemResult, OffsetQuery, ProducePartition, TopicRef,
@@ -30,7 +30,7 @@ use duolog_types::{BrokerGroupId, FeatureLevel, LeaderEpoch, LogIndex, Offset, T
 use futures_util::FutureExt;
 use futures_util::future::join;
 
-use crate::common::{Node, TIMEOUT, batch_at, fetch_request, pull_request, topic, until};
+use crate::common::{Node, TIMEOUT, batch_at, fetch_request, light_pull_request, pull_request, topic, until};
 
 thread_local! {
     /// Runs once, before this thread's next scan of the consume queue.
@@ -304,20 +304,7 @@ impl Reader {
                 listed.iter().map(|view| view.offsets.end).collect()
             }
             Self::LitePull => {
-                let Pull { group, offset, count_max, bytes_max, filter, wait_max, client, .. } =
-                    pull_request(Offset(0));
-                let pull = LightPull {
-                    group,
-                    broadcasting_client: None,
-                    broker_group: DATA_GROUP,
-                    queue: queue.clone(),
-                    offset,
-                    count_max,
-                    bytes_max,
-                    filter,
-                    wait_max,
-                    client,
-                };
+                let pull = light_pull_request(DATA_GROUP, queue.clone());
                 broker.pop().pull_light(pull).await?.messages.iter().map(|message| message.record.offset).collect()
             }
         })

@@ -457,6 +457,11 @@ fn fill(
     filter: &CompiledFilter,
     pulled: &mut LightPulled,
 ) -> ReadResult<()> {
+    if pull.queue.parent.is_none() {
+        // The read may have waited. Meanwhile, compaction may have removed messages that only later offsets replace.
+        // The parent of a lite topic is never compacted.
+        pulled.offsets.end = pulled.offsets.end.max(offsets(replica, &pull.queue)?.end);
+    }
     let tables = replica.tables();
     let limit = (pull.count_max as usize).clamp(1, ROWS_MAX);
     let mut pulled_bytes = 0;

@@ -97,7 +97,7 @@ impl PartitionService {
             collector.add_from_window(&self.read_ahead, term);
             if may_read && !collector.is_full() {
                 let from = collector.pulled.next_offset;
-                let read = || collector.fill().map(|()| collector.read_window(&self.read_ahead, term));
+                let read = || collector.fill(term).map(|()| collector.read_window(&self.read_ahead, term));
                 if let Err(error) = reader.run(from, read).await {
                     poll.set_error(error)?;
                 }
@@ -164,7 +164,12 @@ impl Collector<'_> {
     }
 
     /// Reads until the response is full or the scan's budget is spent.
-    fn fill(&mut self) -> ReadResult<()> {
+    fn fill(&mut self, term: Term) -> ReadResult<()> {
+        if self.reader.topic.row.config.compacts() {
+            // The read may have waited. Meanwhile, compaction may have removed records that only later offsets replace.
+            let current = self.reader.leader_offsets(term)?.last_stable_offset;
+            self.pulled.last_stable_offset = self.pulled.last_stable_offset.max(current);
+        }
         let end = self.pulled.last_stable_offset;
         let mut scan = RecordScan::new(self.reader, self.filter, end);
         while !self.is_full() && self.pulled.next_offset < end && scan.has_budget(self.held_bytes) {

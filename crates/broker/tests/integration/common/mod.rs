@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_broker::api::lite::{LightPull, LightQueue};
 use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::{Acks, EpochCheck, Fetch, FetchPartition, NewTopic, ProducePartition, TopicRef};
 use duolog_broker::{Broker, Settings};
@@ -13,7 +14,7 @@ use duolog_simulator::{Executor, is_virtual};
 use duolog_test_broker::{DATA_GROUP, cluster_options, settings, start_broker};
 pub use duolog_test_broker::{TIMEOUT, batch_at, until};
 use duolog_types::split::SplitReason;
-use duolog_types::{IsolationLevel, Offset, TopicPartition};
+use duolog_types::{BrokerGroupId, IsolationLevel, Offset, TopicPartition};
 use tempfile::TempDir;
 
 pub struct Node {
@@ -139,6 +140,23 @@ pub fn pull_request(offset: Offset) -> Pull {
         filter: Filter::All,
         wait_max: Duration::ZERO,
         client: Default::default(),
+    }
+}
+
+/// An unfiltered pull from offset 0 of a light queue that does not wait.
+pub fn light_pull_request(broker_group: BrokerGroupId, queue: LightQueue) -> LightPull {
+    let Pull { group, offset, count_max, bytes_max, filter, wait_max, client, .. } = pull_request(Offset(0));
+    LightPull {
+        group,
+        broadcasting_client: None,
+        broker_group,
+        queue,
+        offset,
+        count_max,
+        bytes_max,
+        filter,
+        wait_max,
+        client,
     }
 }
 
