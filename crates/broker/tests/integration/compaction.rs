@@ -6,6 +6,7 @@ use bytes::Bytes;
 use duolog_broker::BrokerError;
 use duolog_broker::api::lite::{LIGHT_QUEUES_HEADER, LightQueue};
 use duolog_broker::api::messages::{Delivery, SendMessage};
+use duolog_broker::api::search::{Criterion, Search};
 use duolog_broker::api::{Acks, ConfigChange, ConfigEdit, EpochCheck, OffsetQuery, ProducePartition};
 use duolog_record::{BatchBuilder, Compression, RecordBatch, RecordHeader};
 use duolog_resources::PoolKind;
@@ -258,4 +259,32 @@ fn light_pull_that_waits_during_a_compaction_returns_the_new_value() {
     let pulled = node.runtime.block_on(pull).unwrap();
     assert_eq!(pulled.offsets.end, Offset(2));
     assert_eq!(Vec::from_iter(pulled.messages.iter().map(|message| message.queue_offset.0)), [1]);
+}
+
+#[scenario]
+fn search_during_a_compaction_finds_the_new_value() {
+    let node = Node::start_with(|settings, _| settings.compaction_check_interval = Duration::from_millis(100));
+    node.create_topic("t", &EAGER);
+    let send = |partition| node.send_to(partition, TimestampMs(900), "value", Some("a"), &[]);
+    send(0);
+    send(1);
+
+    let request = Search {
+        // The search yields after its read of the first one.
+        partitions: vec![topic_partition(&node, 1), topic_partition(&node, 0)],
+        criterion: Criterion::Key("a".to_owned()),
+        times: None,
+        count_max: 32,
+        bytes_max: 1 << 20,
+        time_max: TIMEOUT,
+    };
+    let mut search = Box::pin(node.broker.partitions().search(&request));
+    assert!(node.runtime.block_on(async { futures_util::poll!(&mut search).is_pending() }));
+    send(0);
+    until_offsets(&node, 0, &[1]);
+
+    let records = node.runtime.block_on(search).unwrap().records;
+    let mut matches = Vec::from_iter(records.iter().map(|(at, record)| (at.partition, record.offset.0)));
+    matches.sort_unstable();
+    assert_eq!(matches, [(0, 1), (1, 0)]);
 }

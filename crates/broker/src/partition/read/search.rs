@@ -140,11 +140,17 @@ impl PartitionService {
     pub async fn search(&self, search: &Search) -> ItemResult<Searched> {
         let deadline = Instant::now() + search.time_max;
         let mut unread = Vec::new();
+        let mut compacted_ends = Vec::new();
         for partition in &search.partitions {
             if Instant::now() >= deadline {
                 return Ok(Searched { records: Vec::new(), is_late: true });
             }
-            unread.push((*partition, range_of(&self.reader_by_id(*partition)?, search).await?));
+            let reader = self.reader_by_id(*partition)?;
+            let range = range_of(&reader, search).await?;
+            if reader.topic.row.config.compacts() {
+                compacted_ends.push((*partition, range.end));
+            }
+            unread.push((*partition, range));
         }
         let mut matches = Matches::default();
         let mut size = FIRST_WINDOW;
@@ -158,6 +164,14 @@ impl PartitionService {
             }
             unread.retain(|(_, range)| !range.is_empty());
             size = size.saturating_mul(2);
+        }
+        // Meanwhile, compaction may have removed matches that only later offsets replace.
+        for (partition, end) in compacted_ends {
+            let reader = self.reader_by_id(partition)?;
+            let appended = end..range_of(&reader, search).await?.end;
+            if !scan(&reader, search, appended, deadline, &mut matches).await? {
+                return Ok(matches.into_searched(true));
+            }
         }
         Ok(matches.into_searched(false))
     }
