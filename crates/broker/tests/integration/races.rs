@@ -8,12 +8,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use duolog_broker::api::lite::{LITE_TOPIC_HEADER, LightQueue};
-use duolog_broker::api::messages::{Filter, Pull};
+use duolog_broker::api::messages::{Consumer, Filter, Pull, Receive};
+use duolog_broker::api::search::{Criterion, Search};
+use duolog_broker::api::share::{AcquireMode, OPEN_SESSION_EPOCH, ShareFetch, SharePartition, ShareRequest};
 use duolog_broker::api::{
-    AckLease, Acks, ConfigChange, ConfigEdit, EpochCheck, Fetch, ItemResult, OffsetQuery, ProducePartition, TopicRef,
-    Unconfirmed,
+    AckLease, Acks, ConfigChange, ConfigEdit, EpochCheck, Fetch, GroupId, ItemResult, MemberId, OffsetQuery,
+    ProducePartition, TopicRef, Unconfirmed,
 };
-use duolog_broker::{Broker, BrokerError, NotLeaderCause, Settings, StateReader, StateStore, StoredTables};
+use duolog_broker::{
+    Broker, BrokerError, NotLeaderCause, Settings, ShareConnection, StateReader, StateStore, StoredTables,
+};
 use duolog_bucket::Bucket;
 use duolog_cluster::testing::Hooks;
 use duolog_cluster::{ClusterOptions, Mark, StateFiles};
@@ -26,19 +30,26 @@ use duolog_state::tables::{MemoryTables, Row};
 use duolog_state::{AppliedEntry, EntryKind, Machine, StateError, TableId, TableReader, TableWriter, WriteSet};
 use duolog_test_broker::{DATA_GROUP, TestNode, tier, wait_for_rest};
 use duolog_types::split::{SplitIntent, SplitReason};
-use duolog_types::{BrokerGroupId, FeatureLevel, LeaderEpoch, LogIndex, Offset, TimestampMs, TopicConfig};
+use duolog_types::{
+    BrokerGroupId, FeatureLevel, IsolationLevel, LeaderEpoch, LogIndex, Offset, TimestampMs, TopicConfig,
+    TopicPartition, TransactionOutcome, TransactionVersion,
+};
 use futures_util::FutureExt;
 use futures_util::future::join;
 
 use crate::common::{Node, TIMEOUT, batch_at, fetch_request, light_pull_request, pull_request, topic, until};
+use crate::pop::node::{consumer, request as receive_request};
+use crate::transactions::Producer;
 
 thread_local! {
     /// Runs once, before this thread's next scan of the consume queue.
     static BEFORE_SCAN: Cell<Option<Box<dyn FnOnce()>>> = Cell::default();
     /// The single rows that this thread has looked up.
     static LOOKUPS: Cell<usize> = const { Cell::new(0) };
-/// The state that replaces that of the data group, and the lookups of this thread that still precede it.
-static NEXT_STATE: RefCell<Option<(MemoryTables, usize)>> = RefCell::default();
+    /// The state that replaces that of the data group, and the lookups of this thread that still precede it.
+    static NEXT_STATE: RefCell<Option<(MemoryTables, usize)>> = RefCell::default();
+    /// The calls of [`new_group`].
+    static GROUP_COUNT: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Tables in memory that call [`BEFORE_SCAN`], count [`LOOKUPS`] and switch to [`NEXT_STATE`].
@@ -274,11 +285,16 @@ enum Reader {
     LiteOffsets,
     LiteTopics,
     LitePull,
+    CommittedFetch,
+    Search(fn(String) -> Criterion, &'static str),
+    Pop,
+    Share,
 }
 
 impl Reader {
     /// The offsets in the response.
-    async fn read(self, broker: &Broker, queue: &LightQueue) -> ItemResult<Vec<Offset>> {
+    async fn read(self, broker: &Broker, partition: TopicPartition) -> ItemResult<Vec<Offset>> {
+        let queue = &LightQueue::lite(partition, "a");
         let partitions = broker.partitions();
         let pull = async |filter| {
             let pulled = partitions.pull(Pull { filter, count_max: 100, ..pull_request(Offset(0)) }).await?;
@@ -307,11 +323,76 @@ impl Reader {
                 let pull = light_pull_request(DATA_GROUP, queue.clone());
                 broker.pop().pull_light(pull).await?.messages.iter().map(|message| message.record.offset).collect()
             }
+            Self::CommittedFetch => fetch_committed(broker).await?,
+            Self::Search(criterion, text) => search(broker, partition, criterion(text.to_owned())).await?,
+            Self::Pop => {
+                let consumer = Consumer { group: new_group(), ..consumer() };
+                let receive = Receive { consumer, partition: Some(0), count_max: 100, ..receive_request() };
+                broker.pop().receive(receive).await?.iter().map(|message| message.record.offset).collect()
+            }
+            Self::Share => acquire_committed(broker, partition).await?,
         })
     }
 }
 
-/// A response may end early, and may lack deleted offsets. It must not be empty or skip any other offset.
+/// A group that has consumed nothing.
+fn new_group() -> GroupId {
+    GroupId(format!("g{}", GROUP_COUNT.replace(GROUP_COUNT.get() + 1)))
+}
+
+/// The batches that a client keeps.
+async fn fetch_committed(broker: &Broker) -> ItemResult<Vec<Offset>> {
+    let fetch = Fetch { isolation: IsolationLevel::ReadCommitted, ..fetch_request(0, 0, 1 << 20, 0) };
+    let fetched = broker.partitions().fetch(fetch).await.remove(0)?;
+    let mut offsets =
+        Vec::from_iter(fetched.records.iter().map(|batch| BatchView::parse(batch).unwrap().base_offset()));
+    for aborted in &fetched.aborted {
+        offsets.retain(|offset| !(aborted.first_offset..=aborted.marker_offset).contains(offset));
+    }
+    Ok(offsets)
+}
+
+async fn search(broker: &Broker, partition: TopicPartition, criterion: Criterion) -> ItemResult<Vec<Offset>> {
+    let request = Search {
+        partitions: vec![partition],
+        criterion,
+        times: None,
+        count_max: 100,
+        bytes_max: 1 << 20,
+        time_max: TIMEOUT,
+    };
+    let searched = broker.partitions().search(&request).await?;
+    Ok(searched.records.iter().rev().map(|(_, record)| record.offset).collect())
+}
+
+/// The first fetch of a new share group.
+async fn acquire_committed(broker: &Broker, partition: TopicPartition) -> ItemResult<Vec<Offset>> {
+    let group = new_group();
+    let configs = [("share.auto.offset.reset", "earliest"), ("share.isolation.level", "read_committed")];
+    let edit = ConfigEdit::Replacement(configs.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec());
+    broker.controller().alter_group_config(group.clone(), edit, false).await.unwrap();
+    let request = ShareRequest {
+        group,
+        member: MemberId("m".to_owned()),
+        session_epoch: OPEN_SESSION_EPOCH,
+        partitions: vec![(SharePartition { topic: partition.topic, partition: 0 }, Vec::new())],
+        is_renewal: false,
+        fetch: Some(ShareFetch {
+            forgotten: Vec::new(),
+            wait_max: Duration::ZERO,
+            bytes_min: 1,
+            bytes_max: 1 << 20,
+            records_max: 100,
+            mode: AcquireMode::RecordLimit,
+            client: Default::default(),
+        }),
+    };
+    let connection = ShareConnection::default();
+    let mut response = broker.pop().share(&connection, request, &|_| Ok(())).await.unwrap();
+    let acquired = response.partitions.remove(0).fetched?.acquired;
+    Ok(acquired.iter().flat_map(|range| range.offsets.start.0..range.offsets.end.0).map(Offset).collect())
+}
+
 #[test]
 fn readers_survive_a_split_retention_and_compaction_before_each_lookup() {
     let rows = MemoryTables::new();
@@ -321,9 +402,48 @@ fn readers_survive_a_split_retention_and_compaction_before_each_lookup() {
     for offset in 3..24 {
         node.send_at(TimestampMs(offset), "value", None, &[(LITE_TOPIC_HEADER, "a"), ("TAGS", &offset.to_string())]);
     }
+    let readers = [
+        Reader::Fetch,
+        Reader::Pull,
+        Reader::PullByTag,
+        Reader::ListOffset(OffsetQuery::AtOrAfter(TimestampMs(6))),
+        Reader::ListOffset(OffsetQuery::MaxTimestamp),
+        Reader::EpochEnd,
+        Reader::LiteOffsets,
+        Reader::LiteTopics,
+        Reader::LitePull,
+    ];
+    check_readers(&node, &rows, &readers, None);
+}
+
+/// Each change deletes the outcome of the transaction, possibly after its record was read.
+#[test]
+fn committed_readers_survive_a_split_retention_and_compaction_before_each_lookup() {
+    let rows = MemoryTables::new();
+    let node = configured_node_with_batches(rows.clone(), |_, _| {});
+    let mut producer = Producer::new(&node, "p", TransactionVersion::V2, 600_000);
+    producer.write(&node, "value", 0);
+    producer.end(&node, TransactionOutcome::Abort);
+    for offset in 5..24 {
+        node.send("value", None, &[("KEYS", "k"), ("UNIQ_KEY", &offset.to_string())]);
+    }
+    let readers = [
+        Reader::CommittedFetch,
+        Reader::Pull,
+        Reader::Search(Criterion::Key, "k"),
+        Reader::Search(Criterion::Id, "6"),
+        Reader::Search(Criterion::Value, "value"),
+        Reader::Pop,
+        Reader::Share,
+    ];
+    check_readers(&node, &rows, &readers, Some(Offset(3)));
+}
+
+/// Reads a partition of 24 offsets. A response may lack deleted offsets, and may end early unless it is that of a search.
+/// It must not be empty, skip any other offset or have the aborted one.
+fn check_readers(node: &Node, rows: &MemoryTables, readers: &[Reader], aborted: Option<Offset>) {
     node.until_applied();
     let partition = node.runtime.block_on(node.broker.partitions().pull(pull_request(Offset(24)))).unwrap().partition;
-    let queue = LightQueue::lite(partition, "a");
 
     let intent = SplitIntent {
         parent: DATA_GROUP,
@@ -341,31 +461,21 @@ fn readers_survive_a_split_retention_and_compaction_before_each_lookup() {
         partitions: vec![0, 1],
         config,
     };
-    let applied = reader::applied(&rows).unwrap().unwrap();
+    let applied = reader::applied(rows).unwrap().unwrap();
     let mut rewrite = Rewrite::new(partition, applied.term, applied.index);
     (0..5).for_each(|offset| rewrite.delete(Offset(offset)));
     let changes = [
-        ("split", 0..0, after(&rows, &Command::Split(Box::new(intent)))),
-        ("retention", 0..5, after(&rows, &Command::Partitions(retention))),
-        ("compaction", 0..5, after(&after(&rows, &Command::Partitions(compact)), &Command::Rewrite(rewrite))),
+        ("split", 0..0, after(rows, &Command::Split(Box::new(intent)))),
+        ("retention", 0..5, after(rows, &Command::Partitions(retention))),
+        ("compaction", 0..5, after(&after(rows, &Command::Partitions(compact)), &Command::Rewrite(rewrite))),
     ];
 
     for (change, deleted, next) in changes {
         assert_eq!(reader::find_batch(&next, partition, Offset(4)), Ok(None), "{change}");
         let retained =
             |offsets: &[Offset]| Vec::from_iter(offsets.iter().copied().filter(|at| !deleted.contains(&at.0)));
-        for reader in [
-            Reader::Fetch,
-            Reader::Pull,
-            Reader::PullByTag,
-            Reader::ListOffset(OffsetQuery::AtOrAfter(TimestampMs(6))),
-            Reader::ListOffset(OffsetQuery::MaxTimestamp),
-            Reader::EpochEnd,
-            Reader::LiteOffsets,
-            Reader::LiteTopics,
-            Reader::LitePull,
-        ] {
-            let read = || node.runtime.block_on(reader.read(&node.broker, &queue));
+        for reader in readers {
+            let read = || node.runtime.block_on(reader.read(&node.broker, partition));
             let expected = retained(&read().unwrap());
             let results = change_before_each_lookup(&next, read);
             assert!(!results.is_empty(), "{reader:?} looks up nothing");
@@ -375,9 +485,14 @@ fn readers_survive_a_split_retention_and_compaction_before_each_lookup() {
                     Ok(offsets) if matches!(reader, Reader::EpochEnd) && *offsets == [Offset(5)] => {
                         change == "retention"
                     }
+                    Ok(offsets) if aborted.is_some_and(|aborted| offsets.contains(&aborted)) => false,
+                    Ok(offsets) if matches!(reader, Reader::Search(..)) && retained(offsets) != expected => false,
                     Ok(offsets) => !offsets.is_empty() && expected.starts_with(&retained(offsets)),
                     Err(BrokerError::NotLeader { cause: NotLeaderCause::PartitionMoved, .. }) => change == "split",
                     Err(BrokerError::OffsetOutOfRange { start: 5, .. }) => change == "retention",
+                    Err(BrokerError::Storage(cause)) if cause.to_string().contains("deleted during the read") => {
+                        change == "compaction" && aborted.is_some()
+                    }
                     Err(_) => false,
                 };
                 assert!(is_valid, "{reader:?} with {change} before lookup {lookup}: {result:?}");
