@@ -208,7 +208,7 @@ impl Shared {
         let leadership = *group.leadership().borrow();
         let applied = *group.applied().borrow();
         let wire = |mark: Mark| proto::LogId { term: mark.term, index: mark.index };
-        let last = group.log().last().or(group.log().purged());
+        let last = group.last_entry();
         let cleaner = group.cleaner_status().borrow().clone();
         let purge_limits = leadership.is_self.then(|| group.purge_limits());
         proto::ReplicaStatusReply {

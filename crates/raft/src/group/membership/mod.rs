@@ -11,7 +11,7 @@ use duolog_types::topology::ReplicaId;
 use openraft::async_runtime::watch::WatchReceiver;
 
 pub use self::changes::InitializeError;
-use crate::group::{GroupRaft, RaftGroup};
+use crate::group::RaftGroup;
 use crate::transport::codec::proto;
 use crate::types::type_config::{Member, StoredMembership};
 
@@ -38,7 +38,7 @@ impl RaftGroup {
     /// Members of the effective membership, by node. A node that has lost its disk may have two: the current one comes first.
     #[must_use]
     pub fn members(&self) -> Vec<MemberView> {
-        let mut members = members_of(&self.raft);
+        let mut members = members_of(&self.membership());
         // The number of a system replica says nothing about its age. The replacement begins as a learner.
         let age = |view: &MemberView| {
             let has_departed = self.topology().departed.contains_key(&view.member.incarnation);
@@ -57,9 +57,7 @@ impl RaftGroup {
     /// The voter sets. A joint configuration has two, the new one last, and needs a quorum of each.
     #[must_use]
     pub fn voting_replicas(&self) -> Vec<BTreeSet<ReplicaId>> {
-        let metrics = self.raft.server_metrics();
-        let sets = metrics.borrow_watched().membership_config.membership().get_joint_config().clone();
-        sets.into_iter().map(|set| set.into_iter().map(ReplicaId).collect()).collect()
+        self.membership().get_joint_config().iter().map(|set| set.iter().copied().map(ReplicaId).collect()).collect()
     }
 
     /// The nodes of [`RaftGroup::voting_replicas`].
@@ -78,9 +76,7 @@ impl RaftGroup {
     /// Number of voters, old and new ones in a joint configuration.
     #[must_use]
     pub fn voter_count(&self) -> usize {
-        let receiver = self.raft.server_metrics();
-        let metrics = receiver.borrow_watched();
-        let membership = metrics.membership_config.membership();
+        let membership = self.membership();
         match membership.get_joint_config().as_slice() {
             // `voter_ids` allocates a set.
             [voters] => voters.len(),
@@ -156,12 +152,10 @@ impl RaftGroup {
 }
 
 /// Members of the effective membership.
-fn members_of(raft: &GroupRaft) -> Vec<MemberView> {
-    let metrics = raft.server_metrics();
-    let metrics = metrics.borrow_watched();
-    let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-    let members = metrics.membership_config.nodes();
-    members
+fn members_of(membership: &StoredMembership) -> Vec<MemberView> {
+    let voters: BTreeSet<u64> = membership.voter_ids().collect();
+    membership
+        .nodes()
         .map(|(id, member)| MemberView {
             replica: ReplicaId(*id),
             node_id: ReplicaId(*id).node(),
