@@ -35,14 +35,14 @@ test("a mirror is paused and promoted, and a late write shows", async ({ page, c
     await produce("late");
     await expect(page.getByText("1 offset only at the source")).toBeVisible();
 
-    await source.api("POST", "/topics", { name: "parcels", partitions: 1 });
-    await expect(row(page, "parcels")).toContainText("Copying");
+    await source.api("POST", "/topics", { name: "pallets", partitions: 1 });
+    await expect(row(page, "pallets")).toContainText("Copying");
     await button(page, "Promote all").click();
     await page.getByLabel("Accept loss").check();
     await button(page, "Promote topics").click();
     await expect(page.getByRole("dialog")).toContainText("keep its disks");
     await page.keyboard.press("Escape");
-    await cluster.api("DELETE", "/topics/parcels");
+    await cluster.api("DELETE", "/topics/pallets");
 
     await button(page, "Delete").click();
     await button(page, "Delete link").click();
