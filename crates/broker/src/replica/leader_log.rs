@@ -18,7 +18,7 @@ use duolog_types::{
 };
 
 use crate::replica::open_transactions::OpenTransactions;
-use crate::replica::round_policy::{AckPoints, position};
+use crate::replica::sequencer::round_policy::{AckPoints, position};
 
 /// Batches per partition whose entry is remembered. A consumer that lags further is treated as a cold reader.
 const RECENT_MAX: usize = 256;

@@ -37,10 +37,10 @@ pub(super) const LINGER_SENDERS_MIN: u32 = 4;
 pub(super) const LINGER_PER_SENDER: Duration = Duration::from_micros(500);
 
 /// A flag per ack point.
-pub(super) type AckPoints = [bool; 4];
+pub(crate) type AckPoints = [bool; 4];
 
 /// The position of an ack point in [`AckPoints`].
-pub(super) fn position(point: AckPoint) -> usize {
+pub(crate) fn position(point: AckPoint) -> usize {
     match point {
         AckPoint::Appended => 0,
         AckPoint::Flushed => 1,

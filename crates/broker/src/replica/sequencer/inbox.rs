@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::error::ItemResult;
 use crate::replica::Sequenced;
-use crate::replica::round_policy::{AckPoints, RoundTrigger};
+use crate::replica::sequencer::round_policy::{AckPoints, RoundTrigger};
 
 /// Byte limit of the queued items. Front ends have a smaller limit for in-flight requests, so this bounds the abandoned
 /// batches of a group without a quorum. Each holds at most about twice its size: see
@@ -119,7 +119,7 @@ impl Inbox {
         *self.queue.lock() = Queue { is_closed: true, ..Queue::default() };
     }
 
-    pub(super) fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.queue.lock().is_closed
     }
 }
@@ -134,7 +134,7 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
-    use crate::replica::round_policy::{
+    use crate::replica::sequencer::round_policy::{
         LATE_AFTER, LATE_WAKE_UPS_MIN, LINGER_PER_SENDER, LINGER_SENDERS_MIN, ROUND_BYTES, position,
     };
 

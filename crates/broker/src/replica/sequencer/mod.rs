@@ -9,6 +9,9 @@
 //!
 //! Invariant: only this task proposes batches, so their order in the log is the order in which they were sequenced.
 
+pub(super) mod inbox;
+pub(super) mod round_policy;
+
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,9 +32,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use crate::error::{BrokerError, ItemResult, NotLeaderCause};
-use crate::replica::inbox::QueuedItem;
 use crate::replica::leader_log::LeaderLog;
-use crate::replica::round_policy::{AckPoints, RoundPolicy, position};
+use crate::replica::sequencer::inbox::QueuedItem;
+use crate::replica::sequencer::round_policy::{AckPoints, RoundPolicy, position};
 use crate::replica::term::StartTasks;
 use crate::replica::{AckLease, Replica, Sequenced, Waiter, outcome_unknown};
 
