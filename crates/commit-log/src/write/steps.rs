@@ -6,7 +6,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use crate::write::flusher::{self, StartedFlush};
-use crate::write::shared::Shared;
+use crate::write::shared::{InFlight, Shared};
 use crate::write::writer::Writer;
 
 /// The outcome of a step.
@@ -58,6 +58,15 @@ impl LogSteps {
                 Step::Done
             }
             Err(step) => step,
+        }
+    }
+
+    /// The bytes that the flush in flight covers; 0 if there is none.
+    #[must_use]
+    pub fn flushing_bytes(&self) -> u64 {
+        match self.0.shared.flush.lock().in_flight {
+            InFlight::Flushing { bytes, .. } => bytes,
+            InFlight::Idle => 0,
         }
     }
 

@@ -32,6 +32,7 @@ pub struct DiskTiming(Arc<Mutex<State>>);
 struct State {
     jitter: Option<Random>,
     added_latency: Duration,
+    bytes_per_second: Option<u64>,
     /// By [`DiskOperation`].
     is_held: [bool; 2],
     has_held_flush: bool,
@@ -48,6 +49,11 @@ impl DiskTiming {
     /// Adds latency to each flush from now on.
     pub fn slow_down(&self, added: Duration) {
         self.0.lock().added_latency = added;
+    }
+
+    /// From now on, each flush also takes the time of its bytes at this rate. The logs do not share the rate.
+    pub fn limit_bandwidth(&self, bytes_per_second: u64) {
+        self.0.lock().bytes_per_second = Some(bytes_per_second);
     }
 
     /// Completes no such operation until its release.
@@ -88,7 +94,7 @@ impl DiskTiming {
             }
             if flush_end.is_none() {
                 match steps.begin_flush() {
-                    Step::Done => flush_end = Some(Instant::now() + self.flush_latency()),
+                    Step::Done => flush_end = Some(Instant::now() + self.flush_latency(steps.flushing_bytes())),
                     Step::Wait(at) => wake_at = wake_at.into_iter().chain(at.map(Instant::from)).min(),
                     Step::Ended => return,
                 }
@@ -124,12 +130,13 @@ impl DiskTiming {
         is_held
     }
 
-    fn flush_latency(&self) -> Duration {
+    fn flush_latency(&self, bytes: u64) -> Duration {
         let mut state = self.0.lock();
         let jitter = state.jitter.as_mut().map(|random| {
             let range = if random.one_in(SLOW_ONE_IN) { SLOW_FLUSH_MS } else { FLUSH_MS };
             random.ms(range)
         });
-        state.added_latency + jitter.unwrap_or_default()
+        let transfer = state.bytes_per_second.map(|rate| Duration::from_micros(bytes * 1_000_000 / rate));
+        state.added_latency + jitter.unwrap_or_default() + transfer.unwrap_or_default()
     }
 }
