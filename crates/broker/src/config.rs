@@ -39,6 +39,8 @@ pub struct Settings {
     pub key_maps_bytes: usize,
     /// The pairs of producer and partition that a broker group caches.
     pub cached_producers_max: usize,
+    /// The largest window of a broker group, in bytes that are proposed and not applied. Only tests change it.
+    pub in_flight_bytes_max: usize,
     /// The longest time that a broker group waits for further senders while the cores are contended.
     pub produce_linger_max: Duration,
     /// How long committed offsets of empty groups are kept (`offsets.retention.minutes`).

@@ -2,7 +2,7 @@
 
 /// Size in bytes up to which the sequencer coalesces batches into one Raft entry. A larger batch gets its own entry.
 pub const ENTRY_BYTES_TARGET: usize = 1 << 20;
-/// Bytes proposed and not yet committed, per broker group.
+/// Bytes proposed and not yet applied, per broker group. Small topics and one huge batch may exceed it.
 pub const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// Largest Kafka request frame, in bytes (`socket.request.max.bytes`).
 pub const KAFKA_FRAME_BYTES_MAX: usize = 100 << 20;

@@ -6,6 +6,7 @@ use duolog_cluster::{PrepareReplica, ReplicaParts};
 use duolog_types::NodeId;
 use tokio::sync::mpsc;
 
+use crate::config::Settings;
 use crate::delivery::LiteSubscriptions;
 use crate::node::{Broker, leader_tasks};
 use crate::replica::append_hook::AppendHook;
@@ -54,18 +55,14 @@ impl OpenReplica {
     pub(super) fn start(self, broker: &Broker) {
         let Self { replica, sequencer_events } = self;
         broker.0.replicas.add(&replica);
-        let producers_max = broker.0.settings.cached_producers_max;
-        let linger_max = broker.0.settings.produce_linger_max;
+        let settings = Settings::clone(&broker.0.settings);
         let broker = broker.clone();
         let runtime = tokio::runtime::Handle::current();
         let start_tasks: StartTasks = Box::new(move |term, receivers| {
             let _runtime = runtime.enter();
             leader_tasks::start(&broker.0, term, receivers);
         });
-        replica.group().spawn(
-            "sequencer",
-            sequencer::run(replica.clone(), sequencer_events, start_tasks, producers_max, linger_max),
-        );
+        replica.group().spawn("sequencer", sequencer::run(replica.clone(), sequencer_events, start_tasks, settings));
         let tasks = replica.group().tasks();
         let id = Some(replica.id());
         tasks.spawn("state-corruption", id, scrubber::watch(replica.clone()));

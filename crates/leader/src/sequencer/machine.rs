@@ -3,7 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use duolog_record::entry::{BatchMeta, ENTRY_HEADER_BYTES, EntryHeader, Marker, NO_OFFSET, Payload, SLOT_BYTES, Slot};
+use duolog_record::entry::{BatchMeta, EntryHeader, Marker, NO_OFFSET, Payload, SLOT_BYTES, Slot};
 use duolog_state::StateError;
 use duolog_state::rows::DeferredState;
 use duolog_state::run::RunBarrier;
@@ -179,7 +179,13 @@ impl Sequencer {
     /// Whether [`Sequencer::propose`] would do something now.
     #[must_use]
     pub fn ready_to_propose(&self) -> bool {
-        matches!(self.phase, Phase::Running { .. }) && self.queue.front().is_some_and(|item| self.has_space_for(item))
+        matches!(self.phase, Phase::Running { .. }) && !self.queue.is_empty()
+    }
+
+    /// Bytes of items that are submitted and not proposed.
+    #[must_use]
+    pub fn queued_bytes(&self) -> usize {
+        self.queued_bytes
     }
 
     /// Bytes of entries that are proposed and not applied.
@@ -342,19 +348,11 @@ impl Sequencer {
     fn next_item(&mut self, open_entry: &OpenEntry) -> Option<Item> {
         let item = self.queue.front()?;
         let size_bytes = open_entry.builder.size_bytes() + SLOT_BYTES + item.size_bytes();
-        let is_fitting = size_bytes <= limits::ENTRY_BYTES_TARGET
-            && self.in_flight.size_bytes() + size_bytes <= limits::IN_FLIGHT_BYTES_MAX;
-        if !(is_fitting || open_entry.builder.is_empty() && self.has_space_for(item)) {
+        if size_bytes > limits::ENTRY_BYTES_TARGET && !open_entry.builder.is_empty() {
             return None;
         }
         self.queued_bytes -= item.size_bytes();
         self.queue.pop_front()
-    }
-
-    /// Whether an entry with only this item stays within the in-flight limit. A single entry is always allowed.
-    fn has_space_for(&self, item: &Item) -> bool {
-        let size_bytes = ENTRY_HEADER_BYTES + SLOT_BYTES + item.size_bytes();
-        self.in_flight.size_bytes() == 0 || self.in_flight.size_bytes() + size_bytes <= limits::IN_FLIGHT_BYTES_MAX
     }
 
     /// Validates one item, then replies to it or adds it to the entry.

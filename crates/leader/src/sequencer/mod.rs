@@ -2,7 +2,7 @@
 //!
 //! It validates produce items against the applied state and the entries in flight, assigns offsets and detects
 //! duplicates. It coalesces queued items into log entries, and merges adjacent single records of a partition into one
-//! batch. It also ends deferred (half or delayed) messages, each exactly once. Entries are pipelined, up to a limit on
+//! batch. It also ends deferred (half or delayed) messages, each exactly once. Entries are pipelined; the driver limits the
 //! bytes in flight. It is a pure state machine: the broker's driver feeds it events and executes its [`Output`]s.
 //!
 //! ```text

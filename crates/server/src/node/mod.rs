@@ -313,6 +313,7 @@ fn settings(config: &NodeConfig) -> Settings {
         compaction_check_interval: Duration::from_millis(config.broker.compaction_check_interval_ms),
         compaction_bytes_per_second: config.broker.compaction_bytes_per_second,
         cached_producers_max: memory.cached_producers_max,
+        in_flight_bytes_max: duolog_types::limits::IN_FLIGHT_BYTES_MAX,
         produce_linger_max: Duration::from_millis(config.broker.produce_linger_max_ms),
         key_maps_bytes: memory.key_maps_bytes,
         offsets_retention: Duration::from_millis(config.broker.offsets_retention_ms),

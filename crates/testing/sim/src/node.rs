@@ -304,7 +304,7 @@ impl SimNode {
 
     /// Runs the process until a fatal error. A crash drops it.
     pub async fn run(self: Arc<Self>) {
-        let (settings, store) = (settings(self.setup), self.storage().store);
+        let (settings, store) = (settings(self.id, self.setup), self.storage().store);
         let applied = self.applied_from_log();
         let reason = match Broker::join_here(settings, self.options(), store, self.hooks()).await {
             Ok(broker) => {
@@ -642,7 +642,7 @@ fn cleaner_options(random: &mut Random) -> CleanerOptions {
     }
 }
 
-fn settings(Setup { profile, bucket, limits, .. }: Setup) -> Settings {
+fn settings(node: u32, Setup { profile, bucket, limits, .. }: Setup) -> Settings {
     let expires_early = profile != LoadProfile::Busy;
     Settings {
         limits,
@@ -655,6 +655,8 @@ fn settings(Setup { profile, bucket, limits, .. }: Setup) -> Settings {
         // Slow enough for faults to hit a pass between its steps.
         compaction_bytes_per_second: 64 << 10,
         cached_producers_max: 32_768,
+        // The workloads fill only a small window.
+        in_flight_bytes_max: if node == 1 { 64 << 10 } else { duolog_types::limits::IN_FLIGHT_BYTES_MAX },
         produce_linger_max: Duration::from_millis(5),
         key_maps_bytes: 32 << 20,
         offsets_retention: Duration::from_secs(604_800),

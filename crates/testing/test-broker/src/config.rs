@@ -25,6 +25,7 @@ pub fn settings() -> Settings {
         compaction_check_interval: Duration::from_secs(15),
         compaction_bytes_per_second: 64 << 20,
         cached_producers_max: 32_768,
+        in_flight_bytes_max: duolog_types::limits::IN_FLIGHT_BYTES_MAX,
         produce_linger_max: Duration::from_millis(5),
         key_maps_bytes: 32 << 20,
         offsets_retention: Duration::from_secs(604_800),

@@ -88,6 +88,12 @@ const OF_GROUPS: &[OfGroup] = &[
     OfGroup("broker_group_cleaner_blocked", Gauge, "1 if the last pass failed to clean a file.", |replica| {
         u64::from(cleaner(replica).problem.is_some())
     }),
+    OfGroup(
+        "broker_group_write_backlog_bytes",
+        Gauge,
+        "Bytes of batches that wait for their topic's turn.",
+        |replica| replica.inbox().backlog_bytes() as u64,
+    ),
     OfGroup("broker_group_batches_ahead", Counter, "Batches accepted despite a sequence gap.", |replica| {
         replica.counters.batches_ahead.get()
     }),

@@ -1,25 +1,32 @@
 //! The queue between the clients' threads and a broker group's sequencer.
 //!
-//! [`super::round_policy`] decides when the sequencer takes the queued items.
+//! [`super::round_policy`] decides when the sequencer takes the new items. Those that find no room then move to the
+//! [`Backlog`].
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use duolog_leader::sequencer::{Item, WaiterId};
-use duolog_types::AckPoint;
+use duolog_types::{AckPoint, TopicId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::error::ItemResult;
 use crate::replica::Sequenced;
+use crate::replica::sequencer::backlog::Backlog;
 use crate::replica::sequencer::round_policy::{AckPoints, RoundTrigger};
+use crate::replica::sequencer::window::Room;
 
 /// Byte limit of the queued items. Front ends have a smaller limit for in-flight requests, so this bounds the abandoned
 /// batches of a group without a quorum. Each holds at most about twice its size: see
 /// [`crate::partition::produce::ProducePartition::records`].
-const QUEUED_BYTES_MAX: usize = 64 << 20;
+const QUEUED_BYTES_MAX: usize = 66 << 20;
+/// The end of that limit is for small items of topics without a backlog.
+const RESERVED_BYTES: usize = 2 << 20;
+const SMALL_ITEM_BYTES_MAX: usize = 64 << 10;
+const SHARED_BYTES: usize = QUEUED_BYTES_MAX - RESERVED_BYTES;
 /// Minimum size charged per item, for its queue slot.
 const ITEM_BYTES_MIN: usize = 256;
 
@@ -35,12 +42,33 @@ pub(super) struct QueuedItem {
 
 #[derive(Default)]
 struct Queue {
+    /// The new items, which the trigger counts.
     items: VecDeque<QueuedItem>,
     trigger: RoundTrigger,
-    /// Set when an item is rejected, until half of the queue is free. Otherwise a later, smaller batch could succeed,
+    backlog: Backlog<QueuedItem>,
+    /// The topics with a rejected item, until half of the queue is free. Otherwise a later, smaller batch could succeed,
     /// and its producer would assume that all earlier ones did.
-    is_full: bool,
+    rejected: BTreeSet<TopicId>,
     is_closed: bool,
+}
+
+impl Queue {
+    /// Decides whether to queue an item. After a rejection it accepts only small topics, so that the queue shrinks.
+    fn accept(&mut self, topic: TopicId, bytes: usize) -> bool {
+        let queued_bytes = self.trigger.queued_bytes() + self.backlog.bytes();
+        if queued_bytes <= SHARED_BYTES / 2 {
+            self.rejected.clear();
+        }
+        let is_accepted = if bytes <= SMALL_ITEM_BYTES_MAX && !self.backlog.contains(topic) {
+            !self.rejected.contains(&topic) && queued_bytes + bytes <= QUEUED_BYTES_MAX
+        } else {
+            self.rejected.is_empty() && queued_bytes + bytes <= SHARED_BYTES
+        };
+        if !is_accepted {
+            self.rejected.insert(topic);
+        }
+        is_accepted
+    }
 }
 
 /// The sequencer's queue.
@@ -59,7 +87,8 @@ impl Inbox {
 
     /// The number of queued items, and the most that fit.
     pub(crate) fn usage(&self) -> (usize, usize) {
-        (self.queue.lock().items.len(), QUEUED_BYTES_MAX / ITEM_BYTES_MIN)
+        let queue = self.queue.lock();
+        (queue.items.len() + queue.backlog.len(), QUEUED_BYTES_MAX / ITEM_BYTES_MIN)
     }
 
     /// Queues an item. Never waits, so that pipelined batches keep their order. `None` if the queue is full or closed.
@@ -69,12 +98,10 @@ impl Inbox {
             Item::End(item) => item.durability.ack_point(),
             Item::Marker(_) | Item::Mirror(_) => AckPoint::Committed,
         };
-        let bytes = size_bytes.clamp(ITEM_BYTES_MIN, QUEUED_BYTES_MAX);
+        let bytes = size_bytes.clamp(ITEM_BYTES_MIN, SHARED_BYTES);
         let (reply, response) = oneshot::channel();
         let mut queue = self.queue.lock();
-        let queued_bytes = queue.trigger.queued_bytes();
-        queue.is_full = queue.is_full && queued_bytes > QUEUED_BYTES_MAX / 2 || queued_bytes + bytes > QUEUED_BYTES_MAX;
-        if queue.is_full || queue.is_closed {
+        if queue.is_closed || !queue.accept(item.partition().topic, bytes) {
             return None;
         }
         queue.items.push_back(QueuedItem { item, ack_point, reply, bytes, sender: tokio::task::try_id() });
@@ -106,12 +133,27 @@ impl Inbox {
         trigger.begin_round(items.iter().map(|item| item.sender), linger_max)
     }
 
-    /// Takes the oldest item.
-    pub(super) fn take_item(&self) -> Option<QueuedItem> {
+    /// The size of the items that wait for room.
+    pub(crate) fn backlog_bytes(&self) -> usize {
+        self.queue.lock().backlog.bytes()
+    }
+
+    /// Whether an item that has waited for room fits now.
+    pub(super) fn is_backlog_ready(&self, room: Room) -> bool {
+        self.queue.lock().backlog.is_ready(room)
+    }
+
+    /// Takes the next item that fits. After `None`, all other items are in the backlog.
+    pub(super) fn take_item(&self, room: Room) -> Option<QueuedItem> {
         let mut queue = self.queue.lock();
-        let item = queue.items.pop_front()?;
-        queue.trigger.remove(item.bytes);
-        Some(item)
+        while let Some(item) = queue.items.pop_front() {
+            let bytes = item.bytes;
+            queue.trigger.remove(bytes);
+            if let Some(item) = queue.backlog.admit_or_queue(item.item.partition().topic, item, bytes, room) {
+                return Some(item);
+            }
+        }
+        queue.backlog.take(room)
     }
 
     /// Drops the queued requests and rejects later ones.
@@ -130,7 +172,7 @@ mod tests {
 
     use duolog_leader::sequencer::{DeferredEnd, EndItem};
     use duolog_record::entry::Address;
-    use duolog_types::{Durability, FlushMode, FlushPolicy, LogIndex, Term, TimestampMs, TopicId, TopicPartition};
+    use duolog_types::{Durability, FlushMode, FlushPolicy, LogIndex, Term, TimestampMs, TopicPartition};
     use futures_util::FutureExt;
 
     use super::*;
@@ -141,9 +183,13 @@ mod tests {
     const LINGER_MAX: Duration = Duration::from_millis(5);
 
     fn submit(inbox: &Inbox, durability: Durability, bytes: usize) -> bool {
+        submit_to(inbox, 1, durability, bytes)
+    }
+
+    fn submit_to(inbox: &Inbox, topic: u8, durability: Durability, bytes: usize) -> bool {
         let item = EndItem {
             waiter: inbox.waiter(),
-            partition: TopicPartition { topic: TopicId([1; 16]), partition: 0 },
+            partition: TopicPartition { topic: TopicId([topic; 16]), partition: 0 },
             address: Address { index: LogIndex(1), slot: 0 },
             term: Term(1),
             end: DeferredEnd::Deliver,
@@ -170,7 +216,7 @@ mod tests {
                 let is_woken = inbox.changed().now_or_never().is_some();
                 assert_eq!((is_woken, inbox.hold(only(held.ack_point()))), (held != requested, held != requested));
                 assert!(inbox.hold(AckPoints::default()));
-                inbox.take_item().unwrap();
+                inbox.take_item(Room::UNLIMITED).unwrap();
                 assert!(!inbox.hold(AckPoints::default()));
             }
         }
@@ -185,7 +231,7 @@ mod tests {
         assert!(inbox.changed().now_or_never().is_none() && !inbox.hold(held));
         submit(&inbox, Durability::SYNC_SYNC, 1);
         assert!(inbox.changed().now_or_never().is_some() && inbox.hold(held));
-        while inbox.take_item().is_some() {}
+        while inbox.take_item(Room::UNLIMITED).is_some() {}
         assert!(!inbox.hold(AckPoints::default()));
     }
 
@@ -213,7 +259,7 @@ mod tests {
         tokio::time::advance(delay).await;
         assert!(inbox.hold(AckPoints::default()));
         let linger = inbox.begin_round(LINGER_MAX);
-        while inbox.take_item().is_some() {}
+        while inbox.take_item(Room::UNLIMITED).is_some() {}
         linger
     }
 
@@ -250,11 +296,25 @@ mod tests {
     }
 
     #[test]
+    fn topic_that_fills_the_queue_leaves_room_for_small_ones() {
+        let inbox = Inbox::default();
+        let submit = |topic, bytes| submit_to(&inbox, topic, Durability::SYNC_SYNC, bytes);
+        while submit(1, 16 << 10) {
+            inbox.take_item(Room::FULL);
+        }
+        assert_eq!(inbox.backlog_bytes(), SHARED_BYTES);
+        assert!(submit(2, 1));
+        assert_eq!(inbox.take_item(Room::FULL).unwrap().item.partition().topic, TopicId([2; 16]));
+        assert!(!submit(3, 1 << 20));
+        assert!(!submit(3, 1), "an earlier batch was rejected");
+    }
+
+    #[test]
     fn queue_is_bounded_by_bytes_and_count() {
         let inbox = Inbox::default();
         let submit = |bytes| submit(&inbox, Durability::SYNC_SYNC, bytes);
         let fill = |bytes| (0..).take_while(|_| submit(bytes)).count();
-        let take = |count| (0..count).map_while(|_| inbox.take_item()).count();
+        let take = |count| (0..count).map_while(|_| inbox.take_item(Room::UNLIMITED)).count();
         assert_eq!(fill(1 << 20), 64);
         assert!(!submit(1), "not even a small one");
         take(31);

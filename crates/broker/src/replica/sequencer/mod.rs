@@ -9,8 +9,10 @@
 //!
 //! Invariant: only this task proposes batches, so their order in the log is the order in which they were sequenced.
 
+mod backlog;
 pub(super) mod inbox;
 pub(super) mod round_policy;
+mod window;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -31,10 +33,12 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
+use crate::config::Settings;
 use crate::error::{BrokerError, ItemResult, NotLeaderCause};
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::sequencer::inbox::QueuedItem;
 use crate::replica::sequencer::round_policy::{AckPoints, RoundPolicy, position};
+use crate::replica::sequencer::window::{Room, Window};
 use crate::replica::term::StartTasks;
 use crate::replica::{AckLease, Replica, Sequenced, Waiter, outcome_unknown};
 
@@ -85,6 +89,7 @@ struct Task {
     lease_check_at: Option<Instant>,
     rounds: RoundPolicy,
     linger_max: Duration,
+    window: Window,
 }
 
 /// Runs until the broker group stops. `events` is bounded by what is in flight.
@@ -92,8 +97,7 @@ pub(crate) async fn run(
     replica: Arc<Replica>,
     mut events: mpsc::UnboundedReceiver<SequencerEvent>,
     start_tasks: StartTasks,
-    cached_producers_max: usize,
-    linger_max: Duration,
+    settings: Settings,
 ) {
     let group = replica.group();
     let mut leadership = group.leadership();
@@ -104,7 +108,7 @@ pub(crate) async fn run(
     let mut task = Task {
         replica: replica.clone(),
         start_tasks,
-        sequencer: Sequencer::with_cached_producers_max(cached_producers_max),
+        sequencer: Sequencer::with_cached_producers_max(settings.cached_producers_max),
         leading: None,
         is_suspended: false,
         waiting: HashMap::new(),
@@ -113,7 +117,8 @@ pub(crate) async fn run(
         reopen_at: None,
         lease_check_at: None,
         rounds: RoundPolicy::default(),
-        linger_max,
+        linger_max: settings.produce_linger_max,
+        window: Window::new(settings.in_flight_bytes_max),
     };
     let mut timer = std::pin::pin!(sleep_until(Instant::now()));
     loop {
@@ -174,22 +179,31 @@ impl Task {
                 self.propose().await;
             }
             let held = self.rounds.held(|| self.awaited());
-            if !self.replica.inbox().hold(held) {
+            if !self.replica.inbox().hold(held) && !self.replica.inbox().is_backlog_ready(self.room()) {
                 return held.contains(&true);
+            }
+            if !self.sequencer.has_capacity() {
+                return false;
             }
             let linger = self.replica.inbox().begin_round(self.linger_max);
             let mut is_empty = true;
             while self.sequencer.has_capacity()
-                && let Some(item) = self.replica.inbox().take_item()
+                && let Some(item) = self.replica.inbox().take_item(self.room())
             {
                 is_empty = false;
                 self.submit(item).await;
             }
-            if is_empty {
-                return false;
+            if !is_empty {
+                self.rounds.on_round(Instant::now(), linger, self.replica.group().quorum_round_trip());
             }
-            self.rounds.on_round(Instant::now(), linger, self.replica.group().quorum_round_trip());
         }
+    }
+
+    fn room(&self) -> Room {
+        if self.is_suspended {
+            return Room::UNLIMITED;
+        }
+        self.window.room(self.sequencer.in_flight_bytes() + self.sequencer.queued_bytes())
     }
 
     /// The ack points for which earlier requests still wait.
