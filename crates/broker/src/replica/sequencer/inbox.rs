@@ -4,7 +4,7 @@
 //! [`Backlog`].
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use duolog_leader::sequencer::{Item, WaiterId};
@@ -77,6 +77,7 @@ pub(crate) struct Inbox {
     queue: Mutex<Queue>,
     changed: Notify,
     next_waiter: AtomicU64,
+    has_command_note: AtomicBool,
 }
 
 impl Inbox {
@@ -110,6 +111,16 @@ impl Inbox {
             self.changed.notify_one();
         }
         Some(response)
+    }
+
+    /// Notes that a client waits for a command. Commands bypass this queue, but share the flushes of the batches.
+    pub(crate) fn note_command(&self) {
+        self.has_command_note.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a command was noted since the last call.
+    pub(super) fn take_command_note(&self) -> bool {
+        self.has_command_note.swap(false, Ordering::Relaxed)
     }
 
     /// Resolves when a round may have become due.

@@ -25,11 +25,11 @@ use duolog_leader::sequencer::{
 };
 use duolog_record::entry::EntryHeader;
 use duolog_state::run::RunBarrier;
-use duolog_state::{EntryKind, Response};
+use duolog_state::{Command, EntryKind, Response};
 use duolog_types::{AckPoint, FlushPolicy, LogIndex, Term, TopicPartition, TransactionError};
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
@@ -38,7 +38,7 @@ use crate::error::{BrokerError, ItemResult, NotLeaderCause};
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::sequencer::inbox::QueuedItem;
 use crate::replica::sequencer::round_policy::{AckPoints, RoundPolicy, position};
-use crate::replica::sequencer::window::{Room, Window};
+use crate::replica::sequencer::window::{RateSample, Room, Window};
 use crate::replica::term::StartTasks;
 use crate::replica::{AckLease, Replica, Sequenced, Waiter, outcome_unknown};
 
@@ -71,7 +71,10 @@ struct Unsequenced {
 /// How a proposal ended.
 enum Outcome {
     Barrier(RunBarrier, bool),
-    Batches(EntryHeader, bool),
+    Applied(Option<RateSample>),
+    Rejected(EntryHeader),
+    /// See [`probe`].
+    Probe(Option<Duration>),
 }
 
 struct Task {
@@ -118,7 +121,7 @@ pub(crate) async fn run(
         lease_check_at: None,
         rounds: RoundPolicy::default(),
         linger_max: settings.produce_linger_max,
-        window: Window::new(settings.in_flight_bytes_max),
+        window: Window::new(settings.in_flight_bytes_max, Instant::now()),
     };
     let mut timer = std::pin::pin!(sleep_until(Instant::now()));
     loop {
@@ -178,8 +181,15 @@ impl Task {
             } else if !is_paused {
                 self.propose().await;
             }
+            let now = Instant::now();
+            if self.replica.inbox().take_command_note() {
+                self.window.on_command(now);
+            }
+            if self.window.begin_probe(now, || self.replica.inbox().backlog_bytes() > 0) {
+                self.outcomes.push(Box::pin(probe(self.replica.clone()).map(Outcome::Probe)));
+            }
             let held = self.rounds.held(|| self.awaited());
-            if !self.replica.inbox().hold(held) && !self.replica.inbox().is_backlog_ready(self.room()) {
+            if !self.replica.inbox().hold(held) && !self.replica.inbox().is_backlog_ready(self.room(now)) {
                 return held.contains(&true);
             }
             if !self.sequencer.has_capacity() {
@@ -188,22 +198,23 @@ impl Task {
             let linger = self.replica.inbox().begin_round(self.linger_max);
             let mut is_empty = true;
             while self.sequencer.has_capacity()
-                && let Some(item) = self.replica.inbox().take_item(self.room())
+                && let Some(item) = self.replica.inbox().take_item(self.room(now))
             {
                 is_empty = false;
+                self.window.on_item(now, item.item.partition().topic, item.ack_point);
                 self.submit(item).await;
             }
             if !is_empty {
-                self.rounds.on_round(Instant::now(), linger, self.replica.group().quorum_round_trip());
+                self.rounds.on_round(now, linger, self.replica.group().quorum_round_trip());
             }
         }
     }
 
-    fn room(&self) -> Room {
-        if self.is_suspended {
+    fn room(&self, now: Instant) -> Room {
+        if self.is_suspended || self.leading.is_none() {
             return Room::UNLIMITED;
         }
-        self.window.room(self.sequencer.in_flight_bytes() + self.sequencer.queued_bytes())
+        self.window.room(now, self.sequencer.in_flight_bytes() + self.sequencer.queued_bytes())
     }
 
     /// The ack points for which earlier requests still wait.
@@ -336,8 +347,15 @@ impl Task {
                 self.sequencer.barrier_rejected(barrier);
                 self.reopen_at = Some(tokio::time::Instant::now() + REOPEN_AFTER);
             }
-            Outcome::Batches(_, true) => {}
-            Outcome::Batches(header, false) => {
+            Outcome::Applied(None) => {}
+            Outcome::Applied(Some(sample)) => {
+                self.window.on_applied(Instant::now(), &sample, self.replica.group().quorum_round_trip());
+            }
+            Outcome::Probe(took) => {
+                let round_trip = self.replica.group().quorum_round_trip();
+                self.window.end_probe(Instant::now(), self.replica.clock().now(), took, round_trip);
+            }
+            Outcome::Rejected(header) => {
                 let output = self.sequencer.proposal_rejected(header);
                 self.execute(output).await;
             }
@@ -388,13 +406,16 @@ impl Task {
 
     async fn propose_batches(&mut self, entry: ProposedEntry) {
         let header = entry.header;
-        let proposal = Proposal { kind: EntryKind::Batches, flush: entry.flush, body: entry.body };
+        let in_flight_bytes = self.sequencer.in_flight_bytes();
+        let sample = self.window.on_entry(Instant::now(), entry.flush, entry.body.len(), in_flight_bytes);
+        let flush = if sample.is_some() { FlushPolicy::Now } else { entry.flush };
+        let proposal = Proposal { kind: EntryKind::Batches, flush, body: entry.body };
         match self.replica.group().propose_as(header.run_term, proposal).await {
             Ok(receiver) => self.outcomes.push(Box::pin(async move {
                 let kept = matches!(receiver.await.map(outcome), Ok(Ok(_)));
-                Outcome::Batches(header, kept)
+                if kept { Outcome::Applied(sample) } else { Outcome::Rejected(header) }
             })),
-            Err(_) => self.outcomes.push(Box::pin(std::future::ready(Outcome::Batches(header, false)))),
+            Err(_) => self.outcomes.push(Box::pin(std::future::ready(Outcome::Rejected(header)))),
         }
     }
 
@@ -443,6 +464,24 @@ impl Task {
                 let _ = waiting.reply.send(Err(error));
             }
         }
+    }
+}
+
+/// Waits for all entries in flight, and then returns the time of an empty one. `None` if the term ends first.
+async fn probe(replica: Arc<Replica>) -> Option<Duration> {
+    let term = replica.term()?;
+    let mut leadership = replica.group().leadership();
+    let measure = async {
+        let empty = Command::PartitionsBatch(Vec::new());
+        term.propose(&empty).await.ok()?;
+        let started_at = Instant::now();
+        term.propose(&empty).await.ok()?;
+        Some(started_at.elapsed())
+    };
+    tokio::select! {
+        biased;
+        took = measure => took,
+        _ = leadership.wait_for(|now| now.term != term.number) => None,
     }
 }
 

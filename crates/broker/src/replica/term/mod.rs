@@ -171,11 +171,14 @@ impl LeaderTerm {
 
     /// Proposes a command in this term, and waits until it is applied. Without a quorum, that wait has no limit.
     pub(crate) async fn propose(&self, command: &Command) -> Result<Response, ProposeError> {
-        self.submit(self.replica.group().proposal(command)).await.applied().await
+        let group = self.replica.group();
+        Submitted(group.propose_as(self.number, group.proposal(command)).await).applied().await
     }
 
     /// The first half of [`Self::propose`], for a task with several entries in flight. It fixes their order in the log.
+    /// Such a task serves clients, so a bulk topic gives way to its entries.
     pub(crate) async fn submit(&self, proposal: Proposal) -> Submitted {
+        self.replica.inbox().note_command();
         Submitted(self.replica.group().propose_as(self.number, proposal).await)
     }
 
