@@ -2,6 +2,7 @@
 
 mod background;
 mod bucket;
+mod bulk_topics;
 mod cleaner;
 mod cold_reads;
 mod common;
