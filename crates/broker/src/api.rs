@@ -24,7 +24,8 @@ pub use crate::metadata::describe::{ClusterView, NodeView, PartitionView, Quorum
 pub use crate::metadata::image::TopicRef;
 pub use crate::partition::describe::{LogDirView, PartitionSize, ProducerView};
 pub use crate::partition::produce::{Acks, ProducePartition, Produced};
-pub use crate::partition::read::fetch::{EpochEnd, Fetch, FetchPartition, Fetched};
+pub use crate::partition::read::fetch::{EpochEnd, Fetch, FetchPartition, FetchResults, Fetched};
+pub use crate::partition::read::fetch_set::FetchSet;
 pub use crate::partition::read::list_offsets::{FoundOffset, OffsetQuery};
 pub use crate::partition::read::reader::EpochCheck;
 pub use crate::partition::unconfirmed::Unconfirmed;

@@ -11,6 +11,9 @@
 //! A partition has changed if it has records, an error, a diverging epoch, a preferred replica, or a new high watermark, last
 //! stable offset or log start offset. A partition that returned records moves to the end of the fill order, so none starves.
 //!
+//! A session lends its [`FetchSet`] to each fetch, which then skips the idle partitions. A cancelled, throttled or overtaken
+//! fetch does not return the set, so the next one reads all partitions.
+//!
 //! A session belongs to the principal that opened it. For any other principal it does not exist.
 //!
 //! The cache limits both sessions and total partitions. When it is full, the least recently used session is evicted if
@@ -21,7 +24,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use duolog_broker::api::{FetchPartition, Fetched, ItemResult, TopicRef};
+use duolog_broker::api::{FetchPartition, FetchResults, FetchSet, Fetched, ItemResult, TopicRef};
 use duolog_types::{Offset, Principal};
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
@@ -30,7 +33,7 @@ use crate::metrics::KafkaMetrics;
 
 /// Minimum idle time before a session can be evicted.
 const EVICT_AFTER: Duration = Duration::from_secs(120);
-/// Limit on partitions across all sessions; about 200 bytes each.
+/// Limit on partitions across all sessions; each takes less than 1 KiB beside its topic name.
 const PARTITIONS_MAX: usize = 1 << 18;
 
 /// No session.
@@ -54,12 +57,9 @@ pub(crate) struct SessionRequest {
     pub(crate) forgotten: Vec<(TopicRef, i32)>,
 }
 
-/// A validated fetch.
-#[derive(Debug)]
+/// A validated fetch. Both fields are passed back to `end` with the results.
 pub(crate) struct SessionFetch {
-    /// Partitions to fetch, in order.
-    pub(crate) partitions: Vec<FetchPartition>,
-    /// Passed back to `end` with the results.
+    pub(crate) partitions: FetchSet,
     pub(crate) kind: Kind,
 }
 
@@ -69,14 +69,6 @@ pub(crate) enum Kind {
     Sessionless,
     Opening { owner: Principal, uses_topic_ids: bool },
     Incremental { id: i32, epoch: i32 },
-}
-
-/// Session id and partition selection of a response.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct ResponseSelection {
-    pub(crate) session_id: i32,
-    /// Whether each fetched partition is included in the response.
-    pub(crate) partitions: Vec<bool>,
 }
 
 /// The sessions of all connections.
@@ -105,6 +97,8 @@ struct Session {
     partitions: BTreeMap<u64, Cached>,
     /// Only partitions that change are looked up here.
     positions: HashMap<Key, u64>,
+    /// The same partitions at the same positions, if the last fetch has returned them.
+    set: Option<FetchSet>,
 }
 
 type Key = (TopicRef, i32);
@@ -143,7 +137,7 @@ impl FetchSessions {
                     EPOCH_FIRST => Kind::Opening { owner: request.principal, uses_topic_ids: request.uses_topic_ids },
                     _ => Kind::Sessionless,
                 };
-                Ok(SessionFetch { partitions: request.partitions, kind })
+                Ok(SessionFetch { partitions: FetchSet::of_request(request.partitions), kind })
             }
             _ => registry.advance(request, now, self.partitions_max),
         };
@@ -151,24 +145,21 @@ impl FetchSessions {
         turn
     }
 
-    /// Selects the partitions to include in the response. `partitions` come from `begin`; `results` are in the same
-    /// order.
+    /// Removes the results that the response omits, and returns its session id.
     ///
     /// # Errors
     /// As [`FetchSessions::begin`], when the session was evicted or used by another request meanwhile.
     pub(crate) fn end(
         &self,
         kind: Kind,
-        partitions: &[FetchPartition],
-        results: &[Option<ItemResult<Fetched>>],
+        partitions: FetchSet,
+        results: &mut FetchResults,
         now: Instant,
-    ) -> Result<ResponseSelection, ResponseError> {
-        let everything = |session_id| ResponseSelection { session_id, partitions: vec![true; results.len()] };
+    ) -> Result<i32, ResponseError> {
         let (id, epoch) = match kind {
-            Kind::Sessionless => return Ok(everything(NO_SESSION)),
+            Kind::Sessionless => return Ok(NO_SESSION),
             Kind::Opening { owner, uses_topic_ids } => {
-                let session = Session::open(owner, uses_topic_ids, partitions, results, now);
-                return Ok(everything(self.insert(session, now)));
+                return Ok(self.insert(Session::open(owner, uses_topic_ids, results, now), now));
             }
             Kind::Incremental { id, epoch } => (id, epoch),
         };
@@ -178,7 +169,9 @@ impl FetchSessions {
             return Err(ResponseError::InvalidFetchSessionEpoch);
         }
         session.used = now;
-        Ok(ResponseSelection { session_id: id, partitions: session.record_sent(partitions, results) })
+        session.set = Some(partitions);
+        results.retain(|position, (_, result)| session.record_sent(*position, result));
+        Ok(id)
     }
 
     /// Returns the new session's id, or [`NO_SESSION`] if the cache is full.
@@ -234,7 +227,7 @@ impl Registry {
         session.used = now;
         let epoch = session.epoch;
         let size = session.partitions.len();
-        let partitions = session.fetch_order();
+        let partitions = session.take_set();
         self.partitions = self.partitions - before + size;
         if size == 0 {
             self.remove(request.id);
@@ -270,13 +263,7 @@ impl Registry {
 }
 
 impl Session {
-    fn open(
-        owner: Principal,
-        uses_topic_ids: bool,
-        partitions: &[FetchPartition],
-        results: &[Option<ItemResult<Fetched>>],
-        now: Instant,
-    ) -> Self {
+    fn open(owner: Principal, uses_topic_ids: bool, results: &FetchResults, now: Instant) -> Self {
         let mut session = Self {
             owner,
             uses_topic_ids,
@@ -285,23 +272,29 @@ impl Session {
             next_position: 0,
             partitions: BTreeMap::new(),
             positions: HashMap::new(),
+            set: None,
         };
-        session.update(partitions.to_vec(), &[]);
-        session.record_sent(partitions, results);
+        session.update(results.values().map(|(fetch, _)| fetch.clone()).collect(), &[]);
+        for (fetch, result) in results.values() {
+            let position = session.positions[&(fetch.topic.clone(), fetch.partition)];
+            session.record_sent(position, result);
+        }
         session
     }
 
     fn update(&mut self, changed: Vec<FetchPartition>, forgotten: &[Key]) {
         for fetch in changed {
-            let position = self.positions.get(&(fetch.topic.clone(), fetch.partition)).copied();
-            match position.and_then(|position| self.partitions.get_mut(&position)) {
-                Some(cached) => cached.fetch = fetch,
+            match self.positions.get(&(fetch.topic.clone(), fetch.partition)).copied() {
+                Some(position) => {
+                    let reported = self.partitions[&position].reported;
+                    self.insert(position, Cached { fetch, reported });
+                }
                 None => self.push_back(Cached { fetch, reported: None }),
             }
         }
         for key in forgotten {
             if let Some(position) = self.positions.remove(key) {
-                self.partitions.remove(&position);
+                self.remove(position);
             }
         }
     }
@@ -309,50 +302,58 @@ impl Session {
     /// Appends a partition to the fill order.
     fn push_back(&mut self, cached: Cached) {
         self.positions.insert((cached.fetch.topic.clone(), cached.fetch.partition), self.next_position);
-        self.partitions.insert(self.next_position, cached);
+        self.insert(self.next_position, cached);
         self.next_position += 1;
     }
 
-    fn fetch_order(&self) -> Vec<FetchPartition> {
-        self.partitions.values().map(|cached| cached.fetch.clone()).collect()
+    fn insert(&mut self, position: u64, cached: Cached) {
+        if let Some(set) = &mut self.set {
+            set.insert(position, cached.fetch.clone());
+        }
+        self.partitions.insert(position, cached);
     }
 
-    /// Returns whether each result must be sent, and records it as sent. `partitions` are in the fill order, which does not change
-    /// during a fetch. Any that are not in that order are sent.
-    fn record_sent(&mut self, partitions: &[FetchPartition], results: &[Option<ItemResult<Fetched>>]) -> Vec<bool> {
-        let mut must_send = vec![true; results.len()];
-        let mut served = Vec::new();
-        let fetched = partitions.iter().zip(results).zip(&mut must_send);
-        for ((position, cached), ((partition, result), must_send)) in self.partitions.iter_mut().zip(fetched) {
-            if (&cached.fetch.topic, cached.fetch.partition) != (&partition.topic, partition.partition) {
-                continue;
-            }
-            let reported = Offsets::of(result);
-            let has_records =
-                matches!(result, Some(Ok(fetched)) if fetched.records.iter().any(|piece| !piece.is_empty()));
-            *must_send = has_records || reported.is_none() || cached.reported != reported;
-            cached.reported = reported;
-            if has_records {
-                served.push(*position);
-            }
+    fn remove(&mut self, position: u64) -> Option<Cached> {
+        if let Some(set) = &mut self.set {
+            set.remove(position);
         }
-        for position in served {
-            let cached = self.partitions.remove(&position).expect("it was found above");
+        self.partitions.remove(&position)
+    }
+
+    fn take_set(&mut self) -> FetchSet {
+        self.set.take().unwrap_or_else(|| {
+            FetchSet::of_session(self.partitions.iter().map(|(at, cached)| (*at, cached.fetch.clone())).collect())
+        })
+    }
+
+    /// Returns whether a result must be sent, and records it as sent. A partition that has left the set returns to it.
+    fn record_sent(&mut self, position: u64, result: &ItemResult<Fetched>) -> bool {
+        let Some(cached) = self.partitions.get_mut(&position) else { return true };
+        let reported = Offsets::of(result);
+        let has_records = matches!(result, Ok(fetched) if fetched.records.iter().any(|piece| !piece.is_empty()));
+        let must_send = has_records || reported.is_none() || cached.reported != reported;
+        cached.reported = reported;
+        if has_records {
+            let cached = self.remove(position).expect("it was found above");
             self.push_back(cached);
+        } else if let Some(set) = &mut self.set
+            && !set.is_idle(position)
+        {
+            set.insert(position, cached.fetch.clone());
         }
         must_send
     }
 }
 
 impl Offsets {
-    fn of(result: &Option<ItemResult<Fetched>>) -> Option<Self> {
+    fn of(result: &ItemResult<Fetched>) -> Option<Self> {
         match result {
-            Some(Ok(fetched)) if fetched.diverging.is_none() && fetched.preferred_replica.is_none() => Some(Self {
+            Ok(fetched) if fetched.diverging.is_none() && fetched.preferred_replica.is_none() => Some(Self {
                 high_watermark: fetched.high_watermark,
                 last_stable: fetched.last_stable_offset,
                 log_start: fetched.log_start_offset,
             }),
-            Some(Ok(_) | Err(_)) | None => None,
+            Ok(_) | Err(_) => None,
         }
     }
 }
@@ -394,12 +395,22 @@ mod tests {
     }
 
     /// A high watermark, and whether there are records.
-    fn fetched(high_watermark: i64, has_records: bool) -> Option<ItemResult<Fetched>> {
-        Some(Ok(Fetched {
+    fn fetched(high_watermark: i64, has_records: bool) -> ItemResult<Fetched> {
+        Ok(Fetched {
             high_watermark: Offset(high_watermark),
             records: if has_records { vec![Bytes::from_static(b"r")] } else { Vec::new() },
             ..Fetched::default()
-        }))
+        })
+    }
+
+    /// A fetch that finds no partition idle.
+    fn read(partitions: &mut FetchSet, result: impl Fn(i32) -> ItemResult<Fetched>) -> FetchResults {
+        let all = partitions.remove_topics(|_| true);
+        all.into_iter().map(|(position, fetch)| (position, (fetch.clone(), result(fetch.partition)))).collect()
+    }
+
+    fn numbers(results: &FetchResults) -> Vec<i32> {
+        results.values().map(|(fetch, _)| fetch.partition).collect()
     }
 
     struct World {
@@ -415,13 +426,13 @@ mod tests {
         fn turn(
             &self,
             request: SessionRequest,
-            result: impl Fn(i32) -> Option<ItemResult<Fetched>>,
+            result: impl Fn(i32) -> ItemResult<Fetched>,
         ) -> Result<(i32, Vec<(i32, bool)>), ResponseError> {
-            let turn = self.sessions.begin(request, self.now)?;
-            let numbers: Vec<i32> = turn.partitions.iter().map(|p| p.partition).collect();
-            let results: Vec<_> = numbers.iter().map(|number| result(*number)).collect();
-            let reported = self.sessions.end(turn.kind, &turn.partitions, &results, self.now)?;
-            Ok((reported.session_id, numbers.into_iter().zip(reported.partitions).collect()))
+            let mut turn = self.sessions.begin(request, self.now)?;
+            let mut results = read(&mut turn.partitions, result);
+            let all = numbers(&results);
+            let id = self.sessions.end(turn.kind, turn.partitions, &mut results, self.now)?;
+            Ok((id, all.into_iter().map(|number| (number, numbers(&results).contains(&number))).collect()))
         }
 
         fn open(&self, partitions: &[(i32, i64)]) -> i32 {
@@ -449,8 +460,7 @@ mod tests {
     fn new_last_stable_offset_is_sent() {
         let w = World::new(10);
         let id = w.open(&[(0, 1)]);
-        let stable =
-            |_| Some(Ok(Fetched { high_watermark: Offset(5), last_stable_offset: Offset(1), ..Fetched::default() }));
+        let stable = |_| Ok(Fetched { high_watermark: Offset(5), last_stable_offset: Offset(1), ..Fetched::default() });
         assert_eq!(w.turn(request(id, 1, &[]), stable).unwrap().1, [(0, true)]);
         assert_eq!(w.turn(request(id, 2, &[]), stable).unwrap().1, [(0, false)]);
     }
@@ -459,10 +469,10 @@ mod tests {
     fn errors_divergence_and_next_response_are_always_sent() {
         let w = World::new(10);
         let id = w.open(&[(0, 1)]);
-        let failed = |_| Some(Err(BrokerError::LeaderNotAvailable));
+        let failed = |_| Err(BrokerError::LeaderNotAvailable);
         let diverging = |_| {
             let end = EpochEnd { epoch: LeaderEpoch(1), end_offset: Offset(1) };
-            Some(Ok(Fetched { high_watermark: Offset(5), diverging: Some(end), ..Fetched::default() }))
+            Ok(Fetched { high_watermark: Offset(5), diverging: Some(end), ..Fetched::default() })
         };
         for epoch in [1, 2] {
             assert_eq!(w.turn(request(id, epoch, &[]), failed).unwrap().1, [(0, true)]);
@@ -476,18 +486,19 @@ mod tests {
     fn partitions_are_added_updated_and_removed() {
         let w = World::new(10);
         let id = w.open(&[(0, 1), (1, 1)]);
-        let mut changes = request(id, 1, &[(1, 7), (2, 9)]);
+        w.turn(request(id, 1, &[]), |_| fetched(5, false)).unwrap();
+        let mut changes = request(id, 2, &[(1, 7), (2, 9)]);
         changes.forgotten = vec![(TopicRef::Name("t".to_owned()), 0), (TopicRef::Name("other".to_owned()), 0)];
-        let turn = w.sessions.begin(changes, w.now).unwrap();
-        let fetch_order: Vec<_> = turn.partitions.iter().map(|p| (p.partition, p.fetch_offset.0)).collect();
+        let mut turn = w.sessions.begin(changes, w.now).unwrap();
+        let mut results = read(&mut turn.partitions, |_| fetched(5, false));
+        let fetch_order: Vec<_> = results.values().map(|(p, _)| (p.partition, p.fetch_offset.0)).collect();
         assert_eq!(fetch_order, [(1, 7), (2, 9)]);
-        let results = [fetched(5, false), fetched(5, false)];
-        let reported = w.sessions.end(turn.kind, &turn.partitions, &results, w.now).unwrap();
-        assert_eq!(reported.partitions, [false, true], "a new partition is sent");
-        let mut last = request(id, 2, &[]);
+        w.sessions.end(turn.kind, turn.partitions, &mut results, w.now).unwrap();
+        assert_eq!(numbers(&results), [2], "a new partition is sent");
+        let mut last = request(id, 3, &[]);
         last.forgotten = vec![(TopicRef::Name("t".to_owned()), 1), (TopicRef::Name("t".to_owned()), 2)];
-        assert_eq!(w.turn(last, |_| None), Ok((NO_SESSION, Vec::new())), "an empty session ends");
-        assert_eq!(w.turn(request(id, 3, &[]), |_| None), Err(ResponseError::FetchSessionIdNotFound));
+        assert_eq!(w.turn(last, |_| fetched(5, false)), Ok((NO_SESSION, Vec::new())), "an empty session ends");
+        assert_eq!(w.turn(request(id, 4, &[]), |_| fetched(5, false)), Err(ResponseError::FetchSessionIdNotFound));
     }
 
     #[test]
@@ -503,8 +514,8 @@ mod tests {
         assert_eq!(error_of(by_id), ResponseError::FetchSessionTopicIdError);
         w.turn(request(id, 1, &[]), |_| fetched(5, false)).unwrap();
         let late = w.sessions.begin(request(id, 2, &[]), w.now).unwrap();
-        w.turn(request(id, 3, &[]), |_| fetched(5, false)).unwrap();
-        let result = w.sessions.end(late.kind, &late.partitions, &[fetched(5, false)], w.now);
+        assert_eq!(w.turn(request(id, 3, &[]), |_| fetched(6, false)), Ok((id, vec![(0, true)])));
+        let result = w.sessions.end(late.kind, late.partitions, &mut FetchResults::new(), w.now);
         assert_eq!(result, Err(ResponseError::InvalidFetchSessionEpoch), "another request has overtaken it");
     }
 
@@ -514,10 +525,10 @@ mod tests {
         let id = w.open(&[(0, 1)]);
         let of_other = |epoch| SessionRequest { principal: Principal::User("eve".into()), ..request(id, epoch, &[]) };
         for epoch in [1, 2] {
-            assert_eq!(w.turn(of_other(epoch), |_| None), Err(ResponseError::FetchSessionIdNotFound));
+            assert_eq!(w.turn(of_other(epoch), |_| fetched(5, false)), Err(ResponseError::FetchSessionIdNotFound));
         }
         for epoch in [EPOCH_NONE, EPOCH_FIRST] {
-            w.turn(of_other(epoch), |_| None).unwrap();
+            w.turn(of_other(epoch), |_| fetched(5, false)).unwrap();
         }
         assert_eq!(w.turn(request(id, 1, &[]), |_| fetched(5, false)), Ok((id, vec![(0, false)])));
     }
@@ -529,7 +540,7 @@ mod tests {
             let id = w.open(&[(0, 1)]);
             let (next, reported) = w.turn(request(id, epoch, &[(0, 1)]), |_| fetched(5, false)).unwrap();
             assert_eq!((next != NO_SESSION, reported), (gets_one, vec![(0, true)]));
-            assert_eq!(w.turn(request(id, 1, &[]), |_| None), Err(ResponseError::FetchSessionIdNotFound));
+            assert_eq!(w.turn(request(id, 1, &[]), |_| fetched(5, false)), Err(ResponseError::FetchSessionIdNotFound));
         }
         assert_eq!(w.sessions.registry.lock().partitions, 1, "only the session of the second round is left");
     }
@@ -545,9 +556,13 @@ mod tests {
         w.now += EVICT_AFTER - Duration::from_secs(1);
         let third = w.open(&[(0, 1), (1, 1)]);
         assert_ne!(third, NO_SESSION);
-        assert_eq!(w.turn(request(first, 1, &[]), |_| None), Err(ResponseError::FetchSessionIdNotFound));
+        assert_eq!(w.turn(request(first, 1, &[]), |_| fetched(5, false)), Err(ResponseError::FetchSessionIdNotFound));
         let grown = request(second, 1, &[(1, 1)]);
-        assert_eq!(w.turn(grown, |_| None), Err(ResponseError::FetchSessionIdNotFound), "no capacity to grow");
+        assert_eq!(
+            w.turn(grown, |_| fetched(5, false)),
+            Err(ResponseError::FetchSessionIdNotFound),
+            "no capacity to grow"
+        );
         assert_eq!(w.turn(request(third, 1, &[]), |_| fetched(5, false)).map(|(id, _)| id), Ok(third));
         assert_eq!(w.sessions.registry.lock().partitions, 2);
     }

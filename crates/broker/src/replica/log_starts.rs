@@ -38,6 +38,10 @@ impl LogStarts {
         Ok(Some(offset))
     }
 
+    pub(crate) fn invalidations(&self) -> u64 {
+        self.0.lock().invalidations
+    }
+
     pub(crate) fn invalidate(&self, partition: TopicPartition) {
         let mut cached = self.0.lock();
         cached.offsets.remove(&partition);

@@ -338,6 +338,19 @@ impl Replica {
         number.is_some_and(|number| self.leads(number))
     }
 
+    /// A consumer must not stay at a follower that is cut off, lags or was removed.
+    pub(crate) fn follows_leader(&self) -> bool {
+        self.group().hears_leader() && self.group().is_in_sync()
+    }
+
+    /// The followers on these nodes to which this leader may direct a consumer.
+    pub(crate) fn close_followers_among(&self, nodes: &[NodeId]) -> Vec<NodeId> {
+        if nodes.is_empty() {
+            return Vec::new();
+        }
+        self.group().close_followers().into_iter().filter(|node| nodes.contains(node)).collect()
+    }
+
     /// Raft knows of a new leader shortly before the term is stopped.
     pub(crate) fn leads(&self, term: Term) -> bool {
         let leadership = self.leadership();
@@ -408,6 +421,11 @@ impl Replica {
         Ok(self.log_starts.get_or_read(partition, read)?.unwrap_or_default())
     }
 
+    /// It rises when a log start moves, a partition is deleted or moved, or a snapshot replaces the state.
+    pub(crate) fn log_starts_version(&self) -> u64 {
+        self.log_starts.invalidations()
+    }
+
     /// Stops serving partitions for the rest of a term. No batch of them follows an entry that is proposed after this returns.
     pub(crate) async fn fence(&self, term: Term, partitions: Vec<TopicPartition>) -> ItemResult<()> {
         let (reply, fenced) = oneshot::channel();
@@ -418,6 +436,10 @@ impl Replica {
 
     pub(crate) fn is_fenced(&self, partition: TopicPartition) -> bool {
         self.leader.lock().as_ref().is_some_and(|log| log.fenced.contains(&partition))
+    }
+
+    pub(crate) fn fenced_count(&self) -> usize {
+        self.leader.lock().as_ref().map_or(0, |log| log.fenced.len())
     }
 
     /// Whether an applied split has moved a partition. Apply then rejects every command that names it.

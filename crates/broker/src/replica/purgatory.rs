@@ -1,11 +1,13 @@
 //! The long polls of a broker group, indexed by partition so that an entry does not wake every idle consumer.
 //!
-//! A poll reads again after it registers, so a change between its read and its wait still wakes it.
+//! A poll reads again after it registers, so a change between its read and its wait still wakes it. A fetch starts a [`Watch`]
+//! before it reads instead. A watch ends with its first wakeup, so an abandoned fetch session does not slow later writes.
 //!
 //! Members of a pop group compete for messages, so only one is woken. No wakeup is lost, because a poll that ends wakes
 //! the next.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
+use std::mem;
 use std::sync::Arc;
 
 use duolog_record::group::GroupId;
@@ -21,21 +23,38 @@ pub(crate) struct FetchPurgatory(Arc<Mutex<Waiting>>);
 struct Waiting {
     next_id: u64,
     polls: HashMap<TopicPartition, Polls>,
-    changed: Changed,
 }
-
-/// The partitions that have woken a poll, by its id.
-type Changed = BTreeMap<u64, BTreeSet<TopicPartition>>;
 
 type Poll = (u64, Arc<Notify>);
 
 /// The polls of one partition.
 #[derive(Default)]
 struct Polls {
+    watchers: Vec<Watcher>,
     /// Polls that each get every message.
     readers: Vec<Poll>,
     /// Polls that share messages, by group; the most recently woken is last.
     members: HashMap<GroupId, VecDeque<Member>>,
+}
+
+struct Watcher {
+    id: u64,
+    key: u64,
+    changes: Arc<Changes>,
+}
+
+/// The keys of the watches of one fetch or session that have been woken.
+#[derive(Default)]
+pub(crate) struct Changes {
+    keys: Mutex<Vec<u64>>,
+    pub(crate) wakeup: Notify,
+}
+
+/// The wait for the next change of one partition; removed on drop.
+pub(crate) struct Watch {
+    waiting: Arc<Mutex<Waiting>>,
+    id: u64,
+    partition: TopicPartition,
 }
 
 struct Member {
@@ -85,18 +104,18 @@ impl FetchPurgatory {
         Registration { waiting: self.0.clone(), id, partitions, group: membership.map(|of| of.group.clone()) }
     }
 
+    /// Adds `key` to `changes` at the next change of the partition.
+    pub(crate) fn watch(&self, partition: TopicPartition, key: u64, changes: &Arc<Changes>) -> Watch {
+        let mut waiting = self.0.lock();
+        let id = waiting.next_id;
+        waiting.next_id += 1;
+        waiting.polls.entry(partition).or_default().watchers.push(Watcher { id, key, changes: changes.clone() });
+        Watch { waiting: self.0.clone(), id, partition }
+    }
+
     /// Wakes the polls of partitions with new records.
     pub(crate) fn wake(&self, partitions: &[TopicPartition]) {
-        let waiting = &mut *self.0.lock();
-        if waiting.polls.is_empty() {
-            return;
-        }
-        for partition in partitions {
-            if let Some(polls) = waiting.polls.get_mut(partition) {
-                polls.wake_readers(*partition, &mut waiting.changed);
-                polls.members.values_mut().for_each(wake_next);
-            }
-        }
+        self.wake_with(partitions, wake_next);
     }
 
     /// Wakes one member of a group.
@@ -108,17 +127,34 @@ impl FetchPurgatory {
 
     /// Wakes all polls of these partitions, after a change of their topics.
     pub(crate) fn wake_all_of(&self, partitions: &[TopicPartition]) {
-        let waiting = &mut *self.0.lock();
-        for (partition, polls) in partitions.iter().filter_map(|partition| waiting.polls.get_key_value(partition)) {
-            polls.wake_all(*partition, &mut waiting.changed);
-        }
+        self.wake_with(partitions, |members| members.iter().for_each(|member| notify(&member.poll)));
     }
 
     /// Wakes all polls, after a change of term.
     pub(crate) fn wake_all(&self) {
-        let waiting = &mut *self.0.lock();
-        for (partition, polls) in &waiting.polls {
-            polls.wake_all(*partition, &mut waiting.changed);
+        let partitions: Vec<TopicPartition> = self.0.lock().polls.keys().copied().collect();
+        self.wake_all_of(&partitions);
+    }
+
+    fn wake_with(&self, partitions: &[TopicPartition], wake_members: fn(&mut VecDeque<Member>)) {
+        let mut waiting = self.0.lock();
+        if waiting.polls.is_empty() {
+            return;
+        }
+        let mut woken = Vec::new();
+        for partition in partitions {
+            let Some(polls) = waiting.polls.get_mut(partition) else { continue };
+            for Watcher { key, changes, .. } in polls.watchers.drain(..) {
+                changes.keys.lock().push(key);
+                woken.push(changes);
+            }
+            polls.readers.iter().for_each(notify);
+            polls.members.values_mut().for_each(wake_members);
+        }
+        drop(waiting);
+        // All keys are added first, so that the partitions of one wakeup share a response.
+        for changes in woken {
+            changes.wakeup.notify_one();
         }
     }
 }
@@ -139,16 +175,8 @@ fn wake_next(members: &mut VecDeque<Member>) {
 }
 
 impl Polls {
-    fn wake_readers(&self, partition: TopicPartition, changed: &mut Changed) {
-        for poll in &self.readers {
-            changed.entry(poll.0).or_default().insert(partition);
-            notify(poll);
-        }
-    }
-
-    fn wake_all(&self, partition: TopicPartition, changed: &mut Changed) {
-        self.wake_readers(partition, changed);
-        self.members.values().flatten().for_each(|member| notify(&member.poll));
+    fn is_empty(&self) -> bool {
+        self.watchers.is_empty() && self.readers.is_empty() && self.members.is_empty()
     }
 
     fn remove(&mut self, id: u64, group: Option<&GroupId>) {
@@ -166,22 +194,32 @@ impl Polls {
     }
 }
 
-impl Registration {
-    /// The partitions that have changed since the last call. They are not recorded for a member of a group. The lock keeps the
-    /// partitions of one wakeup together, so that they share a response.
-    pub(crate) fn take_changed(&self) -> BTreeSet<TopicPartition> {
-        self.waiting.lock().changed.remove(&self.id).unwrap_or_default()
+impl Changes {
+    /// The keys that were added since the last call.
+    pub(crate) fn take(&self) -> Vec<u64> {
+        mem::take(&mut *self.keys.lock())
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        let mut waiting = self.waiting.lock();
+        if let Some(polls) = waiting.polls.get_mut(&self.partition) {
+            polls.watchers.retain(|watcher| watcher.id != self.id);
+            if polls.is_empty() {
+                waiting.polls.remove(&self.partition);
+            }
+        }
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
         let mut waiting = self.waiting.lock();
-        waiting.changed.remove(&self.id);
         for partition in &self.partitions {
             if let Some(polls) = waiting.polls.get_mut(partition) {
                 polls.remove(self.id, self.group.as_ref());
-                if polls.readers.is_empty() && polls.members.is_empty() {
+                if polls.is_empty() {
                     waiting.polls.remove(partition);
                 }
             }
@@ -224,19 +262,22 @@ mod tests {
     }
 
     #[test]
-    fn every_wakeup_names_its_partitions() {
+    fn watch_reports_the_first_wakeup_of_any_kind() {
         let purgatory = FetchPurgatory::default();
-        let poll = Arc::new(Notify::new());
-        let registration = purgatory.register(vec![partition(0), partition(1)], None, &poll);
-        purgatory.wake(&[partition(1), partition(2)]);
-        assert_eq!(registration.take_changed(), BTreeSet::from([partition(1)]));
+        let changes = Arc::new(Changes::default());
+        let watches = [0_u32, 1, 2].map(|number| purgatory.watch(partition(number), number.into(), &changes));
+        drop(purgatory.watch(partition(1), 9, &changes));
+        let woken = || (changes.take(), is_woken(&changes.wakeup));
+        purgatory.wake(&[partition(1), partition(3)]);
+        assert_eq!(woken(), (vec![1], true));
+        purgatory.wake(&[partition(1)]);
+        assert_eq!(woken(), (Vec::new(), false));
         purgatory.wake_all_of(&[partition(0)]);
-        assert_eq!(registration.take_changed(), BTreeSet::from([partition(0)]));
+        assert_eq!(woken(), (vec![0], true));
         purgatory.wake_all();
-        assert_eq!(registration.take_changed(), BTreeSet::from([partition(0), partition(1)]));
-        purgatory.wake_all();
-        drop(registration);
-        assert!(purgatory.0.lock().changed.is_empty());
+        assert_eq!(woken(), (vec![2], true));
+        drop(watches);
+        assert!(purgatory.0.lock().polls.is_empty());
     }
 
     #[test]

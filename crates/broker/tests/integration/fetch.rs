@@ -1,14 +1,14 @@
-//! Fetch size limits and waiting.
+//! Fetch size limits, waiting, and the idle partitions of a session.
 
 use std::time::Duration;
 
 use crate::common::{Node, TIMEOUT, fetch_request, topic, until};
 use bytes::Bytes;
 use duolog_broker::activity::{Subject, Window};
-use duolog_broker::api::{Acks, Fetch, ProducePartition};
+use duolog_broker::api::{Acks, Fetch, FetchSet, ProducePartition};
 use duolog_record::BatchBuilder;
-use duolog_simulator::scenario;
-use duolog_test_broker::DATA_GROUP;
+use duolog_simulator::{pass, scenario};
+use duolog_test_broker::{DATA_GROUP, TestNode};
 use duolog_types::{ProducerEpoch, ProducerId, TimestampMs};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
@@ -93,4 +93,74 @@ fn packs_give_the_same_responses_as_segments() {
         let consumed = node.broker.statistic(DATA_GROUP, &Subject::Consumed);
         consumed.is_some_and(|consumed| consumed.within(Window::Hour).records == fetched_records)
     });
+}
+
+/// A node's fetch of partitions 0 and 1 of topic "t", which are empty and idle.
+fn idle_session(node: &TestNode) -> Fetch<FetchSet> {
+    node.create_topic("t", 2, &[("retention.ms", "-1")]);
+    pass(Duration::from_secs(1));
+    let Fetch { bytes_min, bytes_max, wait_max, isolation, client, .. } = fetch_request(0, 0, 1 << 20, 0);
+    let partitions = FetchSet::of_session(Default::default());
+    let mut fetch = Fetch { partitions, bytes_min, bytes_max, wait_max, isolation, client };
+    seek(&mut fetch, 0, 0);
+    seek(&mut fetch, 1, 0);
+    assert_eq!(changes(node, &mut fetch), [(0, Some((0, 0))), (1, Some((0, 0)))]);
+    assert!(changes(node, &mut fetch).is_empty());
+    fetch
+}
+
+fn seek(fetch: &mut Fetch<FetchSet>, partition: u8, offset: i64) {
+    fetch.partitions.insert(partition.into(), fetch_request(partition.into(), offset, 1 << 20, 0).partitions.remove(0));
+}
+
+/// The partitions that a fetch reads, with the log start and the high watermark. `None` is an error.
+fn changes(node: &TestNode, fetch: &mut Fetch<FetchSet>) -> Vec<(u64, Option<(i64, i64)>)> {
+    let results = node.run(node.partitions().fetch_changes(&[], fetch)).into_iter();
+    results.map(|(at, (_, result))| (at, result.ok().map(|of| (of.log_start_offset.0, of.high_watermark.0)))).collect()
+}
+
+#[scenario]
+fn session_reads_an_idle_partition_after_a_change_or_ten_seconds() {
+    let node = TestNode::start();
+    let mut fetch = idle_session(&node);
+    node.produce("t", 1, batch(0));
+    assert_eq!(changes(&node, &mut fetch), [(1, Some((0, 1)))]);
+    assert!(!fetch.partitions.is_idle(1));
+    seek(&mut fetch, 1, 1);
+    assert_eq!(changes(&node, &mut fetch), [(1, Some((0, 1)))]);
+    assert!(changes(&node, &mut fetch).is_empty());
+
+    let all = [(0, Some((0, 0))), (1, Some((1, 1)))];
+    node.run(node.partitions().delete_records(topic(), 1, None, TIMEOUT)).unwrap();
+    assert_eq!(changes(&node, &mut fetch), all, "a log start has moved");
+    node.create_topic("other", 1, &[]);
+    assert_eq!(changes(&node, &mut fetch), all, "the catalog has changed");
+    pass(Duration::from_secs(10));
+    assert_eq!(changes(&node, &mut fetch), all);
+    assert!(changes(&node, &mut fetch).is_empty());
+}
+
+#[scenario]
+fn idle_partition_wakes_a_waiting_fetch() {
+    let node = TestNode::start();
+    let mut fetch = Fetch { wait_max: 10 * TIMEOUT, ..idle_session(&node) };
+    let produce = async {
+        sleep(Duration::from_millis(50)).await;
+        let request = ProducePartition { topic: topic(), partition: 1, records: batch(0) };
+        node.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()).await
+    };
+    let waiting = node.partitions().fetch_changes(&[], &mut fetch);
+    let (results, _) = node.run(async { tokio::join!(timeout(TIMEOUT, waiting), produce) });
+    assert_eq!(Vec::from_iter(results.unwrap().into_keys()), [1]);
+}
+
+#[scenario]
+fn idle_partitions_fail_once_the_lease_has_expired() {
+    let nodes: [TestNode; 3] = TestNode::cluster(&|_, _| {});
+    let mut fetch = idle_session(&nodes[0]);
+    nodes[0].set_cut(&nodes[1], true);
+    nodes[0].set_cut(&nodes[2], true);
+    let group = nodes[0].replication().group(DATA_GROUP).unwrap();
+    until("the lease expires", || !group.lease_is_valid(group.current_leadership().term));
+    assert_eq!(changes(&nodes[0], &mut fetch), [(0, None), (1, None)]);
 }

@@ -13,7 +13,7 @@ use duolog_broker::api::search::{Criterion, Search};
 use duolog_broker::api::share::{AcquireMode, OPEN_SESSION_EPOCH, ShareFetch, SharePartition, ShareRequest};
 use duolog_broker::api::{
     AckLease, Acks, ConfigChange, ConfigEdit, EpochCheck, Fetch, GroupId, ItemResult, MemberId, OffsetQuery,
-    ProducePartition, TopicRef, Unconfirmed,
+    ProducePartition, Unconfirmed,
 };
 use duolog_broker::{
     Broker, BrokerError, NotLeaderCause, Settings, ShareConnection, StateReader, StateStore, StoredTables,
@@ -192,12 +192,7 @@ fn woken_fetch_keeps_the_records_of_other_partitions_and_counts_their_bytes() {
     let bytes_max = 4 * i32::try_from(records.len()).unwrap() - 1;
     let mut fetch = Fetch { bytes_min: bytes_max, ..fetch_request(1, 0, bytes_max, 60_000) };
     fetch.partitions.extend(fetch_request(0, 0, bytes_max, 0).partitions);
-    node.create_topic("other", &[]);
     let fetched = node.runtime.block_on(async {
-        // The sequencer acknowledges a batch before it wakes the polls. After a further one, no wakeup of the stored batches is due.
-        let request =
-            ProducePartition { topic: TopicRef::Name("other".to_owned()), partition: 0, records: records.clone() };
-        partitions.produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()).await.remove(0).unwrap();
         let mut waiting = pin!(partitions.fetch(fetch));
         assert!(waiting.as_mut().now_or_never().is_none());
         let request = ProducePartition { topic: topic(), partition: 1, records };

@@ -1,11 +1,13 @@
 //! Fetch: Kafka's read of several partitions. Batches are sent as stored.
 //!
 //! A fetch keeps its results while it waits. After a wakeup it reads only the partitions that have changed or failed.
+//! A session also skips its idle partitions from one fetch to the next ([`FetchSet`]).
 //! A partition whose run is not loaded waits like an empty one, so a slow bucket does not delay the others.
 //!
 //! A leader directs a consumer to a follower in its rack (KIP-392, ADR 0061). Only the leader rejects a position: a follower
 //! returns records, waits, or sends the consumer back.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,10 +22,12 @@ use crate::error::{BrokerError, ItemResult};
 use crate::metadata::image::TopicRef;
 use crate::monitoring::activity::Volume;
 use crate::partition::PartitionService;
+use crate::partition::read::fetch_set::{Conditions, FetchSet};
 use crate::partition::read::memory::ReadMemory;
 use crate::partition::read::reader::{
     Batches, EndOffsets, EpochCheck, FIRST_ROWS, LongPoll, MISS_WAIT, PartitionReader, ReadLimits,
 };
+use crate::replica::purgatory::Watch;
 use crate::replica::{PARK_MAX, disk_read};
 use crate::tiering::cache::{Access, LOAD_WAIT, Miss, ReadError};
 
@@ -53,9 +57,9 @@ pub struct FetchPartition {
 
 /// A fetch request.
 #[derive(Debug, Clone)]
-pub struct Fetch {
+pub struct Fetch<P = Vec<FetchPartition>> {
     /// The partitions, in the order in which they are filled.
-    pub partitions: Vec<FetchPartition>,
+    pub partitions: P,
     /// Respond as soon as this many bytes are available.
     pub bytes_min: i32,
     /// Byte limit of the response; the first batch is always returned.
@@ -96,6 +100,9 @@ pub struct Fetched {
     pub records: Vec<Bytes>,
 }
 
+/// The partitions that a fetch has read, by their position in its [`FetchSet`].
+pub type FetchResults = BTreeMap<u64, (FetchPartition, ItemResult<Fetched>)>;
+
 /// Who fetches.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Origin<'a> {
@@ -103,6 +110,26 @@ enum Origin<'a> {
     Consumer(&'a [NodeId]),
     /// The topic's permission does not apply. It waits for the runs of all partitions, because it merges their records.
     Operator,
+}
+
+impl<'a> Origin<'a> {
+    fn nearby(self) -> &'a [NodeId] {
+        match self {
+            Self::Consumer(nearby) => nearby,
+            Self::Operator => &[],
+        }
+    }
+}
+
+/// A partition that a fetch has taken from its set.
+struct Visit {
+    position: u64,
+    request: FetchPartition,
+    reader: ItemResult<PartitionReader>,
+    /// It precedes `read`.
+    watch: Option<Watch>,
+    /// `None` if the next pass must read the partition.
+    read: Option<PartitionRead>,
 }
 
 /// The latest read of a partition.
@@ -127,76 +154,136 @@ impl PartitionService {
     /// Fetches, waiting up to `wait_max` for `bytes_min`. Results in order. A partition without read permission returns
     /// no records and no error, so that its consumers wait.
     pub fn fetch(&self, fetch: Fetch) -> impl Future<Output = Vec<ItemResult<Fetched>>> {
-        self.fetch_for(Origin::Consumer(&[]), fetch)
+        self.fetch_once(Origin::Consumer(&[]), fetch)
     }
 
-    /// As [`Self::fetch`], but a leader names a follower on one of the `nearby` nodes in place of the records, if it has one.
-    pub fn fetch_near(&self, nearby: &[NodeId], fetch: Fetch) -> impl Future<Output = Vec<ItemResult<Fetched>>> {
+    /// As [`Self::fetch`], but it omits the idle partitions whose result has not changed. The set keeps only idle partitions.
+    /// A leader names a follower on one of the `nearby` nodes in place of the records, if it has one.
+    ///
+    /// # Cancel safety
+    /// A cancelled fetch loses partitions, so its set must be dropped.
+    pub fn fetch_changes(&self, nearby: &[NodeId], fetch: &mut Fetch<FetchSet>) -> impl Future<Output = FetchResults> {
         self.fetch_for(Origin::Consumer(nearby), fetch)
     }
 
     /// As [`Self::fetch`], whatever the topic's permission is.
     pub fn inspect(&self, fetch: Fetch) -> impl Future<Output = Vec<ItemResult<Fetched>>> {
-        self.fetch_for(Origin::Operator, fetch)
+        self.fetch_once(Origin::Operator, fetch)
     }
 
-    async fn fetch_for(&self, origin: Origin<'_>, mut fetch: Fetch) -> Vec<ItemResult<Fetched>> {
-        let cluster = &self.replicas.cluster;
-        if cluster.is_drained() || cluster.is_stopping() || cluster.fitness().has(UnfitReason::Flush) {
-            // Consumers return to the leaders. A tool that reads every replica names no epoch.
-            for FetchPartition { epoch, .. } in &mut fetch.partitions {
-                epoch.allows_follower &= epoch.current_leader_epoch.is_none();
-            }
-        }
+    async fn fetch_once(&self, origin: Origin<'_>, fetch: Fetch) -> Vec<ItemResult<Fetched>> {
+        let Fetch { partitions, bytes_min, bytes_max, wait_max, isolation, client } = fetch;
+        let partitions = FetchSet::of_request(partitions);
+        let mut fetch = Fetch { partitions, bytes_min, bytes_max, wait_max, isolation, client };
+        self.fetch_for(origin, &mut fetch).await.into_values().map(|(_, result)| result).collect()
+    }
+
+    async fn fetch_for(&self, origin: Origin<'_>, fetch: &mut Fetch<FetchSet>) -> FetchResults {
         let mut poll = LongPoll::new(fetch.wait_max, None);
         let started_at = Instant::now();
-        let readers: Vec<_> =
-            fetch.partitions.iter().map(|request| self.reader(&request.topic, request.partition)).collect();
-        let mut reads: Vec<Option<PartitionRead>> = readers.iter().map(|_| None).collect();
+        let conditions = self.fetch_conditions(fetch.isolation);
+        fetch.partitions.check_conditions(conditions, started_at);
+        fetch.partitions.check_groups(&self.replicas, origin.nearby());
+        let mut visits = Vec::new();
         let mut memory = ReadMemory::new(&fetch.client);
         loop {
+            self.visit_changes(&mut fetch.partitions, &mut visits);
             let pass = Pass {
                 service: self,
                 origin,
-                fetch: &fetch,
+                fetch: &mut *fetch,
                 memory: &mut memory,
+                avoids_consumers: conditions.avoids_consumers,
                 parked_until: Instant::now() + PARK_MAX,
                 lacks_memory: false,
             };
-            pass.read_missing(&readers, &mut reads).await;
-            let has_error = reads.iter().flatten().any(|read| read.response.is_err() && read.miss.is_none());
-            let ready_bytes: usize = reads.iter().flatten().map(|read| read.ready_bytes).sum();
-            let misses: Vec<Miss> = reads.iter().flatten().filter_map(|read| read.miss.clone()).collect();
+            pass.read_missing(&mut visits).await;
+            let has_error = reads(&visits).any(|read| read.response.is_err() && read.miss.is_none());
+            let ready_bytes: usize = reads(&visits).map(|read| read.ready_bytes).sum();
+            let misses: Vec<Miss> = reads(&visits).filter_map(|read| read.miss.clone()).collect();
             let (is_complete, wait_min) = match origin {
                 Origin::Consumer(_) => (true, if ready_bytes == 0 { MISS_WAIT } else { Duration::ZERO }),
                 Origin::Operator => (misses.is_empty(), LOAD_WAIT),
             };
             poll.set_misses(misses, wait_min);
-            if reads.iter().flatten().any(|read| read.is_final && is_complete)
+            if reads(&visits).any(|read| read.is_final && is_complete)
                 || (is_complete && ready_bytes >= usize::try_from(fetch.bytes_min).unwrap_or(0))
                 || poll.has_expired()
                 || (has_error && started_at.elapsed() >= PARK_MAX)
             {
-                for (reader, read) in readers.iter().zip(&reads) {
-                    if let (Ok(reader), Some(read)) = (reader, read)
-                        && read.volume.bytes > 0
-                    {
-                        self.count_consumed(reader, None, [read.volume]);
-                    }
-                }
-                return reads.into_iter().map(|read| read.expect("every partition was read").response).collect();
+                return visits.into_iter().map(|visit| (visit.position, self.end_visit(fetch, visit))).collect();
             }
-            let changed = poll.wait_for_changes(readers.iter().flatten(), has_error.then_some(POLL_INTERVAL)).await;
-            let has_changed =
-                |reader: &PartitionReader| changed.as_ref().is_none_or(|changed| changed.contains(&reader.partition));
-            for (reader, read) in readers.iter().zip(&mut reads) {
-                read.take_if(|read| {
-                    read.miss.as_ref().map_or(read.response.is_err(), Miss::is_done)
-                        || reader.as_ref().is_ok_and(has_changed)
-                });
+            let has_expired =
+                poll.wait_for_changes(&fetch.partitions.changes, has_error.then_some(POLL_INTERVAL)).await;
+            for Visit { read, .. } in &mut visits {
+                read.take_if(|read| has_expired || read.miss.as_ref().map_or(read.response.is_err(), Miss::is_done));
+            }
+            if has_expired {
+                // A lost lease or a new log start offset wakes no poll.
+                fetch.partitions.check_groups(&self.replicas, origin.nearby());
             }
         }
     }
+
+    fn fetch_conditions(&self, isolation: IsolationLevel) -> Conditions {
+        let cluster = &self.replicas.cluster;
+        Conditions {
+            catalog_version: self.metadata.catalog().version,
+            isolation,
+            avoids_consumers: cluster.is_drained()
+                || cluster.is_stopping()
+                || cluster.fitness().has(UnfitReason::Flush),
+        }
+    }
+
+    /// Discards the reads of woken partitions, and adds the due ones. `visits` stay in the fill order.
+    fn visit_changes(&self, set: &mut FetchSet, visits: &mut Vec<Visit>) {
+        for position in set.check_wakeups() {
+            if let Ok(index) = visits.binary_search_by_key(&position, |visit| visit.position) {
+                visits[index].watch = None;
+                visits[index].read = None;
+            }
+        }
+        visits.extend(set.take_due().into_iter().map(|(position, request)| {
+            let reader = self.reader(&request.topic, request.partition);
+            Visit { position, request, reader, watch: None, read: None }
+        }));
+        visits.sort_unstable_by_key(|visit| visit.position);
+    }
+
+    /// Counts the records of a partition, or returns it to the set if it is idle.
+    fn end_visit(&self, fetch: &mut Fetch<FetchSet>, visit: Visit) -> (FetchPartition, ItemResult<Fetched>) {
+        let Visit { position, request, reader, watch, read } = visit;
+        let read = read.expect("every partition was read");
+        if let (Ok(reader), Ok(fetched)) = (&reader, &read.response) {
+            if read.volume.bytes > 0 {
+                self.count_consumed(reader, None, [read.volume]);
+            } else if let Some(watch) = watch
+                && is_idle(&request, fetch.isolation, fetched)
+            {
+                fetch.partitions.keep_idle(position, &request, reader.replica.id(), watch);
+            }
+        }
+        (request, read.response)
+    }
+}
+
+fn reads(visits: &[Visit]) -> impl Iterator<Item = &PartitionRead> {
+    visits.iter().filter_map(|visit| visit.read.as_ref())
+}
+
+/// Whether the consumer has nothing to do until the partition changes.
+fn is_idle(request: &FetchPartition, isolation: IsolationLevel, fetched: &Fetched) -> bool {
+    let end = match isolation {
+        IsolationLevel::ReadUncommitted => fetched.high_watermark,
+        IsolationLevel::ReadCommitted => fetched.last_stable_offset,
+    };
+    // A leader without a lease gives such a request its applied offsets, and no wakeup follows the renewal.
+    let reads_any_replica = request.epoch.allows_follower && request.epoch.current_leader_epoch.is_none();
+    request.fetch_offset >= end
+        && fetched.diverging.is_none()
+        && fetched.preferred_replica.is_none()
+        && !reads_any_replica
 }
 
 /// Whether the result must be returned at once. Transient errors wait like an empty partition, because the Java
@@ -215,9 +302,11 @@ fn is_final(response: &ItemResult<Fetched>) -> bool {
 struct Pass<'a> {
     service: &'a PartitionService,
     origin: Origin<'a>,
-    fetch: &'a Fetch,
+    fetch: &'a mut Fetch<FetchSet>,
     /// It holds the records of all results so far.
     memory: &'a mut ReadMemory,
+    /// See [`Conditions::avoids_consumers`].
+    avoids_consumers: bool,
     /// One deadline for all partitions, so that their waits do not add up.
     parked_until: Instant,
     /// Whether a wait for memory has timed out. No later partition waits again.
@@ -235,14 +324,21 @@ struct Admission {
 
 impl Pass<'_> {
     /// Reads the partitions that have no result, in request order. They share the bytes that the other results leave.
-    async fn read_missing(mut self, readers: &[ItemResult<PartitionReader>], reads: &mut [Option<PartitionRead>]) {
-        self.memory.hold(reads.iter().flatten().map(|read| read.volume.bytes as usize).sum());
-        for ((request, reader), slot) in self.fetch.partitions.iter().zip(readers).zip(reads) {
+    async fn read_missing(mut self, visits: &mut [Visit]) {
+        self.memory.hold(reads(visits).map(|read| read.volume.bytes as usize).sum());
+        for Visit { position, request, reader, watch, read: slot } in visits {
             if slot.is_some() {
                 continue;
             }
-            let read = match reader {
-                Ok(reader) => self.read(reader, request).await,
+            let read = match &*reader {
+                Ok(reader) => {
+                    self.fetch.partitions.note_group(&reader.replica, self.origin.nearby());
+                    if watch.is_none() && self.needs_watch() {
+                        let changes = &self.fetch.partitions.changes;
+                        *watch = Some(reader.replica.purgatory().watch(reader.partition, *position, changes));
+                    }
+                    self.read(reader, request).await
+                }
                 Err(error) => Err(error.clone()),
             };
             let read = read.unwrap_or_else(|error| PartitionRead::without_records(Err(error)));
@@ -251,7 +347,23 @@ impl Pass<'_> {
         }
     }
 
+    /// A consumer's fetch that has enough bytes does not wait.
+    fn needs_watch(&self) -> bool {
+        self.fetch.partitions.is_of_session
+            || self.origin == Origin::Operator
+            || self.memory.held_bytes() < usize::try_from(self.fetch.bytes_min).unwrap_or(0)
+    }
+
     async fn read(&mut self, reader: &PartitionReader, request: &FetchPartition) -> ItemResult<PartitionRead> {
+        let mut at_leader;
+        // A tool that reads every replica names no epoch.
+        let request = if self.avoids_consumers && request.epoch.current_leader_epoch.is_some() {
+            at_leader = request.clone();
+            at_leader.epoch.allows_follower = false;
+            &at_leader
+        } else {
+            request
+        };
         let with_leader = |error| self.service.metadata.with_leader_of(reader.partition, reader.replica.id(), error);
         let offsets = reader.check_replica(request.epoch, self.parked_until).await.map_err(with_leader)?;
         let Admission { limits, is_cold, is_reduced } = self.admit(reader, request, offsets).await;
@@ -417,12 +529,10 @@ fn omit_empty_batches(batches: &mut Vec<Bytes>) {
 
 /// A follower in the consumer's rack that would serve the request. Partitions are spread over several.
 fn nearby_follower(origin: Origin<'_>, reader: &PartitionReader, request: &FetchPartition) -> Option<NodeId> {
-    let Origin::Consumer(nearby) = origin else { return None };
-    if nearby.is_empty() || !request.epoch.allows_follower || request.epoch.current_leader_epoch.is_none() {
+    if !request.epoch.allows_follower || request.epoch.current_leader_epoch.is_none() {
         return None;
     }
-    let mut followers = reader.replica.group().close_followers();
-    followers.retain(|node| nearby.contains(node));
+    let followers = reader.replica.close_followers_among(origin.nearby());
     Some(followers[(reader.partition.partition as usize).checked_rem(followers.len())?])
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod boundary;
 pub(crate) mod fetch;
+pub(crate) mod fetch_set;
 pub(crate) mod list_offsets;
 pub(crate) mod memory;
 pub(crate) mod pull;

@@ -3,7 +3,7 @@
 //! It reads the leader's tail first, then the consume queue and the segments, and then the bucket ([`super::tiered_read`]).
 //! [`super::records`] decodes its batches.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use crate::metadata::image::{PartitionLocation, Topic, TopicRef};
 use crate::monitoring::activity::Volume;
 use crate::partition::PartitionService;
 use crate::replica::leader_log::LeaderLog;
-use crate::replica::purgatory::{Membership, Registration};
+use crate::replica::purgatory::{Changes, Membership, Registration};
 use crate::replica::read::{self, BatchRef};
 use crate::replica::term::LeaderTerm;
 use crate::replica::{PARK_MAX, Replica, Waiter, disk_read};
@@ -165,18 +165,15 @@ impl PartitionReader {
             Err(BrokerError::NotLeader { epoch, .. })
                 if check.allows_follower
                     && !self.replica.is_closed()
-                    && check.current_leader_epoch.is_none_or(|found| Some(found) == epoch && self.follows_leader()) =>
+                    && check
+                        .current_leader_epoch
+                        .is_none_or(|found| Some(found) == epoch && self.replica.follows_leader()) =>
             {
                 self.replica.group().note_read();
                 self.applied_offsets()
             }
             result => result,
         }
-    }
-
-    /// A consumer must not stay at a replica that is cut off, lags or was removed.
-    fn follows_leader(&self) -> bool {
-        self.replica.group().hears_leader() && self.replica.group().is_in_sync()
     }
 
     /// As [`Self::check_leader`], and checks the client's leader epoch.
@@ -611,18 +608,12 @@ impl<'a> LongPoll<'a> {
         self.misses.0.clear();
     }
 
-    /// As [`Self::wait`], for a poll without a group. Returns the partitions that have changed, or `None` if any may have.
-    /// The result is `None` at the deadline, because a lost lease or a new log start offset wakes no poll.
-    pub(super) async fn wait_for_changes<'r>(
-        &mut self,
-        readers: impl IntoIterator<Item = &'r PartitionReader>,
-        pause_max: Option<Duration>,
-    ) -> Option<BTreeSet<TopicPartition>> {
-        let was_registered = self.registered.is_some();
-        let deadline = self.deadline();
-        self.wait(readers, pause_max).await;
-        let (_, registrations) = self.registered.as_ref().filter(|_| was_registered && Instant::now() < deadline)?;
-        Some(registrations.iter().flat_map(Registration::take_changed).collect())
+    /// As [`Self::wait`], for a poll that watches its partitions. Returns whether it has reached the deadline.
+    pub(super) async fn wait_for_changes(&mut self, changes: &Changes, pause_max: Option<Duration>) -> bool {
+        self.sleep(changes.wakeup.notified(), pause_max).await;
+        let has_expired = self.has_expired();
+        self.misses.0.clear();
+        has_expired
     }
 
     /// As [`Self::wait`], for a poll that has its own wakeup. The caller creates `wakeup` before it reads.

@@ -244,8 +244,9 @@ impl Task {
             if self.rounds.on_acks(Instant::now(), released.shared_points) {
                 self.replica.inbox().expect(released.waiters.len());
             }
-            acknowledge_all(released.waiters);
+            // A fetch session that follows an acknowledgement must find the partition marked.
             self.replica.purgatory().wake(&released.visible);
+            acknowledge_all(released.waiters);
         }
     }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{EpochCheck, Fetch, FetchPartition, Fetched, ItemResult, TopicRef};
+use duolog_broker::api::{EpochCheck, Fetch, FetchPartition, FetchResults, FetchSet, Fetched, ItemResult, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action, Offset, Principal, QuotaKind};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
@@ -108,37 +108,21 @@ impl Handler for FetchRequest {
             let result = FetchResult { throttle_ms, error_code: 0, session_id, topics: Vec::new() };
             return Encoded(result.encode(&server, context.listener(), header, isolation));
         }
-        let denied = denied_topics(&server, context, is_replica, &partitions);
-        let mut permitted = partitions.clone();
-        permitted.retain(|partition| !denied.contains_key(&partition.topic));
-        let fetch =
-            Fetch { partitions: permitted, bytes_min, bytes_max, wait_max, isolation, client: context.client.clone() };
-        let (fetched, revoked) = if fetch.partitions.is_empty() {
-            (Vec::new(), BTreeMap::new())
-        } else {
+        let mut fetch = Fetch { partitions, bytes_min, bytes_max, wait_max, isolation, client: context.client.clone() };
+        let mut results = FetchResults::new();
+        reject_denied(&server, context, is_replica, &mut fetch.partitions, &mut results);
+        if !fetch.partitions.is_empty() {
+            let mut fetched = server.broker.partitions().fetch_changes(&nearby, &mut fetch).await;
             // A permission may be revoked during the wait.
-            let fetched = server.broker.partitions().fetch_near(&nearby, fetch).await;
-            (fetched, denied_topics(&server, context, is_replica, &partitions))
-        };
-        let mut results: Vec<Option<ItemResult<Fetched>>> = fetched.into_iter().map(Some).collect();
-        if !denied.is_empty() || !revoked.is_empty() {
-            let mut fetched = results.into_iter().flatten();
-            let merged = partitions.iter().map(|FetchPartition { topic, .. }| {
-                let result = denied.get(topic).cloned().map(Err).or_else(|| fetched.next());
-                revoked.get(topic).cloned().map(Err).or(result)
-            });
-            results = merged.collect();
+            reject_denied(&server, context, is_replica, &mut fetch.partitions, &mut fetched);
+            results.append(&mut fetched);
         }
-        results.resize_with(partitions.len(), || None);
-        let selection = match server.sessions.end(kind, &partitions, &results, Instant::now()) {
-            Ok(selection) => selection,
+        let session_id = match server.sessions.end(kind, fetch.partitions, &mut results, Instant::now()) {
+            Ok(session_id) => session_id,
             Err(error) => return reject(context.listener(), error),
         };
-        let included =
-            partitions.into_iter().zip(results).zip(selection.partitions).filter(|(_, is_included)| *is_included);
-        let topics = by_topic(included.map(|(result, _)| result), needs_way_back);
-        let result =
-            FetchResult { throttle_ms: context.throttle_ms, error_code: 0, session_id: selection.session_id, topics };
+        let topics = by_topic(results.into_values(), needs_way_back);
+        let result = FetchResult { throttle_ms: context.throttle_ms, error_code: 0, session_id, topics };
         let response = result.encode(&server, context.listener(), header, isolation);
         if let (Some(quota), Ok(Response::Frame(pieces))) = (quota, &response) {
             limiter.charge(quota, pieces.bytes());
@@ -147,12 +131,36 @@ impl Handler for FetchRequest {
     }
 }
 
-/// Checks each topic once. As in Kafka, a request with a replica id needs CLUSTER_ACTION in place of READ.
-fn denied_topics(
+/// Gives each partition of a denied topic an error as its result, and removes it from the set. That includes idle partitions.
+fn reject_denied(
     server: &ServerState,
     context: &RequestContext,
     is_replica: bool,
-    partitions: &[FetchPartition],
+    partitions: &mut FetchSet,
+    results: &mut FetchResults,
+) {
+    let topics = partitions.topics().chain(results.values().map(|(request, _)| &request.topic));
+    let denied = denied_topics(server, context, is_replica, topics);
+    if denied.is_empty() {
+        return;
+    }
+    for (request, result) in results.values_mut() {
+        if let Some(error) = denied.get(&request.topic) {
+            *result = Err(error.clone());
+        }
+    }
+    for (position, request) in partitions.remove_topics(|topic| denied.contains_key(topic)) {
+        let error = denied[&request.topic].clone();
+        results.insert(position, (request, Err(error)));
+    }
+}
+
+/// Checks each topic once. As in Kafka, a request with a replica id needs CLUSTER_ACTION in place of READ.
+fn denied_topics<'a>(
+    server: &ServerState,
+    context: &RequestContext,
+    is_replica: bool,
+    topics: impl Iterator<Item = &'a TopicRef>,
 ) -> BTreeMap<TopicRef, BrokerError> {
     let replicate = Action::on_cluster(AclOperation::ClusterAction);
     // The silent check keeps each permitted fetch out of the audit log.
@@ -167,7 +175,7 @@ fn denied_topics(
             loading => loading,
         })
     });
-    let topics: BTreeSet<&TopicRef> = partitions.iter().map(|partition| &partition.topic).collect();
+    let topics: BTreeSet<&TopicRef> = topics.collect();
     let denied = topics.into_iter().filter_map(|topic| {
         let permitted =
             of_replica.clone().unwrap_or_else(|| server.authorize_topic(context, AclOperation::Read, topic));
@@ -216,13 +224,13 @@ fn epoch_check(version: i16, replica_id: i32, epoch: i32) -> EpochCheck {
 
 /// Groups adjacent partitions by topic. A topic may appear more than once.
 fn by_topic(
-    results: impl Iterator<Item = (FetchPartition, Option<ItemResult<Fetched>>)>,
+    results: impl Iterator<Item = (FetchPartition, ItemResult<Fetched>)>,
     needs_way_back: bool,
 ) -> Vec<TopicResult> {
     let mut topics: Vec<TopicResult> = Vec::new();
     for (partition, fetched) in results {
         let way_back = match &fetched {
-            Some(Err(BrokerError::NotLeader { leader, epoch, .. }))
+            Err(BrokerError::NotLeader { leader, epoch, .. })
                 if needs_way_back && *epoch == partition.epoch.current_leader_epoch =>
             {
                 *leader

@@ -19,7 +19,6 @@ use bytes::{BufMut, Bytes, BytesMut};
 use duolog_broker::BrokerError;
 use duolog_broker::api::{AbortedTransaction, Fetched, ItemResult, TopicRef};
 use duolog_types::{IsolationLevel, NodeId};
-use kafka_protocol::ResponseError;
 
 use crate::protocol::convert::{KafkaNode, current_leader, endpoints, optional_broker_id};
 use crate::protocol::error_codes::fetch_error;
@@ -42,10 +41,10 @@ pub(super) struct TopicResult {
     pub(super) partitions: Vec<PartitionResult>,
 }
 
-/// A partition's result. `None` if the broker returned too few results, which is a bug.
+/// A partition's result.
 pub(super) struct PartitionResult {
     pub(super) index: i32,
-    pub(super) fetched: Option<ItemResult<Fetched>>,
+    pub(super) fetched: ItemResult<Fetched>,
     /// The leader, as the preferred replica beside NOT_LEADER_OR_FOLLOWER. Without it, franz-go leaves a follower only for a
     /// higher leader epoch. Kafka raises the epoch when it removes a replica, but a Raft term stays.
     pub(super) way_back: Option<NodeId>,
@@ -108,14 +107,10 @@ impl Writer<'_> {
     fn partition(&mut self, out: &mut Output, partition: PartitionResult) {
         out.buffer.put_i32(partition.index);
         match partition.fetched {
-            Some(Ok(fetched)) => self.fetched(out, fetched),
-            Some(Err(error)) => {
+            Ok(fetched) => self.fetched(out, fetched),
+            Err(error) => {
                 let code = self.server.rejection(fetch_error(&error), error.to_string()).code;
                 self.failed(out, code, &self.leader(&error), partition.way_back);
-            }
-            None => {
-                let code = self.server.rejection(ResponseError::UnknownServerError, "").code;
-                self.failed(out, code, &None, None);
             }
         }
     }

@@ -223,6 +223,19 @@ async fn fetch_session_follows_the_acls() {
 }
 
 #[scenario]
+async fn idle_partition_of_a_fetch_session_follows_the_acls() {
+    let (broker, server, mut client) = start(&[(Topic, "t", Read)]).await;
+    let id = client.call(12, samples::fetch(&broker, 12, &["t"]).with_session_epoch(0)).await.session_id;
+    let next = |epoch| FetchRequest::default().with_session_id(id).with_session_epoch(epoch);
+    assert!(client.call(12, next(1)).await.responses.is_empty());
+    broker.revoke("t");
+    assert_eq!(fetched(&client.call(12, next(2)).await), [(TOPIC_DENIED, false)]);
+    broker.grant(USER, Topic, "t", Read);
+    assert_eq!(fetched(&client.call(12, next(3)).await), [(0, false)]);
+    server.stop().await;
+}
+
+#[scenario]
 async fn waiting_fetch_returns_no_records_after_a_revocation() {
     let (broker, server, mut client) = start(&[(Topic, "*", Write), (Topic, "t", Read)]).await;
     client.send(12, &samples::fetch(&broker, 12, &["t"]).with_min_bytes(1).with_max_wait_ms(60_000)).await;
