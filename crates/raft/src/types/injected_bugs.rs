@@ -128,6 +128,8 @@ injected_bugs! {
     unchecked_objects,
     /// The record locks of share groups expire after a quarter of their time.
     share_locks,
+    /// A fetch session misses the wakeups between two of its fetches.
+    lost_wakeups,
     /// A new leader does not compare `__consumer_offsets` with the rows.
     stale_feed,
     /// Deleted and expired offsets get no tombstones in `__consumer_offsets`.

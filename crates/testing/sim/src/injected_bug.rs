@@ -128,6 +128,8 @@ pub enum InjectedBug {
     LostChecks,
     /// A decided id is forgotten at once, so a late prepare publishes its record again.
     ForgottenIds,
+    /// A fetch session misses the wakeups between two of its fetches.
+    LostWakeup,
     /// A new leader does not compare `__consumer_offsets` with the rows.
     StaleFeed,
     /// Deleted and expired offsets get no tombstones in `__consumer_offsets`.
@@ -283,6 +285,7 @@ impl InjectedBug {
             skipped_miss: bug == Some(Self::SkippedMiss),
             unchecked_objects: bug == Some(Self::UncheckedObjects),
             share_locks: bug == Some(Self::EarlyUnlock),
+            lost_wakeups: bug == Some(Self::LostWakeup),
             stale_feed: bug == Some(Self::StaleFeed),
             lost_tombstones: bug == Some(Self::LostTombstones),
             repeated_feed: bug == Some(Self::RepeatedFeed),

@@ -150,6 +150,9 @@ impl FetchSet {
                 if !state.leadership.is_self {
                     replica.group().note_read();
                 }
+                if replica.group().injected_bugs().lost_wakeups() {
+                    self.changes.take();
+                }
                 self.groups.insert(group, known);
             } else {
                 self.make_due(|idle| idle.group == group);
