@@ -33,6 +33,8 @@ pub struct WriteBuffer {
     tail: Vec<u8>,
     /// The size of `pieces` and `tail`.
     bytes: usize,
+    /// See [`Self::announce`].
+    announced_bytes: usize,
     needs_flush: bool,
     /// Set while the socket blocks a write.
     stall: Option<Stall>,
@@ -50,7 +52,15 @@ impl WriteBuffer {
     #[must_use]
     pub fn new(client: &Client) -> Self {
         let memory = client.count(PoolKind::Responses, 0);
-        Self { memory, pieces: VecDeque::new(), tail: Vec::new(), bytes: 0, needs_flush: false, stall: None }
+        Self {
+            memory,
+            pieces: VecDeque::new(),
+            tail: Vec::new(),
+            bytes: 0,
+            announced_bytes: 0,
+            needs_flush: false,
+            stall: None,
+        }
     }
 
     /// The client that it counts for.
@@ -61,7 +71,7 @@ impl WriteBuffer {
 
     /// Counts for another client from now on.
     pub fn set_client(&mut self, client: &Client) {
-        self.memory = client.count(PoolKind::Responses, self.bytes);
+        self.memory = client.count(PoolKind::Responses, self.counted_bytes());
     }
 
     /// Discards all bytes.
@@ -81,6 +91,15 @@ impl WriteBuffer {
         self.stall.is_some()
     }
 
+    /// Announces the bytes of the next calls of [`Self::extend`]. From the first call on, all of them count as memory.
+    pub fn announce(&mut self, bytes: usize) {
+        self.announced_bytes = bytes;
+    }
+
+    fn counted_bytes(&self) -> usize {
+        self.bytes + self.announced_bytes
+    }
+
     /// Appends buffers without copying them.
     pub fn extend(&mut self, pieces: impl IntoIterator<Item = Bytes>) {
         if !self.tail.is_empty() {
@@ -88,10 +107,11 @@ impl WriteBuffer {
         }
         for piece in pieces.into_iter().filter(|piece| !piece.is_empty()) {
             self.bytes += piece.len();
+            self.announced_bytes = self.announced_bytes.saturating_sub(piece.len());
             self.pieces.push_back(piece);
         }
-        if self.bytes > SMALL_BYTES {
-            self.memory.resize(self.bytes);
+        if self.counted_bytes() > SMALL_BYTES {
+            self.memory.resize(self.counted_bytes());
         }
     }
 
@@ -116,7 +136,7 @@ impl WriteBuffer {
         stall_max: Duration,
     ) -> Poll<io::Result<()>> {
         let result = self.poll_drain(cx, Pin::new(output));
-        self.memory.resize(self.bytes);
+        self.memory.resize(self.counted_bytes());
         if result.is_ready() {
             self.stall = None;
             return result;
@@ -126,6 +146,7 @@ impl WriteBuffer {
 
     /// Resolves when a blocked write has waited for too long.
     fn poll_stall(&mut self, cx: &mut Context<'_>, stall_max: Duration) -> Poll<()> {
+        let is_large = self.counted_bytes() > SMALL_BYTES;
         let usage = || self.memory.client().pool_usage(PoolKind::Responses);
         let stall = self.stall.get_or_insert_with(|| Stall {
             ends_at: Instant::now() + stall_max,
@@ -137,7 +158,7 @@ impl WriteBuffer {
             let now = Instant::now();
             let pool = usage();
             let has_shortage = pool.shortages > stall.shortages || pool.reserved_bytes > pool.limit_bytes;
-            if now >= stall.ends_at || has_shortage && self.bytes > SMALL_BYTES {
+            if now >= stall.ends_at || has_shortage && is_large {
                 return Poll::Ready(());
             }
             stall.shortages = pool.shortages;

@@ -330,7 +330,9 @@ impl Session {
     fn record_sent(&mut self, position: u64, result: &ItemResult<Fetched>) -> bool {
         let Some(cached) = self.partitions.get_mut(&position) else { return true };
         let reported = Offsets::of(result);
-        let has_records = matches!(result, Ok(fetched) if fetched.records.iter().any(|piece| !piece.is_empty()));
+        let has_records = result
+            .as_ref()
+            .is_ok_and(|fetched| !fetched.unread.is_empty() || fetched.records.iter().any(|piece| !piece.is_empty()));
         let must_send = has_records || reported.is_none() || cached.reported != reported;
         cached.reported = reported;
         if has_records {

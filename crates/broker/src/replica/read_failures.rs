@@ -41,6 +41,11 @@ impl ReadFailures {
         has_begun
     }
 
+    /// Whether the partition has failures that have not ended.
+    pub(crate) fn has_recent(&self, partition: TopicPartition, now: Instant) -> bool {
+        self.0.lock().get(&partition).is_some_and(|failures| now < failures.last_at + QUIET)
+    }
+
     /// The last error of each partition with lasting failures.
     pub(crate) fn lasting(&self, now: Instant) -> Vec<String> {
         let mut all = self.0.lock();

@@ -61,6 +61,11 @@ pub trait DiskHook: Send + Sync {
     fn usage(&self, real: DiskUsage) -> DiskUsage {
         real
     }
+
+    /// The result of every [`DiskFile::is_cached`].
+    fn is_cached(&self) -> bool {
+        false
+    }
 }
 
 /// A disk with a hook. A wrapper, so that the real disk has no branch for it.
@@ -141,6 +146,10 @@ impl DiskFile for HookedFile {
     fn prefetch(&self, ranges: &[Range<u64>]) -> bool {
         self.inner.prefetch(ranges);
         false
+    }
+
+    fn is_cached(&self, _position_bytes: u64) -> bool {
+        self.hook.is_cached()
     }
 
     fn evict(&self, range: Range<u64>) {

@@ -118,6 +118,11 @@ pub trait DiskFile: Send + Sync {
         false
     }
 
+    /// Whether the page cache seems to have this byte. Only a hint. It does not wait for the disk.
+    fn is_cached(&self, _position_bytes: u64) -> bool {
+        false
+    }
+
     /// Announces that this flushed byte range will not be read soon, so that the page cache can drop it. Only a hint.
     fn evict(&self, _range: Range<u64>) {}
 

@@ -159,6 +159,10 @@ impl DiskFile for RealFile {
         failure.is_none()
     }
 
+    fn is_cached(&self, position_bytes: u64) -> bool {
+        self.read_cached(&mut [0], position_bytes) == Ok(1)
+    }
+
     /// Linux keeps a folio that is partly outside the range. Both ends are rounded down, so that adjacent ranges leave none
     /// between them, and the folio that the writer is filling stays.
     fn evict(&self, range: Range<u64>) {

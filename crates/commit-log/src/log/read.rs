@@ -8,7 +8,7 @@ use duolog_types::{BatchLocation, LogIndex, Term};
 use crate::cold::Content;
 use crate::entry::{LogEntry, LogId};
 use crate::error::LogError;
-use crate::files::format::record_bytes;
+use crate::files::format::{RECORD_HEADER_BYTES, record_bytes};
 use crate::files::index_file::Row;
 use crate::files::pack::PackRange;
 use crate::files::segment::{BatchRead, Segment, body_range};
@@ -253,6 +253,21 @@ impl CommitLog {
     #[must_use]
     pub fn is_cached(&self, index: LogIndex) -> bool {
         self.shared().front.lock().tail.get(index).is_some()
+    }
+
+    /// Whether a batch would be read from a segment or an archive, and the page cache seems to have its start. This is only a
+    /// hint, so a failure gives `false`. It may block.
+    #[must_use]
+    pub fn is_in_page_cache(&self, location: BatchLocation) -> bool {
+        let found = match self.locate(location.index) {
+            Ok(Some(Location::File(segment, row))) => Some((segment, row)),
+            Ok(None) => self.locate_archived(location.index).ok().flatten(),
+            Ok(Some(Location::Memory(_))) | Err(_) => None,
+        };
+        found.is_some_and(|(segment, row)| {
+            let position_bytes = row.position_bytes + RECORD_HEADER_BYTES as u64 + u64::from(location.start);
+            segment.file(&*self.shared().disk).is_ok_and(|file| file.is_cached(position_bytes))
+        })
     }
 
     /// Lets the page cache drop these flushed entries. They stay readable. This is only a hint, so it skips entries that it

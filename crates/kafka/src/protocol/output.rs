@@ -3,21 +3,24 @@
 use std::mem;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use duolog_broker::api::UnreadBatches;
 
 use crate::protocol::convert::{KafkaNode, broker_id};
 use crate::protocol::header::RequestHeader;
-use crate::protocol::response::{self, CloseReason, Pieces, Response};
+use crate::protocol::response::{self, CloseReason, Continuation, Pieces, Response};
 
 /// Encoder output: finished buffers and the current one.
 pub(crate) struct Output {
     pub(crate) buffer: BytesMut,
     done: Vec<Bytes>,
+    /// They follow `done`.
+    continuations: Vec<Continuation>,
     pub(crate) flexible: bool,
 }
 
 impl Output {
     pub(crate) fn new(buffer: BytesMut, flexible: bool) -> Self {
-        Self { buffer, done: Vec::new(), flexible }
+        Self { buffer, done: Vec::new(), continuations: Vec::new(), flexible }
     }
 
     /// Starts the response to a request.
@@ -93,19 +96,32 @@ impl Output {
 
     /// Appends record buffers without copying.
     pub(crate) fn records(&mut self, pieces: Vec<Bytes>) {
-        self.length(pieces.iter().map(Bytes::len).sum());
-        if pieces.iter().any(|piece| !piece.is_empty()) {
+        self.records_with_unread(pieces, Vec::new());
+    }
+
+    /// As [`Self::records`], followed by batches that are read while the response is written.
+    pub(crate) fn records_with_unread(&mut self, pieces: Vec<Bytes>, unread: Vec<UnreadBatches>) {
+        let bytes: usize = pieces.iter().map(Bytes::len).chain(unread.iter().map(UnreadBatches::size_bytes)).sum();
+        self.length(bytes);
+        if bytes > 0 {
             // The first buffer receives the frame length later, so it must stay first.
-            self.done.push(self.buffer.split().freeze());
-            self.done.extend(pieces);
+            let fields = self.buffer.split().freeze();
+            self.last_buffers().push(fields);
+            self.last_buffers().extend(pieces);
+            self.continuations.extend(unread.into_iter().map(|batches| Continuation { batches, buffers: Vec::new() }));
         }
     }
 
+    fn last_buffers(&mut self) -> &mut Vec<Bytes> {
+        self.continuations.last_mut().map_or(&mut self.done, |last| &mut last.buffers)
+    }
+
     pub(crate) fn finish(mut self) -> Result<Response, CloseReason> {
-        self.done.push(self.buffer.freeze());
-        let mut pieces = mem::take(&mut self.done).into_iter();
-        let first = pieces.next().expect("the buffer was pushed");
-        Ok(Response::Frame(Pieces::framed(BytesMut::from(first), pieces)?))
+        let fields = mem::take(&mut self.buffer).freeze();
+        self.last_buffers().push(fields);
+        let mut pieces = self.done.into_iter();
+        let first = pieces.next().expect("a buffer was pushed");
+        Ok(Response::Frame(Pieces::continued(BytesMut::from(first), pieces, self.continuations)?))
     }
 }
 
@@ -116,7 +132,7 @@ mod tests {
     #[test]
     fn record_pieces_are_not_copied() {
         let pieces: Vec<Bytes> = [b"a header", b"the body"].into_iter().map(|b| Bytes::copy_from_slice(b)).collect();
-        let mut out = Output { buffer: BytesMut::from(&[0; 8][..]), done: Vec::new(), flexible: true };
+        let mut out = Output::new(BytesMut::from(&[0; 8][..]), true);
         out.records(pieces.clone());
         assert_eq!(out.done[0].last(), Some(&17), "the compact length of 16 bytes");
         for (taken, given) in out.done[1..].iter().zip(&pieces) {

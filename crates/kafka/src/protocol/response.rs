@@ -1,6 +1,7 @@
 //! Responses as buffer lists for vectored writes, so that record payloads are never copied.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use duolog_broker::api::UnreadBatches;
 use kafka_protocol::messages::{ApiKey, ResponseHeader};
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
 
@@ -34,26 +35,65 @@ pub(crate) struct CloseReason(pub(crate) String);
 
 /// A frame as a list of buffers. It starts with its length.
 #[derive(Debug, Default)]
-pub(crate) struct Pieces(pub(crate) Vec<Bytes>);
+pub(crate) struct Pieces {
+    pub(crate) buffers: Vec<Bytes>,
+    /// The rest of a large Fetch response.
+    pub(crate) continuations: Vec<Continuation>,
+}
+
+/// A part of a frame that is read once everything before it is written (ADR 0099).
+#[derive(Debug)]
+pub(crate) struct Continuation {
+    pub(crate) batches: UnreadBatches,
+    /// They follow the batches.
+    pub(crate) buffers: Vec<Bytes>,
+}
+
+impl Continuation {
+    pub(crate) fn bytes(&self) -> usize {
+        self.batches.size_bytes() + self.buffers.iter().map(Bytes::len).sum::<usize>()
+    }
+
+    /// The error code is already written, so a failure closes the connection.
+    pub(crate) async fn read(self) -> Result<Vec<Bytes>, CloseReason> {
+        let read = self.batches.read().await;
+        let mut buffers = read.map_err(|error| CloseReason(format!("failed to complete a Fetch response: {error}")))?;
+        buffers.extend(self.buffers);
+        Ok(buffers)
+    }
+}
 
 impl Pieces {
     /// Builds a frame and writes its length into the first four bytes of `first`.
-    pub(crate) fn framed(mut first: BytesMut, rest: impl IntoIterator<Item = Bytes>) -> Result<Self, CloseReason> {
+    pub(crate) fn framed(first: BytesMut, rest: impl IntoIterator<Item = Bytes>) -> Result<Self, CloseReason> {
+        Self::continued(first, rest, Vec::new())
+    }
+
+    /// As [`Self::framed`], for a frame that ends with `continuations`.
+    pub(crate) fn continued(
+        mut first: BytesMut,
+        rest: impl IntoIterator<Item = Bytes>,
+        continuations: Vec<Continuation>,
+    ) -> Result<Self, CloseReason> {
         let rest: Vec<Bytes> = rest.into_iter().filter(|piece| !piece.is_empty()).collect();
-        let bytes = first.len() - 4 + rest.iter().map(Bytes::len).sum::<usize>();
+        let bytes = first.len() - 4 + total_bytes(&rest, &continuations);
         let length = i32::try_from(bytes)
             .map_err(|_| CloseReason(format!("response of {bytes} bytes is too large for a frame")))?;
         first[..4].copy_from_slice(&length.to_be_bytes());
         let mut pieces = Vec::with_capacity(1 + rest.len());
         pieces.push(first.freeze());
         pieces.extend(rest);
-        Ok(Self(pieces))
+        Ok(Self { buffers: pieces, continuations })
     }
 
     /// The size of the frame.
     pub(crate) fn bytes(&self) -> usize {
-        self.0.iter().map(Bytes::len).sum()
+        total_bytes(&self.buffers, &self.continuations)
     }
+}
+
+fn total_bytes(buffers: &[Bytes], continuations: &[Continuation]) -> usize {
+    buffers.iter().map(Bytes::len).chain(continuations.iter().map(Continuation::bytes)).sum()
 }
 
 /// Starts a frame: a length placeholder, then the response header.

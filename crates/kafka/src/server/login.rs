@@ -114,7 +114,7 @@ impl Authenticator {
             if let Some(pieces) = response.now()? {
                 server.metrics.sent_bytes.inc_by(pieces.bytes() as u64);
                 let mut buffer = WriteBuffer::new(&server.broker.resources().unlisted());
-                buffer.extend(pieces.0);
+                buffer.extend(pieces.buffers);
                 let stall_max = Duration::from_millis(server.config.write_timeout_ms);
                 poll_fn(|cx| buffer.poll_write(cx, stream, stall_max)).await.map_err(FrameError::from)?;
             }

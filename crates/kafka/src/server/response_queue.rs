@@ -11,19 +11,24 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use duolog_broker::resources::{Client, Reservation};
 use duolog_frontend::pipeline::Pipeline;
 use duolog_frontend::write_buffer::WriteBuffer;
+use futures_util::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::AsyncWrite;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::task::{JoinHandle, unconstrained};
+use tokio::task::{JoinHandle, unconstrained, yield_now};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::KafkaConfig;
 use crate::metrics::KafkaMetrics;
-use crate::protocol::response::{CloseReason, Response};
+use crate::protocol::response::{CloseReason, Continuation, Response};
 use crate::server::registry::Pending;
+
+/// The socket of a fast client never blocks, so a long response lets other tasks run.
+const CONTINUATIONS_PER_YIELD: usize = 16;
 
 /// The unwritten responses of a connection, in request order. After an error it is empty.
 pub(super) struct ResponseQueue<'a, W> {
@@ -62,6 +67,30 @@ impl From<Response> for Computed {
 struct Writing {
     response_count: usize,
     _turn: Option<OwnedSemaphorePermit>,
+    /// The read of the continuation that precedes `continuations`.
+    reading: Option<BoxFuture<'static, Result<Vec<Bytes>, CloseReason>>>,
+    continuations: VecDeque<Continuation>,
+}
+
+impl Writing {
+    /// The next buffers of the last response. `None` at its end.
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Vec<Bytes>>, CloseReason>> {
+        let must_yield = self.continuations.len().is_multiple_of(CONTINUATIONS_PER_YIELD);
+        if self.reading.is_none()
+            && let Some(continuation) = self.continuations.pop_front()
+        {
+            self.reading = Some(Box::pin(async move {
+                if must_yield {
+                    yield_now().await;
+                }
+                continuation.read().await
+            }));
+        }
+        let Some(reading) = &mut self.reading else { return Poll::Ready(Ok(None)) };
+        let buffers = ready!(reading.as_mut().poll(cx));
+        self.reading = None;
+        Poll::Ready(buffers.map(Some))
+    }
 }
 
 /// Reason why no further response is written.
@@ -108,10 +137,13 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), WriteError>> {
         loop {
-            if self.writing.is_some() {
+            while let Some(writing) = &mut self.writing {
                 let stall_max = Duration::from_millis(self.config.write_timeout_ms);
                 ready!(self.buffer.poll_write(cx, &mut self.output, stall_max))?;
-                self.writing = None;
+                match ready!(writing.poll_next(cx))? {
+                    Some(buffers) => self.buffer.extend(buffers),
+                    None => self.writing = None,
+                }
             }
             let Some(mut item) = self.items.pop_front() else { return Poll::Ready(Ok(())) };
             item.poll_task(cx);
@@ -129,13 +161,21 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
     /// follows, because it must be built after the earlier responses are written.
     fn begin_writing(&mut self, Computed { response, turn, memory }: Computed) -> Result<(), CloseReason> {
         let Some(pieces) = response.now()? else { return Ok(()) };
-        self.buffer.extend(pieces.0);
+        let mut bytes = pieces.bytes();
+        self.buffer.announce(bytes);
+        self.buffer.extend(pieces.buffers);
         drop(memory);
+        let continuations = VecDeque::from(pieces.continuations);
         let mut response_count = 1;
-        while let Some(item) = self.items.pop_front() {
+        while continuations.is_empty()
+            && let Some(item) = self.items.pop_front()
+        {
             match item {
-                Item::Ready(Ok(Computed { response: Response::Frame(next), turn: None, .. })) => {
-                    self.buffer.extend(next.0)
+                Item::Ready(Ok(Computed { response: Response::Frame(next), turn: None, .. }))
+                    if next.continuations.is_empty() =>
+                {
+                    bytes += next.bytes();
+                    self.buffer.extend(next.buffers);
                 }
                 other => {
                     self.items.push_front(other);
@@ -144,8 +184,8 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
             }
             response_count += 1;
         }
-        self.metrics.sent_bytes.inc_by(self.buffer.bytes() as u64);
-        self.writing = Some(Writing { response_count, _turn: turn });
+        self.metrics.sent_bytes.inc_by(bytes as u64);
+        self.writing = Some(Writing { response_count, _turn: turn, reading: None, continuations });
         Ok(())
     }
 }

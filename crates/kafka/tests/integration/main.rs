@@ -11,6 +11,7 @@ mod fail_over;
 mod garbage;
 mod groups;
 mod in_sync;
+mod large_fetches;
 mod login;
 mod moves;
 mod neighbours;

@@ -1,6 +1,7 @@
 //! A corrupt byte in the middle of the log is detected and reported. The entry is neither served nor truncated.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ fn corrupt_batch_is_reported_and_neither_served_nor_truncated() {
     let before = fs::read(&corrupt).expect("a segment");
 
     for _ in ["running", "restarted"] {
+        touch_corrupt_record(&cluster, 0);
         let mut client = cluster.node(0).client();
         let mut fetch = |offset| client.fetch(TOPIC, offset, Duration::ZERO).expect("a response");
         assert_eq!(fetch(0).values, [value(0), value(1)], "earlier records are served");
@@ -43,6 +45,17 @@ fn corrupt_batch_is_reported_and_neither_served_nor_truncated() {
     }
 }
 
+/// Sends the first fetch of the third record. If the page cache has it, the node closes that connection (ADR 0099).
+fn touch_corrupt_record(cluster: &Cluster, node: u64) {
+    wait_for("a fetch finds the corruption", || match cluster.node(node).client().fetch(TOPIC, 2, Duration::ZERO) {
+        Ok(fetched) => fetched.error_code != NOT_LEADER,
+        Err(error) => {
+            assert_eq!(error.kind(), ErrorKind::UnexpectedEof, "{error}");
+            true
+        }
+    });
+}
+
 /// Three nodes with the records, and the id of the leader.
 fn three_nodes() -> (Cluster, u64) {
     let cluster = Cluster::with_records(Layout { nodes: 3, ..ONE }, TOPIC, (0..RECORDS).map(value));
@@ -55,6 +68,7 @@ fn three_nodes() -> (Cluster, u64) {
 fn corrupt_batch_is_repaired_from_peer() {
     let (cluster, leader) = three_nodes();
     let (file, whole) = inject_corruption(&cluster, leader, &value(2));
+    touch_corrupt_record(&cluster, leader);
     let mut client = cluster.node(leader).client();
     wait_for("the corrupt record is served", || {
         let fetched = client.fetch(TOPIC, 2, Duration::ZERO).expect("a response");

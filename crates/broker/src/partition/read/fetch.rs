@@ -27,6 +27,7 @@ use crate::partition::read::memory::ReadMemory;
 use crate::partition::read::reader::{
     Batches, EndOffsets, EpochCheck, FIRST_ROWS, LongPoll, MISS_WAIT, PartitionReader, ReadLimits,
 };
+use crate::partition::read::unread::{UnreadBatches, UnreadRange};
 use crate::replica::purgatory::Watch;
 use crate::replica::{PARK_MAX, disk_read};
 use crate::tiering::cache::{Access, LOAD_WAIT, Miss, ReadError};
@@ -98,6 +99,8 @@ pub struct Fetched {
     pub aborted: Vec<AbortedTransaction>,
     /// Complete record batches in order, as chunks to write in sequence (a patched header, a body, …).
     pub records: Vec<Bytes>,
+    /// The batches that follow `records`. Only [`PartitionService::fetch_changes`] leaves any unread.
+    pub unread: Vec<UnreadBatches>,
 }
 
 /// The partitions that a fetch has read, by their position in its [`FetchSet`].
@@ -106,8 +109,12 @@ pub type FetchResults = BTreeMap<u64, (FetchPartition, ItemResult<Fetched>)>;
 /// Who fetches.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Origin<'a> {
-    /// With the other nodes in its rack.
-    Consumer(&'a [NodeId]),
+    Consumer {
+        /// The other nodes in its rack.
+        nearby: &'a [NodeId],
+        /// See [`Fetched::unread`].
+        accepts_unread: bool,
+    },
     /// The topic's permission does not apply. It waits for the runs of all partitions, because it merges their records.
     Operator,
 }
@@ -115,7 +122,7 @@ enum Origin<'a> {
 impl<'a> Origin<'a> {
     fn nearby(self) -> &'a [NodeId] {
         match self {
-            Self::Consumer(nearby) => nearby,
+            Self::Consumer { nearby, .. } => nearby,
             Self::Operator => &[],
         }
     }
@@ -145,6 +152,12 @@ struct PartitionRead {
 }
 
 impl PartitionRead {
+    fn with_records(fetched: Fetched, volume: Volume, is_truncated: bool, limits: ReadLimits) -> Self {
+        let size_bytes = volume.bytes as usize;
+        let ready_bytes = if is_truncated { size_bytes.max(limits.bytes_max) } else { size_bytes };
+        Self { response: Ok(fetched), volume, ready_bytes, is_final: false, miss: None }
+    }
+
     fn without_records(response: ItemResult<Fetched>) -> Self {
         Self { is_final: is_final(&response), response, volume: Volume::default(), ready_bytes: 0, miss: None }
     }
@@ -154,16 +167,17 @@ impl PartitionService {
     /// Fetches, waiting up to `wait_max` for `bytes_min`. Results in order. A partition without read permission returns
     /// no records and no error, so that its consumers wait.
     pub fn fetch(&self, fetch: Fetch) -> impl Future<Output = Vec<ItemResult<Fetched>>> {
-        self.fetch_once(Origin::Consumer(&[]), fetch)
+        self.fetch_once(Origin::Consumer { nearby: &[], accepts_unread: false }, fetch)
     }
 
     /// As [`Self::fetch`], but it omits the idle partitions whose result has not changed. The set keeps only idle partitions.
     /// A leader names a follower on one of the `nearby` nodes in place of the records, if it has one.
+    /// The caller reads [`Fetched::unread`].
     ///
     /// # Cancel safety
     /// A cancelled fetch loses partitions, so its set must be dropped.
     pub fn fetch_changes(&self, nearby: &[NodeId], fetch: &mut Fetch<FetchSet>) -> impl Future<Output = FetchResults> {
-        self.fetch_for(Origin::Consumer(nearby), fetch)
+        self.fetch_for(Origin::Consumer { nearby, accepts_unread: true }, fetch)
     }
 
     /// As [`Self::fetch`], whatever the topic's permission is.
@@ -202,7 +216,7 @@ impl PartitionService {
             let ready_bytes: usize = reads(&visits).map(|read| read.ready_bytes).sum();
             let misses: Vec<Miss> = reads(&visits).filter_map(|read| read.miss.clone()).collect();
             let (is_complete, wait_min) = match origin {
-                Origin::Consumer(_) => (true, if ready_bytes == 0 { MISS_WAIT } else { Duration::ZERO }),
+                Origin::Consumer { .. } => (true, if ready_bytes == 0 { MISS_WAIT } else { Duration::ZERO }),
                 Origin::Operator => (misses.is_empty(), LOAD_WAIT),
             };
             poll.set_misses(misses, wait_min);
@@ -373,7 +387,7 @@ impl Pass<'_> {
             let may_be_stale = is_cold && reader.topic.row.config.compacts();
             let offsets = if may_be_stale { reader.refreshed(offsets)? } else { offsets };
             let limits = ReadLimits { needed_end: offsets.high_watermark, ..limits };
-            read_partition(self.origin, reader, request, self.fetch.isolation, offsets, limits)
+            read_partition(self.origin, reader, request, self.fetch.isolation, offsets, limits, is_cold)
         };
         let (read, kept_worker) = if !is_cold {
             (read(), true)
@@ -454,6 +468,7 @@ fn read_partition(
     isolation: IsolationLevel,
     offsets @ EndOffsets { term, last_stable_offset, high_watermark, log_end, is_follower }: EndOffsets,
     limits: ReadLimits,
+    is_cold: bool,
 ) -> ItemResult<PartitionRead> {
     if reader.topic.is_offsets_topic()
         && let Some(term) = reader.replica.term()
@@ -484,6 +499,14 @@ fn read_partition(
     if diverging.is_some() || fetched.preferred_replica.is_some() || offset >= end || !may_read {
         return Ok(PartitionRead::without_records(Ok(fetched)));
     }
+    if is_cold
+        && matches!(origin, Origin::Consumer { accepts_unread: true, .. })
+        && let Some(range) = reader.locate_unread(offset..end, limits, isolation)
+    {
+        let UnreadRange { pieces, aborted, volume, is_truncated } = range;
+        let fetched = Fetched { unread: pieces, aborted, log_start_offset: check_range()?, ..fetched };
+        return Ok(PartitionRead::with_records(fetched, volume, is_truncated, limits));
+    }
     let read = reader.read_batches(offset..end, limits);
     if let (IsolationLevel::ReadCommitted, Ok(read)) = (isolation, &read) {
         fetched.aborted = reader.aborted_in(offset, &read.records)?;
@@ -509,14 +532,12 @@ fn read_partition(
     };
     omit_empty_batches(&mut records);
     // Not every client keeps its position after a response with only an empty batch. Kafka's log has a marker there.
-    if let (Origin::Consumer(_), [only]) = (origin, &mut records[..])
+    if let (Origin::Consumer { .. }, [only]) = (origin, &mut records[..])
         && let Some(marker) = gap_marker(only)
     {
         *only = marker.into_bytes();
     }
-    let size_bytes = volume.bytes as usize;
-    let ready_bytes = if is_truncated { size_bytes.max(limits.bytes_max) } else { size_bytes };
-    Ok(PartitionRead { response: Ok(Fetched { records, ..fetched }), volume, ready_bytes, is_final: false, miss: None })
+    Ok(PartitionRead::with_records(Fetched { records, ..fetched }, volume, is_truncated, limits))
 }
 
 /// Removes the empty batches that another batch follows, so that a mirror reads like a compacted topic. The last batch

@@ -11,3 +11,4 @@ pub(crate) mod reader;
 pub(crate) mod records;
 pub(crate) mod search;
 mod tiered_read;
+pub(crate) mod unread;

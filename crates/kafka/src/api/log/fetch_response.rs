@@ -118,7 +118,7 @@ impl Writer<'_> {
     fn fetched(&mut self, out: &mut Output, fetched: Fetched) {
         let offsets = [fetched.high_watermark.0, fetched.last_stable_offset.0, fetched.log_start_offset.0];
         self.offsets(out, 0, offsets, &fetched.aborted, fetched.preferred_replica);
-        out.records(fetched.records);
+        out.records_with_unread(fetched.records, fetched.unread);
         let diverging = fetched.diverging.filter(|_| self.version >= 12);
         tagged_fields(
             out,

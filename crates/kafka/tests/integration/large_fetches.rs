@@ -1,0 +1,78 @@
+//! Responses whose batches are read while they are written (ADR 0099).
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use duolog_simulator::scenario;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{ApiVersionsRequest, FetchRequest, FetchResponse};
+use tokio::io::AsyncReadExt;
+use tokio::time::sleep;
+
+use crate::support::names::name;
+use crate::support::{Client, TestNode, TestServer, batch, values};
+
+const VALUE_BYTES: usize = 100_000;
+
+/// Partitions 0 and 2 have six large batches, and partition 1 has six small ones. Each value repeats its number.
+async fn start() -> (Rc<TestNode>, TestServer, Client) {
+    let node = Rc::new(TestNode::start_with(&|_, options| options.log.tail_cache_bytes = 1));
+    node.create_topic("t", 3, &[("retention.ms", "-1")]);
+    for offset in 0..6_u8 {
+        node.produce("t", 0, batch(vec![10 + offset; VALUE_BYTES]));
+        node.produce("t", 2, batch(vec![30 + offset; VALUE_BYTES]));
+        node.produce("t", 1, batch([20 + offset]));
+    }
+    // Apply must not read the log later.
+    sleep(Duration::from_secs(1)).await;
+    let (server, client) = TestServer::with_client(node.clone()).await;
+    (node, server, client)
+}
+
+/// Each partition has room for five large batches.
+fn fetch(offsets: &[i64]) -> FetchRequest {
+    let partitions = (0..).zip(offsets).map(|(index, offset)| {
+        FetchPartition::default().with_partition(index).with_fetch_offset(*offset).with_partition_max_bytes(550_000)
+    });
+    let topic = FetchTopic::default().with_topic(name("t")).with_partitions(partitions.collect());
+    FetchRequest::default().with_max_bytes(50 << 20).with_topics(vec![topic])
+}
+
+fn numbers(response: &FetchResponse) -> Vec<u8> {
+    response.responses[0].partitions.iter().flat_map(|data| values(&data.records)).map(|value| value[0]).collect()
+}
+
+#[scenario]
+async fn pieces_and_later_responses_keep_their_order() {
+    let (_node, _server, mut client) = start().await;
+    for (version, isolation) in [(4, 0), (12, 1)] {
+        client.send(version, &fetch(&[0, 5, 3]).with_isolation_level(isolation)).await;
+        let later = client.send(0, &ApiVersionsRequest::default()).await;
+        let (_, response) = client.receive_as::<FetchRequest>(version).await;
+        assert_eq!(numbers(&response), [10, 11, 12, 13, 14, 25, 33, 34, 35]);
+        assert_eq!(client.receive_as::<ApiVersionsRequest>(0).await.0, later);
+    }
+}
+
+#[scenario]
+async fn session_returns_large_batches_although_no_offset_has_changed() {
+    let (_node, _server, mut client) = start().await;
+    let id = client.call(12, fetch(&[0]).with_session_epoch(0)).await.session_id;
+    assert_eq!(numbers(&client.call(12, fetch(&[3]).with_session_id(id).with_session_epoch(1)).await), [13, 14, 15]);
+}
+
+#[scenario]
+async fn corrupt_piece_closes_the_connection_and_the_retry_gets_the_error() {
+    let (node, server, mut client) = start().await;
+    node.disk.corrupt_reads_of(&[13; 64]);
+    client.send(12, &fetch(&[0])).await;
+    let mut received = Vec::new();
+    client.stream.read_to_end(&mut received).await.unwrap();
+    assert_eq!(received.len() / VALUE_BYTES, 2, "only the first piece is sent");
+
+    let mut client = server.client().await;
+    assert_eq!(numbers(&client.call(12, fetch(&[0])).await), [10, 11, 12]);
+    let rejected = client.call(12, fetch(&[3])).await;
+    assert_eq!(rejected.responses[0].partitions[0].error_code, ResponseError::KafkaStorageError.code());
+}
