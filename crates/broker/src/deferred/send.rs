@@ -76,8 +76,13 @@ impl DeferredService {
     ) -> Vec<ItemResult<Unconfirmed<Sent>>> {
         let mut light_partitions = BTreeSet::new();
         let send = |message: SendMessage| {
-            let follows_light = light_partitions.contains(&message.partition);
-            light_partitions.extend(message.has_light_queues.then_some(message.partition));
+            let mut follows_light = false;
+            if (message.has_light_queues || !light_partitions.is_empty())
+                && let Ok(location) = self.partitions.metadata.locate(&message.topic, message.partition)
+            {
+                follows_light = light_partitions.contains(&location.partition);
+                light_partitions.extend(message.has_light_queues.then_some(location.partition));
+            }
             send_one(&self.partitions, message, Writer::RocketMq, follows_light, timeout)
         };
         join_all(messages.into_iter().map(send)).await

@@ -5,12 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_broker::api::lite::{LIGHT_QUEUES_HEADER, LITE_TOPIC_HEADER, LightQueue};
 use duolog_broker::api::messages::{Delivery, SendMessage};
-use duolog_broker::api::{Acks, GroupId, ProducePartition};
+use duolog_broker::api::{Acks, GroupId, ProducePartition, TopicRef};
 use duolog_broker::{BrokerError, NotLeaderCause};
 use duolog_cluster::admin::AdminError;
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_simulator::scenario;
-use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, until, wait_for_rest};
+use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, topic_ref, until, wait_for_rest};
 use duolog_types::split::SplitReason;
 use duolog_types::{NodeId, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 use futures_util::future::join;
@@ -227,8 +227,23 @@ fn first_light_message_keeps_its_position_in_a_request() {
     node.create_topic("t", 2, &[("retention.ms", "-1")]);
     wait_for_rest(std::slice::from_ref(&node));
     let plain = SendMessage { batch: batch("plain"), has_light_queues: false, ..light_message() };
-    let messages = vec![plain.clone(), light_message(), plain, light_message()];
+    let by_id = SendMessage { topic: TopicRef::Id(node.topic_id("t")), ..plain.clone() };
+    let messages = vec![plain, light_message(), by_id, light_message()];
     let sent = node.run(node.deferred().send_messages(messages, TIMEOUT));
     let offsets = sent.into_iter().map(|sent| node.partitions().confirm(sent.unwrap()).unwrap().offset.unwrap().0);
     assert_eq!(Vec::from_iter(offsets), [0, 1, 2, 3]);
+}
+
+#[scenario]
+fn message_of_another_topic_does_not_follow_a_light_message() {
+    let node = TestNode::start().with_topic("t", 1).with_topic("u", 1);
+    wait_for_rest(std::slice::from_ref(&node));
+    let version = node.replication().topology().version;
+    // The light message is rejected, so only the other one could raise the version.
+    let light = SendMessage { batch: Bytes::new(), ..light_message() };
+    let plain =
+        SendMessage { topic: topic_ref("u"), batch: batch("plain"), has_light_queues: false, ..light_message() };
+    let sent = node.run(node.deferred().send_messages(vec![light, plain], TIMEOUT));
+    assert!(matches!(sent[..], [Err(_), Ok(_)]), "{sent:?}");
+    assert_eq!(node.replication().topology().version, version);
 }
