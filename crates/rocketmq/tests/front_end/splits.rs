@@ -1,25 +1,17 @@
 //! What the clients of both protocols keep when a broker group splits. Node 0 leads the parent, and node 1 the child.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::api::handles::write_deferred;
-use duolog_frontend::config::ListenerConfig;
-use duolog_frontend::listener::Port;
-use duolog_net::Socket;
 use duolog_rocketmq::proto::*;
-use duolog_rocketmq::testing::{Frame, SUCCESS};
-use duolog_rocketmq::{RemotingConfig, RemotingServer};
-use duolog_simulator::{network, scenario};
+use duolog_rocketmq::testing::Frame;
+use duolog_simulator::scenario;
 use duolog_test_broker::admin::{TopologyChange, TransferToPreferred};
 use duolog_test_broker::{DATA_GROUP, topic_ref, until};
 use duolog_types::{BrokerGroupId, NodeId, TopicPartition};
-use serde_json::json;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::mpsc;
 
 use crate::forwarding::{receive, send};
-use crate::support::{Node, code, create_topic, message, orphan, resource, start};
+use crate::support::{Classic, Node, code, create_topic, message, orphan, resource, start};
 
 /// A cluster whose topic `t` has two partitions.
 async fn cluster() -> [Node; 2] {
@@ -39,51 +31,6 @@ fn split(nodes: &[Node]) -> BrokerGroupId {
         nodes.iter().all(|node| node.broker.metadata().leader(partition) == Ok(Some(NodeId(1))))
     });
     child
-}
-
-/// A classic client's connection to `broker-1` at node 0.
-struct Classic(Socket);
-
-impl Classic {
-    /// Starts the remoting front ends.
-    async fn start(nodes: &[Node]) -> Self {
-        let mut ports = Vec::new();
-        for node in nodes {
-            let socket = network().listen(([127, 0, 0, 1], 0).into()).await.unwrap();
-            ports.push(socket.local_addr().unwrap().port());
-            let config = Arc::new(ListenerConfig { broker_group: DATA_GROUP, ..ListenerConfig::default() });
-            let server = RemotingServer::new(node.broker.broker.clone(), RemotingConfig::default());
-            tokio::spawn(async move {
-                let (_sender, added) = mpsc::channel(1);
-                server.serve(vec![Port { socket, config }], added, Box::pin(std::future::pending())).await;
-            });
-        }
-        Self(network().connect("127.0.0.1", ports[0]).await.unwrap())
-    }
-
-    async fn call(&mut self, request: Frame) -> Frame {
-        self.0.write_all(&request.encode()).await.unwrap();
-        let mut frame = vec![0_u8; self.0.read_u32().await.unwrap() as usize];
-        self.0.read_exact(&mut frame).await.unwrap();
-        let response = Frame::decode(frame.into());
-        assert_eq!(response.code, SUCCESS, "{request:?}: {response:?}");
-        response
-    }
-
-    async fn send(&mut self, queue: u32, body: &str, property: &str, value: &str) -> Frame {
-        self.call(Frame::send("t", body).with("e", queue).with("i", format!("{property}\u{1}{value}\u{2}"))).await
-    }
-
-    /// Sends a lock or an unlock request for both queues.
-    async fn change_locks(&mut self, request_code: i32, client: &str) -> Frame {
-        let queues = [0, 1].map(|id| json!({ "topic": "t", "brokerName": "broker-1", "queueId": id }));
-        let body = json!({ "consumerGroup": "g", "clientId": client, "mqSet": queues });
-        self.call(Frame { body: body.to_string().into(), ..Frame::new(request_code, &[]) }).await
-    }
-
-    async fn lock(&mut self, client: &str) -> usize {
-        self.change_locks(41, client).await.json()["lockOKMQSet"].as_array().unwrap().len()
-    }
 }
 
 fn bodies(response: &Frame) -> Vec<String> {

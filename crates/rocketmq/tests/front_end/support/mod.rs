@@ -1,5 +1,6 @@
 //! Test support: [`server`] has the front ends and clients, and [`data`] prepares and inspects their brokers.
 
+mod classic;
 mod data;
 mod server;
 
@@ -8,6 +9,7 @@ use std::time::Duration;
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::{Code, Message, ReceiveMessageRequest, Resource, Status};
 
+pub use classic::Classic;
 pub use data::{checks, committed, configure_group, create_topic, delete_topic, orphan, step_down};
 pub use server::{
     Client, Credentials, Node, channel, config, message, plain, signed_listener, signing, start, start_isolated,
