@@ -17,6 +17,11 @@ impl<T> Unconfirmed<T> {
         Self { value, lease }
     }
 
+    /// Converts the result, such as into a response. The new value needs the same confirmation.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Unconfirmed<U> {
+        Unconfirmed { value: convert(self.value), lease: self.lease }
+    }
+
     /// Whether the confirmation can fail. Otherwise its time does not matter.
     #[must_use]
     pub fn depends_on_lease(&self) -> bool {

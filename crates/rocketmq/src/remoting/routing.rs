@@ -84,8 +84,25 @@ pub(super) async fn poll_at_leader_with<F: Future<Output = Result<Command>>>(
     if request.is_forwarded() {
         return serve_locally().await;
     }
-    let target: Target = target.into();
     let until = Instant::now() + hold;
+    let forwarded_command = &forwarded_command;
+    let forward = |group: BrokerGroupId| async move {
+        let hold = (!hold.is_zero()).then(|| until.saturating_duration_since(Instant::now()));
+        let forwarded = Forwarded { command: forwarded_command(), origin: request.origin.clone(), hold };
+        server.broker.calls().call_leader_once(group, forwarded).await
+    };
+    route(server, target.into(), until + LEADER_WAIT, forward, serve_locally).await
+}
+
+/// Runs `serve_locally` if this node leads the target, and otherwise `forward` with the target's host. An attempt without an
+/// effect is repeated until `deadline`.
+pub(super) async fn route<F: Future<Output = Result<Command>>, L: Future<Output = Result<Command>>>(
+    server: &Server,
+    target: Target,
+    deadline: Instant,
+    forward: impl Fn(BrokerGroupId) -> F,
+    serve_locally: impl Fn() -> L,
+) -> Result<Command> {
     let attempt = || async {
         let group = target.host(server)?;
         server.broker.metadata().check_quorum(group)?;
@@ -93,15 +110,13 @@ pub(super) async fn poll_at_leader_with<F: Future<Output = Result<Command>>>(
         if node == server.broker.node_id() {
             return serve_locally().await;
         }
-        let hold = (!hold.is_zero()).then(|| until.saturating_duration_since(Instant::now()));
         server.metrics.forwarded.inc();
-        let forwarded = Forwarded { command: forwarded_command(), origin: request.origin.clone(), hold };
-        server.broker.calls().call_leader_once(group, forwarded).await
+        forward(group).await
     };
     let has_lost_quorum = || target.host(server).is_ok_and(|group| server.broker.replication().has_lost_quorum(group));
     let is_transient =
         |error: &RemotingError| error.is_transient() && !server.stop.is_cancelled() && !has_lost_quorum();
-    Backoff::until(until + LEADER_WAIT).retry(attempt, is_transient).await
+    Backoff::until(deadline).retry(attempt, is_transient).await
 }
 
 /// Serves the part of a request that belongs to one host, once. The caller runs within [`at_leader`], which retries the request.

@@ -2,6 +2,7 @@
 
 mod access;
 mod budget;
+mod classic_sends;
 mod cut_off;
 mod forwarding;
 mod listener;

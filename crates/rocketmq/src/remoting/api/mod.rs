@@ -1,6 +1,6 @@
 //! The requests of clients, one file per family, and the calls between nodes.
 //!
-//! A handler authorizes its request. A forwarded request passes through the same handler again.
+//! A handler authorizes its request. A forwarded request passes the same checks again.
 
 mod admin;
 #[cfg(test)]
@@ -182,6 +182,7 @@ pub(super) fn register_calls(server: &Server) {
     let calls = server.broker.calls();
     let server = &Arc::new(server.clone());
     calls.register::<routing::Forwarded>(server);
+    calls.register::<send::forward::ForwardedSends>(server);
     calls.register::<members::ListMembers>(server);
     calls.register::<members::MembersChanged>(server);
     calls.register::<members::Unregister>(server);

@@ -1,6 +1,7 @@
 //! A client connection. Through a [`Connection`], any task sends requests to the client.
 
 mod outbox;
+pub(super) mod send_queue;
 
 use std::collections::HashMap;
 use std::sync::Once;
@@ -14,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use self::outbox::Outbox;
+use self::send_queue::SendQueues;
 use super::protocol::codec::BODY_BYTES_MAX;
 use super::protocol::codes;
 use super::protocol::command::{Command, Kind};
@@ -32,6 +34,8 @@ pub(super) struct Connection {
     pub(super) releases: tokio::sync::RwLock<()>,
     /// Keeps sends in order while they wait for a quota.
     pub(super) throttled_sends: tokio::sync::Mutex<()>,
+    /// Keeps sends in order on their way to another node.
+    pub(super) forwarded_sends: SendQueues,
     /// Whether each request must be signed. If not, the client is anonymous or has a certificate.
     pub(super) requires_signature: bool,
     /// Limits the log to the first unreadable request.
@@ -61,6 +65,7 @@ impl Connection {
             id: ConnectionId(NEXT_ID.fetch_add(1, Ordering::Relaxed)),
             releases: tokio::sync::RwLock::new(()),
             throttled_sends: tokio::sync::Mutex::new(()),
+            forwarded_sends: SendQueues::default(),
             requires_signature,
             unreadable_warning: Once::new(),
             outbox: Mutex::new(Outbox::new(client)),

@@ -35,11 +35,21 @@ impl Classic {
         Self(network().connect("127.0.0.1", ports[0]).await.unwrap())
     }
 
-    pub async fn call(&mut self, request: Frame) -> Frame {
-        self.0.write_all(&request.encode()).await.unwrap();
+    /// Writes requests without waiting for their responses.
+    pub async fn write(&mut self, requests: &[Frame]) {
+        let bytes: Vec<u8> = requests.iter().flat_map(Frame::encode).collect();
+        self.0.write_all(&bytes).await.unwrap();
+    }
+
+    pub async fn read(&mut self) -> Frame {
         let mut frame = vec![0_u8; self.0.read_u32().await.unwrap() as usize];
         self.0.read_exact(&mut frame).await.unwrap();
-        let response = Frame::decode(frame.into());
+        Frame::decode(frame.into())
+    }
+
+    pub async fn call(&mut self, request: Frame) -> Frame {
+        self.write(std::slice::from_ref(&request)).await;
+        let response = self.read().await;
         assert_eq!(response.code, SUCCESS, "{request:?}: {response:?}");
         response
     }

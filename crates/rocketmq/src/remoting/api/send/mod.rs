@@ -1,20 +1,22 @@
 //! Sends: single messages, batches, delayed messages, half messages, and a consumer's own retries.
 //!
-//! A send reaches the sequencer in its first poll, so pipelined sends keep their order. The exceptions are a send that
-//! waits for a quota, a leader, a new topic or a group's first light message queue, and one that is forwarded.
+//! A send reaches the sequencer or its forwarding queue in its first poll, so pipelined sends keep their order. The
+//! exceptions are a send that waits for a quota, a leader, a new topic or a group's first light message queue, and a consumer's retry.
 
+pub(super) mod forward;
 mod queue;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use duolog_broker::api::TopicRef;
 use duolog_broker::api::messages::{Delivery, SendMessage, Sent, TopicHead};
 use duolog_broker::api::queues::{Queue, Resend};
+use duolog_broker::api::{TopicRef, Unconfirmed};
 use duolog_record::group::GroupId;
-use duolog_types::{AclOperation, Offset, limits};
+use duolog_types::{AclOperation, BrokerGroupId, Offset, limits};
 use tokio::time::Instant;
 
+use self::forward::forward_send;
 use super::recall;
 use crate::common::lite;
 use crate::remoting::convert::{Arrival, Converted, to_batch};
@@ -25,8 +27,8 @@ use crate::remoting::protocol::message::{find_property, property};
 use crate::remoting::protocol::offset_id::{Position, deferred_queue_offset};
 use crate::remoting::protocol::send_header::SendHeader;
 use crate::remoting::request::{Request, group_named};
-use crate::remoting::routing::{Target, at_leader};
-use crate::remoting::server_state::Server;
+use crate::remoting::routing::{Target, at_leader, route};
+use crate::remoting::server_state::{LEADER_WAIT, Server};
 use crate::remoting::{access, quotas};
 
 /// A client waits 3 s for all its attempts together. The rest lets it try another broker.
@@ -38,9 +40,7 @@ const FIRST_RETRY_LEVEL: u32 = 3;
 
 pub(super) async fn send(server: &Server, request: &Request) -> Result<Command> {
     let deadline = Instant::now() + TIMEOUT;
-    let header = SendHeader::of(&request.command)?;
-    access::require_topic(server, request, AclOperation::Write, header.topic)?;
-    quotas::admit_send(server, request).await?;
+    let header = admit(server, request).await?;
     // The rare paths are boxed, so that they do not enlarge the future of every send.
     if let Some(group) = header.topic.strip_prefix(limits::RETRY_TOPIC_PREFIX) {
         let group = group_named(group)?;
@@ -53,12 +53,44 @@ pub(super) async fn send(server: &Server, request: &Request) -> Result<Command> 
         let target = retry_queue.map_or(Target::Group(broker), |queue| Target::Partition(queue.partition));
         return Box::pin(at_leader(server, request, target, serve_locally)).await;
     }
-    let queue = match queue::find(server, request, &header)? {
+    let queue = find_queue(server, request, &header).await?;
+    let serve_locally = || async { store(server, request, &header, &queue, deadline).await?.confirm(server) };
+    let Some(connection) = request.connection.as_deref() else { return serve_locally().await };
+    let until = Instant::now() + LEADER_WAIT;
+    let forward =
+        |group: BrokerGroupId| Box::pin(forward_send(server, request, connection, group, queue.partition.topic, until));
+    route(server, Target::Partition(queue.partition), until, forward, serve_locally).await
+}
+
+/// Authorizes a send, and waits for its quota.
+async fn admit<'a>(server: &Server, request: &'a Request) -> Result<SendHeader<'a>> {
+    let header = SendHeader::of(&request.command)?;
+    access::require_topic(server, request, AclOperation::Write, header.topic)?;
+    quotas::admit_send(server, request).await?;
+    Ok(header)
+}
+
+async fn find_queue(server: &Server, request: &Request, header: &SendHeader<'_>) -> Result<Queue> {
+    let queue = match queue::find(server, request, header)? {
         Some(queue) => queue,
-        None => Box::pin(queue::find_missing(server, request, &header)).await?,
+        None => Box::pin(queue::find_missing(server, request, header)).await?,
     };
-    let queue = queue::for_light_queues(server, &header, &queue).unwrap_or(queue);
-    at_leader(server, request, queue.partition, || store(server, request, &header, &queue, deadline)).await
+    Ok(queue::for_light_queues(server, header, &queue).unwrap_or(queue))
+}
+
+/// A send that has reached its ack point.
+struct Stored {
+    response: Unconfirmed<Command>,
+    message_count: u32,
+}
+
+impl Stored {
+    /// Returns the response. No await may follow before it is sent.
+    fn confirm(self, server: &Server) -> Result<Command> {
+        let response = server.broker.partitions().confirm(self.response)?;
+        server.metrics.sent_messages.inc_by(u64::from(self.message_count));
+        Ok(response)
+    }
 }
 
 /// Stores the messages at the queue's leader.
@@ -68,7 +100,7 @@ async fn store(
     header: &SendHeader<'_>,
     queue: &Queue,
     deadline: Instant,
-) -> Result<Command> {
+) -> Result<Stored> {
     let Converted { batch, count, delivery, light_queues } = convert(server, request, header, Some(queue.head))?;
     for list in &light_queues {
         lite::check_dispatch(list).map_err(|why| RemotingError::new(codes::MESSAGE_ILLEGAL, why))?;
@@ -82,16 +114,18 @@ async fn store(
     let message = SendMessage { topic, partition, batch, delivery, has_light_queues: !light_queues.is_empty() };
     let mut results = server.broker.deferred().send_messages(vec![message], timeout).await;
     let sent = results.pop().expect("the broker returns a result per message")?;
-    let sent = server.broker.partitions().confirm(sent)?;
-    server.metrics.sent_messages.inc_by(u64::from(count));
-
-    let response = acknowledgement(queue, &sent, count, request.origin.store_host);
-    let id = || find_property(header.properties, property::UNIQ_KEY).unwrap_or_default();
-    Ok(match (delivery, sent.handle) {
-        (Delivery::OnCommit { .. }, _) => response.with("transactionId", id()),
-        (Delivery::At(time), Some(handle)) => response.with("recallHandle", recall::write(queue, &handle, time, id())),
-        _ => response,
-    })
+    let response = sent.map(|sent| {
+        let response = acknowledgement(queue, &sent, count, request.origin.store_host);
+        let id = || find_property(header.properties, property::UNIQ_KEY).unwrap_or_default();
+        match (delivery, sent.handle) {
+            (Delivery::OnCommit { .. }, _) => response.with("transactionId", id()),
+            (Delivery::At(time), Some(handle)) => {
+                response.with("recallHandle", recall::write(queue, &handle, time, id()))
+            }
+            _ => response,
+        }
+    });
+    Ok(Stored { response, message_count: count })
 }
 
 /// Stores a message that a Java consumer sends to its retry topic. An orderly consumer does so to get a dead letter, and
