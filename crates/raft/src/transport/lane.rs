@@ -21,6 +21,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use crc32fast::Hasher;
 use prost::Message;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
@@ -51,6 +52,42 @@ pub enum Event<M> {
     Frame(M, Bytes),
     /// The lane has room again.
     Drained,
+}
+
+/// An encoded frame.
+pub struct Frame {
+    /// The prefix and the message.
+    head: Bytes,
+    body: Vec<Bytes>,
+}
+
+impl Frame {
+    /// Encodes a frame whose body consists of these pieces.
+    pub fn new(message: &impl Message, body: Vec<Bytes>) -> Self {
+        Self::with_checksum(message, body, |crc, body| body.iter().for_each(|piece| crc.update(piece)))
+    }
+
+    /// As [`Frame::new`]. `add_body` continues the CRC with all pieces.
+    pub(crate) fn with_checksum(
+        message: &impl Message,
+        body: Vec<Bytes>,
+        add_body: impl FnOnce(&mut Hasher, &[Bytes]),
+    ) -> Self {
+        let length = |bytes: usize| u32::try_from(bytes).expect("an entry is at most 256 MiB, and a frame has one");
+        let message_bytes = message.encoded_len();
+        let mut head = Vec::with_capacity(PREFIX_BYTES + message_bytes);
+        head.put_u32_le(length(message_bytes));
+        head.put_u32_le(length(body.iter().map(Bytes::len).sum()));
+        head.put_u64_le(0);
+        message.encode(&mut head).expect("a vector grows");
+        let mut crc = Hasher::new();
+        crc.update(&head[PREFIX_BYTES..]);
+        add_body(&mut crc, &body);
+        head[8..12].copy_from_slice(&crc.finalize().to_le_bytes());
+        let prefix_crc = crc32fast::hash(&head[..12]);
+        head[12..PREFIX_BYTES].copy_from_slice(&prefix_crc.to_le_bytes());
+        Self { head: head.into(), body }
+    }
 }
 
 /// One end of a lane.
@@ -137,23 +174,15 @@ impl Lane {
         self.connection.move_to_current_runtime()
     }
 
-    /// Queues a frame. [`Lane::next`] writes it.
+    /// Encodes and queues a frame.
     pub fn send(&mut self, message: &impl Message, body: &[Bytes]) {
-        let length = |bytes: usize| u32::try_from(bytes).expect("an entry is at most 256 MiB, and a frame has one");
-        let message_bytes = message.encoded_len();
-        let mut head = Vec::with_capacity(PREFIX_BYTES + message_bytes);
-        head.put_u32_le(length(message_bytes));
-        head.put_u32_le(length(body.iter().map(Bytes::len).sum()));
-        head.put_u64_le(0);
-        message.encode(&mut head).expect("a vector grows");
-        let mut crc = crc32fast::Hasher::new();
-        crc.update(&head[PREFIX_BYTES..]);
-        body.iter().for_each(|piece| crc.update(piece));
-        head[8..12].copy_from_slice(&crc.finalize().to_le_bytes());
-        let prefix_crc = crc32fast::hash(&head[..12]);
-        head[12..PREFIX_BYTES].copy_from_slice(&prefix_crc.to_le_bytes());
-        self.push(head.into());
-        body.iter().filter(|piece| !piece.is_empty()).for_each(|piece| self.push(piece.clone()));
+        self.queue(Frame::new(message, body.to_vec()));
+    }
+
+    /// Queues a frame. [`Lane::next`] writes it.
+    pub fn queue(&mut self, frame: Frame) {
+        self.push(frame.head);
+        frame.body.into_iter().filter(|piece| !piece.is_empty()).for_each(|piece| self.push(piece));
     }
 
     fn push(&mut self, piece: Bytes) {

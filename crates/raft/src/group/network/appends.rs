@@ -25,7 +25,7 @@ use super::coalescer::Coalescer;
 use super::{GroupNetwork, Sent, last_of, unreachable};
 use crate::storage::state_machine::applied_entry;
 use crate::transport::codec::{self, proto};
-use crate::transport::lane::{Event, Lane};
+use crate::transport::lane::{Event, Frame, Lane};
 use crate::types::type_config::{AppendResult, RaftEntry, RaftLogId, TypeConfig, entry_bytes, term_of};
 use crate::types::watermarks::Mark;
 
@@ -327,7 +327,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
         let Some(request) = request else { return };
         self.in_flight.push_back(Sent::now(&request));
         let (message, bodies) = codec::append_to_wire(self.shared.group, 0, &request);
-        self.lane.send(&message, &bodies);
+        self.lane.queue(Frame::new(&message, bodies));
     }
 
     fn on_frame(&mut self, kind: proto::lane_response::Kind) -> Result<Option<AppendResult>, RPCError<TypeConfig>> {
