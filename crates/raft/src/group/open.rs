@@ -166,6 +166,7 @@ impl RaftGroup {
             renewals: renewals.clone(),
             log_observer: observer.clone(),
             times: options.times,
+            checksums: Default::default(),
             snapshots: cell.clone(),
             transfers: transfers.clone(),
             sources: sources.clone(),

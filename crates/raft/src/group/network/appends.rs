@@ -327,7 +327,12 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
         let Some(request) = request else { return };
         self.in_flight.push_back(Sent::now(&request));
         let (message, bodies) = codec::append_to_wire(self.shared.group, 0, &request);
-        self.lane.queue(Frame::new(&message, bodies));
+        let frame = Frame::with_checksum(&message, bodies, |crc, bodies| {
+            for (entry, body) in request.entries.iter().zip(bodies) {
+                self.shared.checksums.update(crc, entry.log_id, body);
+            }
+        });
+        self.lane.queue(frame);
     }
 
     fn on_frame(&mut self, kind: proto::lane_response::Kind) -> Result<Option<AppendResult>, RPCError<TypeConfig>> {

@@ -6,6 +6,7 @@
 //! openraft cancels no request, so each needs a limit here.
 
 mod appends;
+pub(crate) mod checksums;
 mod coalescer;
 pub(crate) mod heartbeats;
 mod incoming;
@@ -32,6 +33,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Status};
 
 use self::appends::Session;
+use self::checksums::EntryChecksums;
 use self::heartbeats::{HeartbeatLane, HeartbeatLanes};
 use self::renewals::{Renewals, Settled};
 use crate::group::Leadership;
@@ -93,6 +95,7 @@ pub(crate) struct GroupNetwork {
     pub(crate) in_sync: Arc<InSyncTracker>,
     pub(crate) renewals: Arc<Renewals>,
     pub(crate) times: RaftTimes,
+    pub(crate) checksums: EntryChecksums,
     pub(crate) log_observer: Arc<ProgressObserver>,
     pub(crate) snapshots: Arc<dyn SnapshotSource>,
     pub(crate) transfers: Arc<Transfers>,
@@ -315,6 +318,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             // openraft backs off inside the request stream, so do not connect before the first request.
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
             self.shared.check_disk_space(self.target, &first)?;
+            if self.idle_lane.is_none() {
+                self.shared.checksums.clear();
+            }
             let address = self.address();
             let lane = match self.idle_lane.take().filter(|(known, _)| *known == address) {
                 Some((_, lane)) => lane,
