@@ -90,6 +90,8 @@ pub struct ClusterOptions {
     pub times: RaftTimes,
     /// Test only: do not send *received* marks.
     pub drop_received_marks: bool,
+    /// Test only: the most shards. `None` means half of the cores.
+    pub shards_max: Option<usize>,
 }
 
 impl ClusterOptions {

@@ -77,7 +77,8 @@ impl Cluster {
         let control = control.map_err(failed())?;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let scheduler = Arc::new(Scheduler::new(cores));
-        let shards = Shards::start(cores).map_err(failed())?;
+        // The clients and the logs need the other half.
+        let shards = Shards::start(options.shards_max.unwrap_or(cores / 2)).map_err(failed())?;
         let started = control.block_on(start::start(options, prepare, hooks, shards.clone(), scheduler));
         let started = started.inspect_err(|_| drop(shards.take_runtimes()))?;
         Ok(Self::new(started, Some(control), shards))

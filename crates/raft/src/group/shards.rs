@@ -35,14 +35,12 @@ struct Pool {
 }
 
 impl Shards {
-    /// Starts the first shard. Others start on demand, for at most half of the cores. The clients and the logs need the
-    /// rest. The owner must end them with [`Shards::take_runtimes`].
+    /// Starts the first shard. Others start on demand, up to `shards_max`. The owner must end them with [`Shards::take_runtimes`].
     ///
     /// # Errors
     /// The runtime cannot be started.
-    pub fn start(cores: usize) -> io::Result<Self> {
-        let mut pool =
-            Pool { shards: Vec::new(), shards_max: cores / 2, assigned: BTreeMap::new(), runtimes: Vec::new() };
+    pub fn start(shards_max: usize) -> io::Result<Self> {
+        let mut pool = Pool { shards: Vec::new(), shards_max, assigned: BTreeMap::new(), runtimes: Vec::new() };
         pool.grow()?;
         Ok(Self(Arc::new(Mutex::new(pool))))
     }
@@ -95,9 +93,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn threads_follow_the_cores_and_the_replicas() {
-        for (cores, replicas, threads) in [(1, 4, 1), (32, 2, 2), (12, 24, 6)] {
-            let shards = Shards::start(cores).unwrap();
+    fn threads_follow_the_limit_and_the_replicas() {
+        for (shards_max, replicas, threads) in [(0, 4, 1), (16, 2, 2), (6, 24, 6)] {
+            let shards = Shards::start(shards_max).unwrap();
             let _replicas: Vec<_> = (0..replicas).map(|id| shards.assign(BrokerGroupId(id))).collect();
             assert_eq!(shards.take_runtimes().len(), threads);
         }
@@ -105,7 +103,7 @@ mod tests {
 
     #[test]
     fn a_new_replica_gets_the_emptiest_shard() {
-        let shards = Shards::start(4).unwrap();
+        let shards = Shards::start(2).unwrap();
         let [first, second, _third, fourth] = [0, 2, 4, 6].map(|id| shards.assign(BrokerGroupId(id)));
         assert!(!Arc::ptr_eq(&first, &second));
         drop(fourth);

@@ -288,6 +288,8 @@ pub struct Testing {
     pub rehearsal_level: bool,
     /// Test only: a file with a number that overrides the disk's free bytes.
     pub disk_free_bytes_path: Option<PathBuf>,
+    /// Test only: the most shard threads, instead of half of the cores.
+    pub shards_max: Option<usize>,
 }
 
 fn default_broker_groups() -> u32 {

@@ -500,5 +500,6 @@ fn cluster_options(config: &NodeConfig) -> Result<ClusterOptions, config::Invali
         drop_received_marks: config.testing.drop_received_marks,
         #[cfg(not(feature = "test-util"))]
         drop_received_marks: false,
+        shards_max: config.testing.shards_max,
     })
 }

@@ -593,6 +593,7 @@ impl SimNode {
             cleaner,
             times: if self.setup.has_mixed_times && !self.id.is_multiple_of(3) { SHORT_TIMES } else { TIMES },
             drop_received_marks: false,
+            shards_max: None,
         }
     }
 

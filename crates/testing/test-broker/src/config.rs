@@ -81,6 +81,7 @@ pub fn cluster_options(data_dir: &Path) -> ClusterOptions {
         cleaner: CleanerOptions::default(),
         times: raft_times(),
         drop_received_marks: false,
+        shards_max: None,
     }
 }
 

@@ -275,6 +275,7 @@ impl Nodes {
             cleaner: self.settings.cleaner,
             times: self.settings.times,
             drop_received_marks: false,
+            shards_max: None,
         }
     }
 
