@@ -363,6 +363,19 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologProduceSlow", job="duolog", durability="sync/sync"}', value: 1 }
 
+  - name: DuologShardBusy
+    interval: 1m
+    input_series:
+      - { series: 'duolog_shard_busy_seconds_total{job="duolog", instance="a", shard="0"}', values: 0+42x60 }
+      - { series: 'duolog_shard_busy_seconds_total{job="duolog", instance="a", shard="1"}', values: 0+54x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 19m
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="DuologShardBusy", job="duolog", instance="a", shard="1"}', value: 1 }
+
   - name: DuologFsyncSlow
     interval: 1m
     input_series:

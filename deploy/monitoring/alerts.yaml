@@ -350,6 +350,14 @@ groups:
           summary: "The p99 of produce latency in mode {{ $labels.durability }} is {{ $value | humanizeDuration }}."
           runbook_url: docs/operations/runbook.md#when-latency-is-high
 
+      - alert: DuologShardBusy
+        expr: rate(duolog_shard_busy_seconds_total[5m]) > 0.8
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Shard {{ $labels.shard }} of {{ $labels.instance }} is busy {{ $value | humanizePercentage }} of the time."
+          runbook_url: docs/operations/runbook.md#when-latency-is-high
+
       - alert: DuologFsyncSlow
         expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(duolog_broker_group_fsync_seconds_bucket[5m]))) > 0.1
         for: 10m

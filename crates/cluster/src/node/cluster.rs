@@ -123,6 +123,12 @@ impl Cluster {
         control.into_iter().chain(self.shards.take_runtimes()).collect()
     }
 
+    /// See [`Shards::busy_times`].
+    #[must_use]
+    pub fn shard_busy_times(&self) -> Vec<Duration> {
+        self.shards.busy_times()
+    }
+
     /// The topology as this node has applied it. It may be old or empty after a restart.
     #[must_use]
     pub fn topology(&self) -> Arc<Topology> {

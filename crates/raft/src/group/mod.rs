@@ -133,6 +133,12 @@ pub struct RaftGroup {
 }
 
 impl RaftGroup {
+    /// The number of the shard that runs this replica.
+    #[must_use]
+    pub fn shard_number(&self) -> usize {
+        self.shard.number
+    }
+
     /// Spawns a supervised task on this group's shard; see [`Tasks::spawn`]. The task must never block, because the
     /// shard's thread also serves heartbeats. Its span has the level DEBUG, so its log lines must name the broker group.
     pub fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use duolog_types::BrokerGroupId;
 use parking_lot::Mutex;
@@ -16,6 +17,8 @@ use crate::group::network::heartbeats::HeartbeatLanes;
 /// One shard.
 #[derive(Clone)]
 pub struct Shard {
+    /// Its number on this node, from 0.
+    pub number: usize,
     /// The runtime of its thread.
     pub runtime: Handle,
     pub(crate) heartbeat_lanes: Arc<HeartbeatLanes>,
@@ -47,7 +50,7 @@ impl Shards {
 
     /// A single shard on an existing runtime.
     pub fn on(runtime: Handle) -> Self {
-        let shards = vec![Arc::new(Shard { runtime, heartbeat_lanes: Arc::default() })];
+        let shards = vec![Arc::new(Shard { number: 0, runtime, heartbeat_lanes: Arc::default() })];
         Self(Arc::new(Mutex::new(Pool { shards, shards_max: 1, assigned: BTreeMap::new(), runtimes: Vec::new() })))
     }
 
@@ -71,6 +74,11 @@ impl Shards {
         pool.assigned.get(&group).unwrap_or(pool.shards[0].as_ref()).clone()
     }
 
+    /// How long each shard has run tasks since its start, by [`Shard::number`]. It includes their waits for a core or the disk.
+    pub fn busy_times(&self) -> Vec<Duration> {
+        self.0.lock().shards.iter().map(|shard| shard.runtime.metrics().worker_total_busy_duration(0)).collect()
+    }
+
     /// Hands over the runtimes for their shutdown. No shard starts afterwards.
     pub fn take_runtimes(&self) -> Vec<Runtime> {
         let mut pool = self.0.lock();
@@ -82,7 +90,12 @@ impl Shards {
 impl Pool {
     fn grow(&mut self) -> io::Result<()> {
         let runtime = Builder::new_multi_thread().worker_threads(1).thread_name("shard").enable_all().build()?;
-        self.shards.push(Arc::new(Shard { runtime: runtime.handle().clone(), heartbeat_lanes: Arc::default() }));
+        let number = self.shards.len();
+        self.shards.push(Arc::new(Shard {
+            number,
+            runtime: runtime.handle().clone(),
+            heartbeat_lanes: Arc::default(),
+        }));
         self.runtimes.push(runtime);
         Ok(())
     }
@@ -109,5 +122,19 @@ mod tests {
         drop(fourth);
         assert!(Arc::ptr_eq(&shards.assign(BrokerGroupId(8)), &second));
         assert!(Arc::ptr_eq(&shards.of(BrokerGroupId(8)).heartbeat_lanes, &second.heartbeat_lanes));
+    }
+
+    #[test]
+    fn a_shard_reports_the_time_of_its_tasks() {
+        const WORK: Duration = Duration::from_millis(50);
+        let shards = Shards::start(2).unwrap();
+        let [_first, second] = [0, 1].map(|id| shards.assign(BrokerGroupId(id)));
+        assert_eq!(second.number, 1);
+        second.runtime.spawn(async { std::thread::sleep(WORK) });
+        let is_reported = (0..1_000).any(|_| {
+            std::thread::sleep(WORK);
+            shards.busy_times()[1] >= WORK
+        });
+        assert!(is_reported);
     }
 }

@@ -42,6 +42,9 @@ const OF_GROUPS: &[OfGroup] = &[
     OfGroup("broker_group_learner", Gauge, "1 if this replica does not vote.", |replica| {
         u64::from(!replica.group().is_voter())
     }),
+    OfGroup("broker_group_shard", Gauge, "The number of the shard that runs this replica.", |replica| {
+        replica.group().shard_number() as u64
+    }),
     OfGroup("broker_group_term", Gauge, "The newest known Raft term.", |replica| replica.leadership().term.0),
     OfGroup("broker_group_elections_won", Counter, "Times this node became the leader.", |replica| {
         replica.counters.elections_won.get()
@@ -215,6 +218,7 @@ impl fmt::Debug for Broker {
 impl Collector for Broker {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         self.encode_node(&mut encoder)?;
+        self.encode_shards(&mut encoder)?;
         self.encode_background_work(&mut encoder)?;
         self.encode_balancer(&mut encoder)?;
         self.encode_bucket(&mut encoder)?;
@@ -493,6 +497,16 @@ impl Broker {
         OF_CHECK_BACK.iter().try_for_each(|&OfCheckBack(name, kind, help, value)| {
             family(encoder, name, kind, help, counts.iter().map(|(group, of)| (of_group(*group), value(of))))
         })
+    }
+
+    fn encode_shards(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let help = "Time in which a shard thread was not idle.";
+        let mut metric = encoder.encode_descriptor("shard_busy_seconds", help, None, Counter)?;
+        for (number, time) in self.0.replicas.cluster.shard_busy_times().into_iter().enumerate() {
+            let labels: Labels = vec![("shard", number.to_string())];
+            metric.encode_family(&labels)?.encode_counter::<NoLabelSet, f64, f64>(&time.as_secs_f64(), None)?;
+        }
+        Ok(())
     }
 
     fn encode_background_work(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
