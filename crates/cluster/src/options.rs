@@ -92,6 +92,8 @@ pub struct ClusterOptions {
     pub drop_received_marks: bool,
     /// Test only: the most shards. `None` means half of the cores.
     pub shards_max: Option<usize>,
+    /// Test only: the bytes in 250 ms at which a lane leaves its shard. `None` means 4 MiB.
+    pub busy_lane_bytes: Option<usize>,
 }
 
 impl ClusterOptions {

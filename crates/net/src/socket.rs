@@ -115,8 +115,8 @@ impl Socket {
         }
     }
 
-    /// Registers an accepted socket with the current runtime. Otherwise each of its events would first wake a thread of
-    /// the runtime that accepted it.
+    /// Registers the socket with the current runtime. Otherwise each of its events would first wake a thread of
+    /// its former runtime.
     ///
     /// # Errors
     /// The file descriptor cannot be duplicated.

@@ -19,6 +19,7 @@ use duolog_raft::local::disk_space::DiskSpace;
 use duolog_raft::local::fitness::Fitness;
 use duolog_raft::local::identity::Identity;
 use duolog_raft::local::power_loss_guard::PowerLossGuard;
+use duolog_raft::transport::append_lane::BUSY_BYTES;
 use duolog_raft::transport::connector::Incoming;
 use duolog_raft::transport::hooks::Hooks;
 use duolog_raft::types::type_config::{CommandResponse, Member};
@@ -78,7 +79,8 @@ impl Cluster {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let scheduler = Arc::new(Scheduler::new(cores));
         // The clients and the logs need the other half.
-        let shards = Shards::start(options.shards_max.unwrap_or(cores / 2)).map_err(failed())?;
+        let shards_max = options.shards_max.unwrap_or(cores / 2);
+        let shards = Shards::start(shards_max, options.busy_lane_bytes.unwrap_or(BUSY_BYTES)).map_err(failed())?;
         let started = control.block_on(start::start(options, prepare, hooks, shards.clone(), scheduler));
         let started = started.inspect_err(|_| drop(shards.take_runtimes()))?;
         Ok(Self::new(started, Some(control), shards))

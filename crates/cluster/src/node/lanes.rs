@@ -9,11 +9,12 @@ use std::time::Duration;
 use duolog_raft::group::RaftGroup;
 use duolog_raft::group::shards::Shards;
 use duolog_raft::local::identity::Caller;
+use duolog_raft::transport::append_lane::AppendLane;
 use duolog_raft::transport::codec::proto::lane_response::Kind;
 use duolog_raft::transport::codec::{self, proto};
 use duolog_raft::transport::connector::{Connection, Incoming};
 use duolog_raft::transport::dialer::CALLS_MAGIC;
-use duolog_raft::transport::lane::{Event, Lane, MAGIC};
+use duolog_raft::transport::lane::{Event, Frame, Lane, MAGIC};
 use duolog_raft::types::type_config::{AppendRequest, has_records};
 use duolog_types::{BrokerGroupId, Term};
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -126,13 +127,14 @@ async fn open(
     let (caller, group) = match admit() {
         Ok(admitted) => admitted,
         Err(status) => {
-            end(lane, id.0, status.into()).await;
+            end(Some(lane), id.0, status.into()).await;
             return Ok(());
         }
     };
     // A lane for appends ends with its replica. A lane for heartbeats belongs to none.
     let tasks = group.as_ref().map_or(&shared.tasks, |group| group.tasks()).clone();
     let shard = shards.of(id);
+    let lane_threads = shard.lane_threads.clone();
     let serve = async move {
         let reason = match (lane.admit(), group) {
             (Err(error), _) => error.into(),
@@ -144,30 +146,36 @@ async fn open(
                 }
                 reason
             }
-            (Ok(()), Some(group)) => serve_appends(&shared, &caller, &group, &mut lane).await.unwrap_err(),
+            (Ok(()), Some(group)) => {
+                let mut lane = AppendLane::new(lane, lane_threads);
+                let reason = serve_appends(&shared, &caller, &group, &mut lane).await.unwrap_err();
+                drop(group);
+                return end(lane.into_lane().await, id.0, reason).await;
+            }
         };
-        end(lane, id.0, reason).await;
+        end(Some(lane), id.0, reason).await;
     };
     let _on_shard = shard.runtime.enter();
     tasks.spawn_busy("lane", id, serve.boxed());
     Ok(())
 }
 
-async fn end(mut lane: Lane, broker_group: u32, reason: End) {
+async fn end(lane: Option<Lane>, broker_group: u32, reason: End) {
     match reason {
         End::Failed(error) if error.kind() == io::ErrorKind::InvalidData => {
             tracing::warn!(broker_group, %error, "closed a connection from the leader after corrupt data; the leader sends it again");
         }
         End::Failed(error) => tracing::debug!(%error, "a lane has ended"),
         End::Rejected(status) => {
-            send(&mut lane, Kind::Rejection(status.message().to_owned()));
+            let Some(mut lane) = lane else { return };
+            lane.queue(frame(Kind::Rejection(status.message().to_owned())));
             lane.close().await;
         }
     }
 }
 
-fn send(lane: &mut Lane, kind: Kind) {
-    lane.send(&proto::LaneResponse { kind: Some(kind) }, &[]);
+fn frame(kind: Kind) -> Frame {
+    Frame::new(&proto::LaneResponse { kind: Some(kind) }, Vec::new())
 }
 
 /// Handles appends in order, and sends *received* marks as the log is written.
@@ -175,7 +183,7 @@ async fn serve_appends(
     shared: &Shared,
     caller: &Caller,
     group: &RaftGroup,
-    lane: &mut Lane,
+    lane: &mut AppendLane<proto::LaneRequest>,
 ) -> Result<Infallible, End> {
     // `FuturesOrdered` would wake this task once more for each request.
     let mut in_flight: VecDeque<(PendingResponse<'_>, usize)> = VecDeque::new();
@@ -191,13 +199,13 @@ async fn serve_appends(
                 changed.map_err(|_| Status::unavailable("the log was closed"))?;
                 let mark = *written.borrow_and_update();
                 if let Some(mark) = mark {
-                    send(lane, Kind::Received(proto::LogId { term: mark.term, index: mark.index }));
+                    lane.queue(frame(Kind::Received(proto::LogId { term: mark.term, index: mark.index })));
                 }
             }
             Some(response) = oldest => {
                 in_flight_bytes -= in_flight.pop_front().expect("the oldest request has responded").1;
                 let has_readers = group.has_readers();
-                send(lane, Kind::Reply(proto::AppendReply { has_readers, ..response? }));
+                lane.queue(frame(Kind::Reply(proto::AppendReply { has_readers, ..response? })));
             }
             event = lane.next(in_flight_bytes < IN_FLIGHT_BYTES_MAX) => {
                 let Event::Frame(proto::LaneRequest { append: Some(request), .. }, bodies) = event? else { continue };
@@ -229,7 +237,7 @@ async fn serve_heartbeats(
         tokio::select! {
             biased;
             Some(reply) = in_flight.next() => {
-                send(lane, Kind::Reply(reply));
+                lane.queue(frame(Kind::Reply(reply)));
                 // Let the other groups respond, so that one write carries all responses.
                 if !in_flight.is_empty() {
                     tokio::task::yield_now().await;
@@ -242,7 +250,7 @@ async fn serve_heartbeats(
                     verified_at = Instant::now();
                 }
                 if !renewals.is_empty() {
-                    send(lane, Kind::Renewed(renew(shared, &renewals)));
+                    lane.queue(frame(Kind::Renewed(renew(shared, &renewals))));
                 }
                 let Some(request) = append else { continue };
                 let id = request.id;
@@ -258,7 +266,7 @@ async fn serve_heartbeats(
                         group.in_sync.learn(request.vote.leader_id.term, in_sync, Instant::now());
                         in_flight.push(heartbeat(shared, group, id, request).unwrap_or_else(rejected));
                     }
-                    Err(status) => send(lane, Kind::Reply(rejected(status))),
+                    Err(status) => lane.queue(frame(Kind::Reply(rejected(status)))),
                 }
             }
         }

@@ -173,6 +173,7 @@ impl RaftGroup {
             disk_monitor: options.cleaner.disk_monitor.clone(),
             dialer: options.dialer.clone(),
             heartbeat_lanes: options.shard.heartbeat_lanes.clone(),
+            lane_threads: options.shard.lane_threads.clone(),
             tasks: options.tasks.of_node(),
             purging: purging.clone(),
         });

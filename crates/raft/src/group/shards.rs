@@ -2,6 +2,7 @@
 //!
 //! A group's Raft core, sequencer, apply and lanes all run on its shard, so an entry passes between them without waking
 //! a thread. Nothing may block there, because the shard also serves the heartbeats of its groups.
+//! A busy append lane moves to the lane threads (ADR 0100).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::group::network::heartbeats::HeartbeatLanes;
+use crate::transport::append_lane::LaneThreads;
 
 /// One shard.
 #[derive(Clone)]
@@ -21,6 +23,8 @@ pub struct Shard {
     pub number: usize,
     /// The runtime of its thread.
     pub runtime: Handle,
+    /// `None` if the node is limited to one shard, because it then has no core to spare.
+    pub lane_threads: Option<LaneThreads>,
     pub(crate) heartbeat_lanes: Arc<HeartbeatLanes>,
 }
 
@@ -28,30 +32,39 @@ pub struct Shard {
 #[derive(Clone)]
 pub struct Shards(Arc<Mutex<Pool>>);
 
+#[derive(Default)]
 struct Pool {
     /// Never empty. Each replica holds one reference to its shard.
     shards: Vec<Arc<Shard>>,
     shards_max: usize,
     /// The shard of each group's latest replica.
     assigned: BTreeMap<BrokerGroupId, Shard>,
+    lane_threads: Option<LaneThreads>,
     runtimes: Vec<Runtime>,
 }
 
 impl Shards {
     /// Starts the first shard. Others start on demand, up to `shards_max`. The owner must end them with [`Shards::take_runtimes`].
+    /// See [`LaneThreads::busy_bytes`] for `busy_lane_bytes`.
     ///
     /// # Errors
     /// The runtime cannot be started.
-    pub fn start(shards_max: usize) -> io::Result<Self> {
-        let mut pool = Pool { shards: Vec::new(), shards_max, assigned: BTreeMap::new(), runtimes: Vec::new() };
+    pub fn start(shards_max: usize, busy_lane_bytes: usize) -> io::Result<Self> {
+        let mut pool = Pool { shards_max, ..Pool::default() };
+        if shards_max > 1 {
+            let runtime =
+                Builder::new_multi_thread().worker_threads(shards_max).thread_name("lane").enable_all().build()?;
+            pool.lane_threads = Some(LaneThreads { runtime: runtime.handle().clone(), busy_bytes: busy_lane_bytes });
+            pool.runtimes.push(runtime);
+        }
         pool.grow()?;
         Ok(Self(Arc::new(Mutex::new(pool))))
     }
 
     /// A single shard on an existing runtime.
     pub fn on(runtime: Handle) -> Self {
-        let shards = vec![Arc::new(Shard { number: 0, runtime, heartbeat_lanes: Arc::default() })];
-        Self(Arc::new(Mutex::new(Pool { shards, shards_max: 1, assigned: BTreeMap::new(), runtimes: Vec::new() })))
+        let shards = vec![Arc::new(Shard { number: 0, runtime, lane_threads: None, heartbeat_lanes: Arc::default() })];
+        Self(Arc::new(Mutex::new(Pool { shards, shards_max: 1, ..Pool::default() })))
     }
 
     /// Chooses the shard with the fewest replicas for a new one. The replica counts until the result is dropped.
@@ -94,6 +107,7 @@ impl Pool {
         self.shards.push(Arc::new(Shard {
             number,
             runtime: runtime.handle().clone(),
+            lane_threads: self.lane_threads.clone(),
             heartbeat_lanes: Arc::default(),
         }));
         self.runtimes.push(runtime);
@@ -107,16 +121,18 @@ mod tests {
 
     #[test]
     fn threads_follow_the_limit_and_the_replicas() {
-        for (shards_max, replicas, threads) in [(0, 4, 1), (16, 2, 2), (6, 24, 6)] {
-            let shards = Shards::start(shards_max).unwrap();
+        for (shards_max, replicas, threads) in [(0, 4, 1), (1, 4, 1), (16, 2, 2), (6, 24, 6)] {
+            let shards = Shards::start(shards_max, 0).unwrap();
             let _replicas: Vec<_> = (0..replicas).map(|id| shards.assign(BrokerGroupId(id))).collect();
-            assert_eq!(shards.take_runtimes().len(), threads);
+            let has_lane_threads = shards.of(BrokerGroupId(0)).lane_threads.is_some();
+            assert_eq!(has_lane_threads, threads > 1);
+            assert_eq!(shards.take_runtimes().len(), threads + usize::from(has_lane_threads));
         }
     }
 
     #[test]
     fn a_new_replica_gets_the_emptiest_shard() {
-        let shards = Shards::start(2).unwrap();
+        let shards = Shards::start(2, 0).unwrap();
         let [first, second, _third, fourth] = [0, 2, 4, 6].map(|id| shards.assign(BrokerGroupId(id)));
         assert!(!Arc::ptr_eq(&first, &second));
         drop(fourth);
@@ -127,7 +143,7 @@ mod tests {
     #[test]
     fn a_shard_reports_the_time_of_its_tasks() {
         const WORK: Duration = Duration::from_millis(50);
-        let shards = Shards::start(2).unwrap();
+        let shards = Shards::start(2, 0).unwrap();
         let [_first, second] = [0, 1].map(|id| shards.assign(BrokerGroupId(id)));
         assert_eq!(second.number, 1);
         second.runtime.spawn(async { std::thread::sleep(WORK) });

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use duolog_net::{ServerSocket, Socket};
-use duolog_security::tls::ServerStream;
+use duolog_security::tls::{ClientStream, ServerStream};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -34,9 +34,12 @@ impl Connection {
     /// See [`Socket::move_to_current_runtime`].
     pub fn move_to_current_runtime(&mut self) -> io::Result<()> {
         let stream: &mut dyn Any = &mut *self.stream;
-        let socket = match stream.downcast_mut::<ServerStream<Socket>>() {
-            Some(tls) => Some(tls.get_mut().0.get_mut()),
-            None => stream.downcast_mut::<Socket>(),
+        let socket = if let Some(tls) = stream.downcast_mut::<ServerStream<Socket>>() {
+            Some(tls.get_mut().0.get_mut())
+        } else if let Some(tls) = stream.downcast_mut::<ClientStream<Socket>>() {
+            Some(tls.get_mut().0.get_mut())
+        } else {
+            stream.downcast_mut::<Socket>()
         };
         socket.map_or(Ok(()), Socket::move_to_current_runtime)
     }

@@ -36,7 +36,7 @@ const PREFIX_BYTES: usize = 16;
 /// The size of a read buffer that small frames share. A larger frame gets a buffer of its own size.
 const READ_BYTES: usize = 32 << 10;
 /// See [`Lane::has_room`].
-const UNSENT_BYTES_MAX: usize = 2 << 20;
+pub(super) const UNSENT_BYTES_MAX: usize = 2 << 20;
 /// The most slices per write.
 const SLICES_MAX: usize = 64;
 /// The frame size limit until the peer is identified.
@@ -50,7 +50,7 @@ const SILENT_PERIODS_MAX: u32 = 3;
 pub enum Event<M> {
     /// A frame arrived: its message and its body.
     Frame(M, Bytes),
-    /// The lane has room again.
+    /// The lane may have room again.
     Drained,
 }
 
@@ -88,6 +88,10 @@ impl Frame {
         head[12..PREFIX_BYTES].copy_from_slice(&prefix_crc.to_le_bytes());
         Self { head: head.into(), body }
     }
+
+    pub(super) fn body_bytes(&self) -> usize {
+        self.body.iter().map(Bytes::len).sum()
+    }
 }
 
 /// One end of a lane.
@@ -104,6 +108,7 @@ pub struct Lane {
     /// The connection may hold data that only a flush sends.
     needs_flush: bool,
     periods: Interval,
+    period_started_at: Instant,
     has_read: bool,
     has_sent: bool,
     silent_periods: u32,
@@ -156,7 +161,8 @@ impl Lane {
             output: VecDeque::new(),
             unsent_bytes: 0,
             needs_flush: false,
-            periods: periods(),
+            periods: periods(Instant::now()),
+            period_started_at: Instant::now(),
             has_read: false,
             has_sent: false,
             silent_periods: 0,
@@ -169,8 +175,14 @@ impl Lane {
     /// The socket cannot be registered with this runtime.
     pub fn admit(&mut self) -> io::Result<()> {
         self.frame_bytes_max = MESSAGE_BYTES_MAX;
-        self.periods = periods();
+        self.period_started_at = Instant::now();
         self.send(&(), &[]);
+        self.move_to_current_runtime()
+    }
+
+    /// Registers the socket and the timer with the current runtime. The period continues.
+    pub(super) fn move_to_current_runtime(&mut self) -> io::Result<()> {
+        self.periods = periods(self.period_started_at);
         self.connection.move_to_current_runtime()
     }
 
@@ -241,6 +253,7 @@ impl Lane {
                 return Poll::Ready(M::decode(message).map(|message| Event::Frame(message, body)).map_err(invalid));
             }
             ready!(self.periods.poll_tick(context));
+            self.period_started_at = Instant::now();
             self.end_period(reads)?;
         }
     }
@@ -322,21 +335,22 @@ impl Lane {
     }
 }
 
-fn periods() -> Interval {
-    let mut periods = interval_at(Instant::now() + KEEPALIVE_INTERVAL, KEEPALIVE_INTERVAL);
+fn periods(start: Instant) -> Interval {
+    let mut periods = interval_at(start + KEEPALIVE_INTERVAL, KEEPALIVE_INTERVAL);
     periods.set_missed_tick_behavior(MissedTickBehavior::Delay);
     periods
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
+pub(super) mod tests {
+    use tokio::io::{AsyncWriteExt, duplex};
 
     use super::*;
+    use crate::transport::connector::Stream;
 
     const MESSAGE: proto::LogId = proto::LogId { term: 3, index: 7 };
 
-    fn lane(stream: DuplexStream, is_dialer: bool) -> Lane {
+    pub(crate) fn lane(stream: impl Stream, is_dialer: bool) -> Lane {
         let mut lane = Lane::new(Connection::new(Box::new(stream)), is_dialer);
         lane.frame_bytes_max = MESSAGE_BYTES_MAX;
         lane

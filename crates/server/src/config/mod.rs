@@ -290,6 +290,8 @@ pub struct Testing {
     pub disk_free_bytes_path: Option<PathBuf>,
     /// Test only: the most shard threads, instead of half of the cores.
     pub shards_max: Option<usize>,
+    /// Test only: the bytes in 250 ms at which a lane leaves its shard, instead of 4 MiB.
+    pub busy_lane_bytes: Option<usize>,
 }
 
 fn default_broker_groups() -> u32 {

@@ -501,5 +501,6 @@ fn cluster_options(config: &NodeConfig) -> Result<ClusterOptions, config::Invali
         #[cfg(not(feature = "test-util"))]
         drop_received_marks: false,
         shards_max: config.testing.shards_max,
+        busy_lane_bytes: config.testing.busy_lane_bytes,
     })
 }

@@ -594,6 +594,7 @@ impl SimNode {
             times: if self.setup.has_mixed_times && !self.id.is_multiple_of(3) { SHORT_TIMES } else { TIMES },
             drop_received_marks: false,
             shards_max: None,
+            busy_lane_bytes: None,
         }
     }
 

@@ -82,6 +82,7 @@ pub fn cluster_options(data_dir: &Path) -> ClusterOptions {
         times: raft_times(),
         drop_received_marks: false,
         shards_max: None,
+        busy_lane_bytes: None,
     }
 }
 

@@ -276,6 +276,7 @@ impl Nodes {
             times: self.settings.times,
             drop_received_marks: false,
             shards_max: None,
+            busy_lane_bytes: None,
         }
     }
 

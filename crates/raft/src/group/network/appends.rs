@@ -24,8 +24,9 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use super::coalescer::Coalescer;
 use super::{GroupNetwork, Sent, last_of, unreachable};
 use crate::storage::state_machine::applied_entry;
+use crate::transport::append_lane::AppendLane;
 use crate::transport::codec::{self, proto};
-use crate::transport::lane::{Event, Frame, Lane};
+use crate::transport::lane::{Event, Frame};
 use crate::types::type_config::{AppendResult, RaftEntry, RaftLogId, TypeConfig, entry_bytes, term_of};
 use crate::types::watermarks::Mark;
 
@@ -41,6 +42,8 @@ const RUN_SIZE_MAX: RunSize = RunSize { batches: 128, bytes: 256 << 10 };
 /// The pause after a session with a full follower has failed. Any successful request resets openraft's own backoff.
 const FULL_DISK_BACKOFF: Duration = Duration::from_millis(250);
 
+/// The leader's end of the lane.
+pub(super) type LeaderLane = AppendLane<proto::LaneResponse>;
 type Request = AppendEntriesRequest<TypeConfig>;
 type Response = Result<AppendResult, RPCError<TypeConfig>>;
 
@@ -167,7 +170,7 @@ impl CommitPacer {
 pub(super) struct Session<S> {
     shared: Arc<GroupNetwork>,
     target: u64,
-    lane: Lane,
+    lane: LeaderLane,
     /// openraft's requests; `None` once they have ended.
     input: Option<S>,
     /// Whether the next request has been polled. Its log read must then finish, because openraft's purge waits for it.
@@ -207,7 +210,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
     pub(super) fn new(
         shared: Arc<GroupNetwork>,
         target: u64,
-        lane: Lane,
+        lane: LeaderLane,
         purging: watch::Receiver<u64>,
         first: Request,
         input: S,
@@ -240,7 +243,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
     }
 
     /// The lane, if the next session can use it.
-    pub(super) fn into_idle_lane(self) -> Option<Lane> {
+    pub(super) fn into_idle_lane(self) -> Option<LeaderLane> {
         (!self.has_failed && self.in_flight.is_empty()).then_some(self.lane)
     }
 
@@ -291,7 +294,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
             () = left_behind(&mut self.purging, self.acknowledged) => {
                 return Err(network_error(format!("node {} is behind the purge mark and needs a snapshot", ReplicaId(self.target).node())));
             }
-            event = self.lane.next::<proto::LaneResponse>(true) => match event.map_err(network_error)? {
+            event = self.lane.next(true) => match event.map_err(network_error)? {
                 Event::Frame(proto::LaneResponse { kind: Some(kind) }, _) => return self.on_frame(kind),
                 Event::Frame(..) | Event::Drained => {}
             },

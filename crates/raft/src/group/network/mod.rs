@@ -32,7 +32,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Status};
 
-use self::appends::Session;
+use self::appends::{LeaderLane, Session};
 use self::checksums::EntryChecksums;
 use self::heartbeats::{HeartbeatLane, HeartbeatLanes};
 use self::renewals::{Renewals, Settled};
@@ -47,6 +47,7 @@ use crate::storage::copy::BatchSources;
 use crate::storage::log_store::ProgressObserver;
 use crate::storage::snapshot::{self, Snapshot, SnapshotHandle, SnapshotSource};
 use crate::storage::transfers::{Pacer, Transfers};
+use crate::transport::append_lane::LaneThreads;
 use crate::transport::client::Client;
 use crate::transport::codec::{self, proto};
 use crate::transport::dialer::{Address, Dialer};
@@ -103,6 +104,7 @@ pub(crate) struct GroupNetwork {
     pub(crate) disk_monitor: Arc<DiskMonitor>,
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) heartbeat_lanes: Arc<HeartbeatLanes>,
+    pub(crate) lane_threads: Option<LaneThreads>,
     /// Those of the node, because a heartbeat lane outlives the replica that opened it.
     pub(crate) tasks: Tasks,
     /// The requested purge index. openraft defers a purge while it replicates from that range, so a stalled or slow
@@ -159,7 +161,7 @@ pub(crate) struct Peer {
     /// [`Renewals::wake_count`] at the last heartbeat.
     wake_count: u64,
     /// An append lane without requests in flight, kept for the next session.
-    idle_lane: Option<(Address, Lane)>,
+    idle_lane: Option<(Address, LeaderLane)>,
 }
 
 impl PeerFactory {
@@ -324,7 +326,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             let address = self.address();
             let lane = match self.idle_lane.take().filter(|(known, _)| *known == address) {
                 Some((_, lane)) => lane,
-                None => self.open_lane(address.clone()).await.map_err(unreachable)?,
+                None => {
+                    let lane = self.open_lane(address.clone()).await.map_err(unreachable)?;
+                    LeaderLane::new(lane, self.shared.lane_threads.clone())
+                }
             };
             let term = first.vote.leader_id.term;
             let mut leadership = self.shared.leadership.clone();
