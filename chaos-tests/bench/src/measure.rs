@@ -1,11 +1,8 @@
-//! Measurements of CPU time, memory, disk reads and fdatasync latency.
+//! Measurements of CPU time, memory and disk reads.
 
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
-
-use anyhow::Result;
 
 use super::figures::Figures;
 
@@ -104,23 +101,6 @@ pub fn threads(pids: &[u32]) -> impl Iterator<Item = PathBuf> {
 /// Reads a thread's nanoseconds on a CPU (field 0), or the times that it was put on a CPU (field 2).
 pub fn schedstat(thread: &Path, field: usize) -> Option<f64> {
     fs::read_to_string(thread.join("schedstat")).ok()?.split_whitespace().nth(field)?.parse().ok()
-}
-
-/// The median time to append 4 KiB and fdatasync it in `dir`, which should be on the brokers' disk.
-pub fn fdatasync_ms(dir: &Path) -> Result<f64> {
-    const COUNT: usize = 51;
-    let path = dir.join("fdatasync-probe");
-    let mut file = File::create(&path)?;
-    let mut times = Vec::with_capacity(COUNT);
-    for _ in 0..COUNT {
-        let begin = Instant::now();
-        file.write_all(&[0x5a; 4 << 10])?;
-        file.sync_data()?;
-        times.push(begin.elapsed());
-    }
-    fs::remove_file(&path)?;
-    times.sort();
-    Ok(times[COUNT / 2].as_secs_f64() * 1e3)
 }
 
 /// The CPU time of a process; 0 if it has exited. The ticks in `/proc` are too coarse for an idle broker.

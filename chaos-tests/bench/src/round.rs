@@ -12,14 +12,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::Lab;
 use super::duolog::{Duolog, Setup};
 use super::figures::Figures;
-use super::measure::{Sample, fdatasync_ms};
+use super::measure::Sample;
 use super::report::{BASELINE, DUOLOG, PEER, Report};
 use super::script::Script;
 use super::side::Side;
 use super::table::RATE;
+use super::{Lab, disk};
 
 /// A peer is warm when a pass over the cases exceeds the best earlier rate by less than this factor.
 const WARM_GAIN: f64 = 1.02;
@@ -97,6 +97,7 @@ pub fn compare<'a, B: Bench>(
 ) -> Result<()> {
     let mut turn = |name: &str, side| {
         let bench = prepare(side)?;
+        disk::wait_until_steady(&lab.dir)?;
         cases.iter().try_for_each(|(case_name, case)| {
             let figures = run(lab, &bench, case).with_context(|| format!("case {case_name}, {name}"))?;
             report.add(case_name, name, figures)
@@ -184,7 +185,7 @@ fn run<B: Bench>(lab: &Lab, bench: &B, case: &B::Case) -> Result<Figures> {
         }
     }
     rustix::fs::sync();
-    let fdatasync_ms = fdatasync_ms(&lab.dir)?;
+    let fdatasync_ms = disk::fdatasync_ms(&lab.dir)?;
     let mut figures = bench.measure(case)?;
     figures.insert("fdatasync_ms", fdatasync_ms);
     Ok(figures)

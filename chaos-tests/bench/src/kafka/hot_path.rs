@@ -78,6 +78,7 @@ impl Bench for HotPath<'_> {
 
     fn measure(&self, case: &Case) -> Result<Figures> {
         match *case {
+            Case::Load(CALLS_1) => self.run_with_control(CALLS_1),
             Case::Load(load) => self.run(load),
             Case::Stream(load) => self.stream(load),
             Case::StreamAndDisk => self.stream_and_disk(),
@@ -120,6 +121,17 @@ impl HotPath<'_> {
         let brokers = self.side.pids()?;
         let mut process = self.spawn(load, seconds)?;
         let figures = process.measure(&brokers)?;
+        process.finish()?;
+        Ok(figures)
+    }
+
+    /// Like `run`, with the disk's control loop beside the measurement.
+    pub fn run_with_control(&self, load: &str) -> Result<Figures> {
+        let brokers = self.side.pids()?;
+        let mut process = self.spawn(load, self.lab.seconds)?;
+        process.await_start()?;
+        let before = process.sample(&brokers);
+        let figures = disk::with_control(&self.lab.dir, || process.result_since(&before, &brokers))?;
         process.finish()?;
         Ok(figures)
     }
