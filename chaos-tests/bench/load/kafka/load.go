@@ -26,6 +26,8 @@ import (
 	"bufio"
 	"context"
 	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/binary"
 	"flag"
 	"fmt"
@@ -35,7 +37,9 @@ import (
 	"maps"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -44,6 +48,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
 const (
@@ -52,7 +57,8 @@ const (
 	// A load that takes this much longer than planned has stalled.
 	overtime = 2 * time.Minute
 
-	consumerLag = 5 * time.Second
+	consumerLag     = 5 * time.Second
+	largeBatchBytes = 256 << 10
 )
 
 var (
@@ -67,9 +73,10 @@ var (
 	durability      = flag.String("durability", "", "Duolog's replication and flush, such as sync-async")
 	batchRecords    = flag.Int("batch", 1, "the records in a batch of spread")
 	connectionCount = flag.Int("connections", 0, "the connections of idle")
-	recordsPerS     = flag.Int("rate", 0, "the records per second of paced, and of large-batches, where 0 is unlimited")
+	recordsPerS     = flag.Int("rate", 0, "the records per second of paced and watched, and of large-batches and bulk, where 0 is unlimited")
 	groupCount      = flag.Int("groups", 1, "the consumer groups of paced")
 	configs         = flag.String("configs", "", "the configs of the topic, as KEY=VALUE,KEY=VALUE")
+	securityDir     = flag.String("security", "", "a directory with ca.crt and the password of admin; clients then use TLS and SCRAM")
 )
 
 var (
@@ -111,7 +118,7 @@ func main() {
 	nodes, value = strings.Split(*bootstrap, ","), make([]byte, *valueBytes)
 	rand.Read(value)
 	admin = newClient()
-	createTopic()
+	layout = createTopic(topic, *partitionCount, *durability, *configs)
 	defer deleteTopic()
 	if runVerified != nil {
 		runVerified(duration)
@@ -136,6 +143,23 @@ func awaitEndOfInput() {
 	watchdog.Reset(overtime)
 }
 
+// forEachNumber runs a measurement for the number in each line of standard input.
+func forEachNumber(run func(int)) {
+	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
+		number, err := strconv.Atoi(input.Text())
+		check(err)
+		watchdog.Reset(time.Duration(*seconds)*time.Second + overtime)
+		run(number)
+	}
+}
+
+// pace waits until the record with this index is due at -rate.
+func pace(begin time.Time, index int) {
+	if *recordsPerS > 0 {
+		time.Sleep(time.Until(begin.Add(time.Duration(index) * time.Second / time.Duration(*recordsPerS))))
+	}
+}
+
 func await(condition func() bool) {
 	for !condition() {
 		time.Sleep(backoff)
@@ -158,7 +182,7 @@ func measure(duration time.Duration) {
 	isOver.Store(true)
 	running.Wait()
 	elapsed := time.Since(begin).Seconds()
-	result := fmt.Sprintf("RESULT in_sync_replicas=%d", inSyncReplicas(describeTopic()))
+	result := fmt.Sprintf("RESULT in_sync_replicas=%d", inSyncReplicas(describeTopic(topic)))
 	if count := records.Load(); count > 0 {
 		result += fmt.Sprintf(" records=%d records_per_s=%f", count, float64(count)/elapsed)
 	}
@@ -171,13 +195,14 @@ func measure(duration time.Duration) {
 	fmt.Println(result + latencyFigures())
 }
 
-func latencyFigures() string {
-	ms := latencies.ms
+func latencyFigures() string { return percentiles("", latencies.ms) }
+
+func percentiles(prefix string, ms []float64) string {
 	if len(ms) == 0 {
 		return ""
 	}
 	slices.Sort(ms)
-	return fmt.Sprintf(" p50_ms=%f p99_ms=%f max_ms=%f", ms[len(ms)/2], ms[len(ms)*99/100], ms[len(ms)-1])
+	return fmt.Sprintf(" %sp50_ms=%f %sp99_ms=%f %smax_ms=%f", prefix, ms[len(ms)/2], prefix, ms[len(ms)*99/100], prefix, ms[len(ms)-1])
 }
 
 func calls() {
@@ -212,7 +237,7 @@ func addLatency(begin time.Time) {
 }
 
 func newBatchingProducer(options ...kgo.Opt) *kgo.Client {
-	return newClient(append(options, kgo.ProducerLinger(5*time.Millisecond), kgo.ProducerBatchMaxBytes(256<<10),
+	return newClient(append(options, kgo.ProducerLinger(5*time.Millisecond), kgo.ProducerBatchMaxBytes(largeBatchBytes),
 		kgo.MaxBufferedRecords((16<<20) / *valueBytes))...)
 }
 
@@ -315,9 +340,7 @@ func largeBatches(count int) {
 	defer producer.Close()
 	begin := time.Now()
 	for index := range count {
-		if *recordsPerS > 0 {
-			time.Sleep(time.Until(begin.Add(time.Duration(index) * time.Second / time.Duration(*recordsPerS))))
-		}
+		pace(begin, index)
 		producer.Produce(ctx, &kgo.Record{Value: value, Partition: int32(index * *partitionStep % *partitionCount)}, acknowledged)
 	}
 	check(producer.Flush(ctx))
@@ -507,15 +530,15 @@ func idle() {
 func replicationFactor() int { return min(len(nodes), 3) }
 
 // createTopic returns when the cluster has settled: every replica is in sync, and every node leads a partition.
-func createTopic() {
+func createTopic(topic string, partitions int, durability, configs string) kmsg.MetadataResponseTopic {
 	request := kmsg.NewPtrCreateTopicsRequest()
 	request.Topics = []kmsg.CreateTopicsRequestTopic{
-		{Topic: topic, NumPartitions: int32(*partitionCount), ReplicationFactor: int16(replicationFactor())}}
-	if replication, flush, isSet := strings.Cut(*durability, "-"); isSet {
+		{Topic: topic, NumPartitions: int32(partitions), ReplicationFactor: int16(replicationFactor())}}
+	if replication, flush, isSet := strings.Cut(durability, "-"); isSet {
 		request.Topics[0].Configs = []kmsg.CreateTopicsRequestTopicConfig{
 			{Name: "duolog.replication", Value: &replication}, {Name: "duolog.flush", Value: &flush}}
 	}
-	for config := range strings.SplitSeq(*configs, ",") {
+	for config := range strings.SplitSeq(configs, ",") {
 		if name, value, isSet := strings.Cut(config, "="); isSet {
 			request.Topics[0].Configs = append(request.Topics[0].Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
 		}
@@ -524,19 +547,19 @@ func createTopic() {
 	check(err)
 	check(kerr.ErrorForCode(response.Topics[0].ErrorCode))
 	for ; ; time.Sleep(backoff) {
-		layout = describeTopic()
+		layout := describeTopic(topic)
 		leaders := map[int32]bool{}
 		for _, partition := range layout.Partitions {
 			leaders[partition.Leader] = true
 		}
 		if len(leaders) == len(nodes) && !leaders[-1] && inSyncReplicas(layout) == replicationFactor() {
-			return
+			return layout
 		}
 	}
 }
 
 // A node that does not know the topic yet reports no partitions.
-func describeTopic() kmsg.MetadataResponseTopic {
+func describeTopic(topic string) kmsg.MetadataResponseTopic {
 	request := kmsg.NewPtrMetadataRequest()
 	request.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
 	response, err := request.RequestWith(ctx, admin)
@@ -544,6 +567,26 @@ func describeTopic() kmsg.MetadataResponseTopic {
 	described := response.Topics[0]
 	slices.SortFunc(described.Partitions, func(a, b kmsg.MetadataResponseTopicPartition) int { return int(a.Partition - b.Partition) })
 	return described
+}
+
+// ledBy returns the partitions that a node leads.
+func ledBy(described kmsg.MetadataResponseTopic, node int32) (partitions []int32) {
+	for _, partition := range described.Partitions {
+		if partition.Leader == node {
+			partitions = append(partitions, partition.Partition)
+		}
+	}
+	return partitions
+}
+
+// movedPartitions counts the partitions that have had a new leader since the topic was created.
+func movedPartitions() (count int) {
+	for index, partition := range describeTopic(topic).Partitions {
+		if before := layout.Partitions[index]; partition.Leader != before.Leader || partition.LeaderEpoch != before.LeaderEpoch {
+			count++
+		}
+	}
+	return count
 }
 
 // inSyncReplicas returns the minimum over the partitions.
@@ -564,7 +607,7 @@ func deleteTopic() {
 }
 
 func newClient(options ...kgo.Opt) *kgo.Client {
-	client, err := kgo.NewClient(append(options,
+	client, err := kgo.NewClient(append(slices.Concat(options, securityOptions()),
 		kgo.SeedBrokers(nodes...),
 		kgo.DefaultProduceTopic(topic),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
@@ -576,6 +619,20 @@ func newClient(options ...kgo.Opt) *kgo.Client {
 	)...)
 	check(err)
 	return client
+}
+
+func securityOptions() []kgo.Opt {
+	if *securityDir == "" {
+		return nil
+	}
+	certificate, err := os.ReadFile(filepath.Join(*securityDir, "ca.crt"))
+	check(err)
+	password, err := os.ReadFile(filepath.Join(*securityDir, "password"))
+	check(err)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(certificate)
+	login := scram.Auth{User: "admin", Pass: string(password)}
+	return []kgo.Opt{kgo.DialTLSConfig(&tls.Config{RootCAs: roots}), kgo.SASL(login.AsSha256Mechanism())}
 }
 
 func check(err error) {

@@ -23,7 +23,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -75,17 +74,8 @@ func runHeavy(count int, client func()) {
 
 // Its topic stays in the cluster.
 func startWellBehaved() {
-	heavyTopic, heavyLayout := topic, layout
-	topic, *configs, *partitionCount = topic+"-well-behaved", "", 8
-	createTopic()
-	partition := slices.IndexFunc(layout.Partitions, func(of kmsg.MetadataResponseTopicPartition) bool {
-		return of.Leader == heavyLayout.Partitions[0].Leader
-	})
-	producer := newClient(kgo.ProducerLinger(0), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	topic, layout = heavyTopic, heavyLayout
-	repeat(1, func() {
-		check(producer.ProduceSync(ctx, &kgo.Record{Value: []byte("x"), Partition: int32(partition)}).FirstErr())
-	})
+	send := kafkaSend(createTopic(topic+"-well-behaved", 8, *durability, ""), layout.Partitions[0].Leader)
+	repeat(1, func() { send([]byte("x")) })
 	starting.Wait()
 	time.Sleep(*leadIn)
 }
