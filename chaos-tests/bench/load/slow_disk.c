@@ -1,12 +1,14 @@
 // An LD_PRELOAD library that models one slow disk per process, for the writes of the commit logs.
 // A flush takes 2 ms, plus the file's unflushed bytes at 60 MB/s. Files share that bandwidth in turns of 64 KiB.
 #define _GNU_SOURCE
+#include <linux/magic.h>
 #include <pthread.h>
 #include <stdatomic.h>
 #include <sys/param.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
+#include <sys/vfs.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -53,4 +55,13 @@ int fdatasync(int file) {
   }
   sleep_until(time_us + LATENCY_US);
   return syscall(SYS_fdatasync, file);
+}
+
+// tmpfs would zero every preallocated page, which no disk does.
+int fallocate(int file, int mode, off_t position, off_t length) {
+  struct statfs file_system;
+  struct stat status;
+  if (fstatfs(file, &file_system) != 0 || fstat(file, &status) != 0) return -1;
+  if (mode != 0 || file_system.f_type != TMPFS_MAGIC) return syscall(SYS_fallocate, file, mode, position, length);
+  return position + length > status.st_size ? ftruncate(file, position + length) : 0;
 }

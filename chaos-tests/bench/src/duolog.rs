@@ -19,6 +19,8 @@ use super::proxy::{Delay, Proxy};
 const BALANCE_LIMIT: Duration = Duration::from_secs(20);
 const MOVES_LIMIT: Duration = Duration::from_secs(600);
 const METRICS_LIMIT: Duration = Duration::from_secs(10);
+/// A tmpfs.
+const MEMORY_DIR: &str = "/dev/shm";
 
 /// The durability of a topic.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,6 +44,8 @@ pub struct Setup {
     pub secure: Option<SecurityFiles>,
     /// A library for the nodes' `LD_PRELOAD`.
     pub preload: Option<PathBuf>,
+    /// Whether the files are in [`MEMORY_DIR`] instead of the benchmark's directory.
+    pub is_in_memory: bool,
     /// The name that the nodes advertise in place of 127.0.0.1.
     pub host: Option<&'static str>,
     pub data_groups: Option<u32>,
@@ -65,6 +69,12 @@ pub struct Duolog {
 
 impl Duolog {
     pub fn new(binary: &Path, dir: PathBuf, port_ids: Range<u16>, setup: Setup) -> Duolog {
+        // The name is fixed, so that a start deletes what an interrupted run has left.
+        let dir = if setup.is_in_memory {
+            Path::new(MEMORY_DIR).join(format!("duolog-bench-{}", port_ids.start))
+        } else {
+            dir
+        };
         Duolog { binary: binary.to_owned(), dir, port_ids, setup, nodes: Mutex::default() }
     }
 
@@ -216,6 +226,10 @@ impl Duolog {
     /// Reads the log of each node.
     pub fn logs(&self) -> Result<Vec<String>> {
         self.nodes.lock().iter().map(|node| Ok(fs::read_to_string(node.log())?)).collect()
+    }
+
+    pub fn setup(&self) -> &Setup {
+        &self.setup
     }
 
     /// The directory with the files of all nodes.

@@ -53,7 +53,7 @@ struct Options {
     /// Start no peer, and compare only with --baseline, if any. The first rounds also warm up the Java load tools.
     #[arg(long)]
     no_peer: bool,
-    /// Add this round trip between the Duolog nodes. Clients are not delayed. `modes` and `distance` keep their own.
+    /// Add this round trip between the Duolog nodes. Clients are not delayed. `modes`, `distance` and `bulk-20ms` keep their own.
     #[arg(long, value_name = "MS", requires = "no_peer")]
     round_trip_ms: Option<u32>,
     /// The JSON file of the results. Its cases are kept unless they are measured again. Default: a new file beside the data.
@@ -288,6 +288,11 @@ mod tests {
             select(names.clone(), &Options::parse_from(["bench"]).cases)?.into_iter().collect();
         assert_eq!(default, table::ROWS.iter().map(|row| row.case.to_owned()).collect());
         assert_eq!(select(names.clone(), &["modes".into()])?.len(), 48);
+        assert_eq!(select(names.clone(), &["bulk-kafka-model".into()])?.len(), 7);
+        assert_eq!(
+            select(names.clone(), &["bulk-20ms-real-one".into()])?,
+            ["bulk-20ms-real-one-async", "bulk-20ms-real-one-sync"]
+        );
         assert_eq!(select(names.clone(), &["long".into()])?, kafka::long::NAMES);
         assert!(select(names.clone(), &["calls".into()])?.iter().all(|name| !name.starts_with("long")));
         assert_eq!(select(names, &["idle".into(), "counts".into()])?, ["idle", "counts-calls-1", "counts-calls-64"]);

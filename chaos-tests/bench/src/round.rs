@@ -97,7 +97,9 @@ pub fn compare<'a, B: Bench>(
 ) -> Result<()> {
     let mut turn = |name: &str, side| {
         let bench = prepare(side)?;
-        disk::wait_until_steady(&lab.dir)?;
+        if !matches!(bench.side(), Side::Duolog(cluster) if cluster.setup().is_in_memory) {
+            disk::wait_until_steady(&lab.dir)?;
+        }
         cases.iter().try_for_each(|(case_name, case)| {
             let figures = run(lab, &bench, case).with_context(|| format!("case {case_name}, {name}"))?;
             report.add(case_name, name, figures)

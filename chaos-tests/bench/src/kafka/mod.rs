@@ -51,6 +51,7 @@ pub fn case_names() -> Vec<String> {
     cases
         .map(|(name, _)| name)
         .chain([catch_up::NAME, link::NAME].map(str::to_owned))
+        .chain(neighbours::bulk::case_names())
         .chain(storage::case_names())
         .chain(scale::NAMES.map(str::to_owned))
         .chain(long::NAMES.map(str::to_owned))
@@ -90,6 +91,7 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     if lab.has_case(link::NAME) {
         link::run(script, lab, report).context("case link")?;
     }
+    neighbours::bulk::run(script, lab, &program, report)?;
     scale::run(script, lab, &program, report)?;
     long::run(script, lab, &program, report)?;
     storage::run(script, lab, &program, report)

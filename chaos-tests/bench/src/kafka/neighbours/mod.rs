@@ -1,5 +1,7 @@
 //! The cases of a shared cluster: the memory under heavy clients, and the waits of a well-behaved producer beside them.
 
+pub mod bulk;
+
 use anyhow::Result;
 use rustix::process::Signal;
 
