@@ -1,5 +1,6 @@
 //! Measurements of CPU time, memory and disk reads.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -89,6 +90,21 @@ impl CpuTime {
 
     fn work_s(&self) -> f64 {
         self.all_s - self.jit_s
+    }
+}
+
+/// The CPU time of each thread in microseconds, by its directory in `/proc`.
+pub struct ThreadTimes(BTreeMap<PathBuf, f64>);
+
+impl ThreadTimes {
+    pub fn take(pids: &[u32]) -> ThreadTimes {
+        ThreadTimes(threads(pids).filter_map(|thread| schedstat(&thread, 0).map(|ns| (thread, ns / 1e3))).collect())
+    }
+
+    /// Returns the name of each thread, and the microseconds that it has used.
+    pub fn since(&self, before: &ThreadTimes) -> Vec<(String, f64)> {
+        let name = |thread: &Path| fs::read_to_string(thread.join("comm")).unwrap_or_default().trim().to_owned();
+        self.0.iter().map(|(thread, us)| (name(thread), us - before.0.get(thread).unwrap_or(&0.0))).collect()
     }
 }
 

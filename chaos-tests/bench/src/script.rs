@@ -1,6 +1,6 @@
 //! The script that installs, runs and loads a reference broker: `chaos-tests/peers/NAME/NAME.sh`.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -26,6 +26,11 @@ impl Script {
     pub fn with(mut self, variable: &'static str, value: impl Into<OsString>) -> Script {
         self.environment.push((variable, value.into()));
         self
+    }
+
+    /// The last value that `with` has set.
+    pub fn variable(&self, name: &str) -> Option<&OsStr> {
+        self.environment.iter().rfind(|(variable, _)| *variable == name).map(|(_, value)| value.as_os_str())
     }
 
     pub fn command(&self) -> Command {

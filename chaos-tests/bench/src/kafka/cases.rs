@@ -48,8 +48,8 @@ pub struct Suite {
     pub nodes: u16,
     /// Whether clients use TLS and SCRAM, and nodes mutual TLS.
     pub is_secure: bool,
-    /// Whether Duolog's flushes take 4 ms.
-    pub has_slow_flushes: bool,
+    /// The name of a library that Duolog's nodes preload.
+    pub preload: Option<&'static str>,
     /// Duolog's data groups, if not the default.
     pub data_groups: Option<u32>,
     /// The round trip between Duolog's nodes, if not that of `--round-trip-ms`.
@@ -82,7 +82,11 @@ pub fn suites() -> Vec<Suite> {
         ("txn-throughput", Case::Transactions(TransactionLoad::Throughput)),
         ("txn-commit-to-consumer", Case::Transactions(TransactionLoad::Latency)),
     ];
-    let secure = [("tls-scram-1k-sync-sync", Case::Tool(ToolLoad::Produce, KIB, TOPIC))];
+    let secure = [
+        ("tls-scram-1k-sync-sync", Case::Tool(ToolLoad::Produce, KIB, TOPIC)),
+        ("tls-read-warm", Case::HotPath(HotPath::ReadWarm)),
+        ("tls-stream-1k", Case::HotPath(HotPath::Stream(STREAM_1K))),
+    ];
     let async_streams = ["sync-async", "async-async"]
         .map(|mode| (format!("stream-1k-{mode}"), Case::HotPath(HotPath::Mode(STREAM_1K, mode))));
     let beside = [
@@ -120,6 +124,19 @@ pub fn suites() -> Vec<Suite> {
         hot_path(FreshPeer, &[("leader-kill-versus-kafka", HotPath::LeaderKill)]),
         suite(WarmPeer, java_tools()),
         Suite { is_secure: true, ..suite(WarmPeer, secure) },
+        Suite {
+            is_secure: true,
+            preload: Some("eight_cores"),
+            ..hot_path(Baseline, &[("busiest-thread", HotPath::BusiestThread)])
+        },
+        hot_path(Baseline, &[("wide-fetch", HotPath::WideFetch)]),
+        hot_path(
+            Baseline,
+            &[
+                ("forwarded-1", HotPath::Forwarded { in_flight: 1 }),
+                ("forwarded-64", HotPath::Forwarded { in_flight: 64 }),
+            ],
+        ),
         hot_path(WarmPeer, &[("share-accept", HotPath::Share("")), ("share-release", HotPath::Share("-release 10"))]),
         suite(WarmPeer, transactions),
         suite(FreshPeer, [("txn-coordinator-kill", Case::Transactions(TransactionLoad::CoordinatorKill))]),
@@ -134,15 +151,7 @@ pub fn suites() -> Vec<Suite> {
 /// Three nodes without TLS.
 fn suite(against: Against, cases: impl IntoIterator<Item = (impl Into<String>, Case)>) -> Suite {
     let cases = cases.into_iter().map(|(name, case)| (name.into(), case)).collect();
-    Suite {
-        against,
-        nodes: 3,
-        is_secure: false,
-        has_slow_flushes: false,
-        data_groups: None,
-        round_trip_ms: None,
-        cases,
-    }
+    Suite { against, nodes: 3, is_secure: false, preload: None, data_groups: None, round_trip_ms: None, cases }
 }
 
 /// The cost of more broker groups. The 8 partitions of `calls-64` do not reach all groups, and those of `all-groups` do.
@@ -158,7 +167,11 @@ fn modes(environment: Environment) -> Suite {
         MODES.map(|mode| (environment.case(name, mode), Case::HotPath(HotPath::Mode(load, mode))))
     });
     let Environment { has_slow_flushes, round_trip_ms } = environment;
-    Suite { has_slow_flushes, round_trip_ms: Some(round_trip_ms), ..suite(Against::Baseline, cases) }
+    Suite {
+        preload: has_slow_flushes.then_some("slow_flush"),
+        round_trip_ms: Some(round_trip_ms),
+        ..suite(Against::Baseline, cases)
+    }
 }
 
 fn java_tools() -> Vec<(String, Case)> {

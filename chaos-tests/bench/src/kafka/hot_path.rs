@@ -11,6 +11,7 @@ use super::backlog::{self, Backlog};
 use crate::duolog::Duolog;
 use crate::figures::Figures;
 use crate::load::LoadProcess;
+use crate::measure::ThreadTimes;
 use crate::round::{self, Bench};
 use crate::side::Side;
 use crate::table::{CPU, RATE};
@@ -61,6 +62,12 @@ pub enum Case {
     Memory,
     /// The longest wait of [`CALLS_1`] when its leader is killed.
     LeaderKill,
+    /// The CPU time of a fetch that watches 1,000 partitions, of which one gets records.
+    WideFetch,
+    /// Sends of RocketMQ's classic protocol through another node, relative to sends at the leader.
+    Forwarded { in_flight: u32 },
+    /// The CPU time of the busiest thread, in a stream to one broker group.
+    BusiestThread,
 }
 
 pub struct HotPath<'a> {
@@ -93,6 +100,9 @@ impl Bench for HotPath<'_> {
             Case::Connections => self.connections(),
             Case::Memory => self.memory(),
             Case::LeaderKill => self.leader_kills(),
+            Case::WideFetch => self.wide_fetch(),
+            Case::Forwarded { in_flight } => self.forwarded(in_flight),
+            Case::BusiestThread => self.busiest_thread(),
         }
     }
 
@@ -249,9 +259,63 @@ impl HotPath<'_> {
         Ok(wait_ms)
     }
 
+    /// The runs without a consumer enclose the others, so that a drift of the machine's speed cancels out.
+    fn wide_fetch(&self) -> Result<Figures> {
+        let [before, mut wide, narrow, after] =
+            self.run_each("-partitions 3000 -rate 100 watched", [0, 1_000, 1, 0])?;
+        let unwatched_us = f64::midpoint(before.require(CPU)?, after.require(CPU)?);
+        let per_fetch_us = |run: &Figures| -> Result<f64> {
+            Ok((run.require(CPU)? - unwatched_us) * run.require("records")? / run.require("fetches")?)
+        };
+        wide.insert("fetch_cpu_us", per_fetch_us(&wide)?);
+        wide.insert("fetch_cpu_us_with_1", per_fetch_us(&narrow)?);
+        wide.insert("unwatched_cpu_us_per_record", unwatched_us);
+        Ok(wide)
+    }
+
+    fn forwarded(&self, in_flight: u32) -> Result<Figures> {
+        let load =
+            format!("-partitions 24 -producers {in_flight} -name-servers {} classic", self.duolog()?.name_servers());
+        let [at_leader, forwarded] = self.run_each(&load, [0, 1])?;
+        forwarded.relative_to(&at_leader, "leader", &[RATE, CPU, "reordered"])
+    }
+
+    /// Runs a load that takes a number for each of its measurements.
+    fn run_each<const N: usize>(&self, load: &str, numbers: [u32; N]) -> Result<[Figures; N]> {
+        let brokers = self.side.pids()?;
+        let mut process = self.spawn(load, self.lab.seconds)?;
+        let mut runs = numbers.map(|_| Figures::default());
+        for (run, number) in runs.iter_mut().zip(numbers) {
+            process.write_line(&number.to_string())?;
+            *run = process.measure(&brokers)?;
+        }
+        process.finish()?;
+        Ok(runs)
+    }
+
+    fn busiest_thread(&self) -> Result<Figures> {
+        self.prepare_stream()?;
+        let brokers = self.side.pids()?;
+        let mut process = self.spawn("-partitions 24 -one-leader bulk", self.lab.seconds)?;
+        process.await_start()?;
+        let before = process.sample(&brokers);
+        let threads_before = ThreadTimes::take(&brokers);
+        let mut figures = process.result_since(&before, &brokers)?;
+        let threads = ThreadTimes::take(&brokers).since(&threads_before);
+        process.finish()?;
+        let mib = figures.require("records")? / 1024.0;
+        let shards = threads.iter().filter(|(name, _)| name == "shard");
+        figures.insert("busiest_thread_us_per_mib", threads.iter().map(|(_, us)| *us).fold(0.0, f64::max) / mib);
+        figures.insert("busiest_shard_us_per_mib", shards.map(|(_, us)| *us).fold(0.0, f64::max) / mib);
+        Ok(figures)
+    }
+
     pub fn spawn(&self, load: &str, seconds: u32) -> Result<LoadProcess> {
         let mut command = Command::new(self.program);
         command.args(["-bootstrap", &self.side.bootstrap()?, "-seconds", &seconds.to_string()]);
+        if let Some(dir) = self.side.security_dir() {
+            command.arg("-security").arg(dir);
+        }
         LoadProcess::spawn(command.args(load.split_whitespace()))
     }
 

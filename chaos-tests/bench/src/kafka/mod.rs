@@ -65,7 +65,7 @@ pub fn install() -> Result<Script> {
 
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     let program = go::build("kafka", "load", &lab.dir)?;
-    for Suite { against, nodes, is_secure, has_slow_flushes, data_groups, round_trip_ms, cases } in cases::suites() {
+    for Suite { against, nodes, is_secure, preload, data_groups, round_trip_ms, cases } in cases::suites() {
         let cases = lab.selected(cases);
         if cases.is_empty() {
             continue;
@@ -79,7 +79,7 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
             script = script.with("KAFKA_SECURITY", &secure.dir);
         }
         let tools = Tools::new(script.clone(), &lab.dir)?;
-        let preload = has_slow_flushes.then(|| preload::build("slow_flush", &lab.dir)).transpose()?;
+        let preload = preload.map(|name| preload::build(name, &lab.dir)).transpose()?;
         let setup = Setup { secure, preload, data_groups, round_trip_ms, ..Setup::default() };
         let sides = round::sides(lab, against, &script, nodes, setup);
         let prepare = |side| Ok(KafkaBench { side, lab, tools: &tools, program: &program });

@@ -1,6 +1,6 @@
 //! What the Kafka cases do on either side.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use rustix::process::Signal;
@@ -31,6 +31,14 @@ impl Side {
         match self {
             Side::Peer { script, .. } => Ok(script.call(&["bootstrap"])?.trim().to_string()),
             Side::Duolog(cluster) => Ok(cluster.bootstrap()),
+        }
+    }
+
+    /// The directory with the certificates and the password, if clients need TLS and SCRAM.
+    pub fn security_dir(&self) -> Option<&Path> {
+        match self {
+            Side::Peer { script, .. } => script.variable("KAFKA_SECURITY").map(Path::new),
+            Side::Duolog(cluster) => cluster.setup().secure.as_ref().map(|files| files.dir.as_path()),
         }
     }
 
