@@ -50,7 +50,7 @@ pub fn case_names() -> Vec<String> {
     let cases = cases::suites().into_iter().flat_map(|suite| suite.cases);
     cases
         .map(|(name, _)| name)
-        .chain([catch_up::NAME, link::NAME].map(str::to_owned))
+        .chain([catch_up::NAME, link::NAME, long::packing::SHORT_NAME].map(str::to_owned))
         .chain(neighbours::bulk::case_names())
         .chain(storage::case_names())
         .chain(scale::NAMES.map(str::to_owned))

@@ -1,9 +1,10 @@
-//! The long cases: an old node, a large node, and half an hour of steady writes.
+//! The long cases: an old node, a large node, and steady writes beside packing.
 //! Their load is `chaos-tests/bench/load/kafka/load_driven.go`. Each step is reported as soon as it ends.
 
 mod large;
 mod node;
 mod old;
+pub mod packing;
 mod steady;
 
 use std::path::Path;
@@ -18,7 +19,7 @@ use crate::script::Script;
 
 /// All names begin with this text, and so must a value of `--case` that selects one.
 pub const PREFIX: &str = "long";
-pub const NAMES: [&str; 5] = [old::START, old::CALLS, old::GROWTH, steady::NAME, large::NAME];
+pub const NAMES: [&str; 6] = [old::START, old::CALLS, old::GROWTH, steady::NAME, large::NAME, packing::NAME];
 
 const MIB: f64 = 1_048_576.0;
 const FILE_BYTES: &str = "duolog_broker_group_log_file_bytes";
@@ -34,7 +35,7 @@ pub fn run(script: &Script, lab: &Lab, program: &Path, report: &mut Report) -> R
     if lab.has_case(large::NAME) {
         large::run(script, lab, program, report).context("case long-large")?;
     }
-    Ok(())
+    packing::run(script, lab, program, report)
 }
 
 /// Creates a topic, and returns the program that takes the commands for it.
