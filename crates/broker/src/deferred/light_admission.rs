@@ -12,7 +12,7 @@
 
 use duolog_leader::sequencer::{Item, MirrorItem};
 use duolog_state::command::{CatalogCommand, Command};
-use duolog_state::reader;
+use duolog_state::{Response, reader};
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, FlushPolicy, TopicPartition};
 use tokio::task::unconstrained;
@@ -62,14 +62,23 @@ pub(super) async fn admit(
     timeout_at(deadline, first).await.unwrap_or(Err(BrokerError::LeaderNotAvailable))
 }
 
+/// Returns the new version. A conflict proves nothing: a deposed leader of the catalog may have confirmed an old version.
+async fn raise_topology_version(service: &PartitionService, deadline: Instant) -> ItemResult<u64> {
+    loop {
+        service.metadata.catch_up_catalog(deadline).await?;
+        let current = reader::topology(&*service.replicas.system().tables())?;
+        let version = current.version + 1;
+        let command = Command::Catalog(CatalogCommand::PutTopology(Box::new(Topology { version, ..current })));
+        let response = service.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await?;
+        if !matches!(response, Response::VersionConflict { .. }) {
+            return Ok(version);
+        }
+    }
+}
+
 /// Stops the splits that are being planned, and waits until a decided split of `group` has switched.
 async fn exclude_splits(service: &PartitionService, group: BrokerGroupId, deadline: Instant) -> ItemResult<()> {
-    service.metadata.catch_up_catalog(deadline).await?;
-    let current = reader::topology(&*service.replicas.system().tables())?;
-    let version = current.version + 1;
-    let command = Command::Catalog(CatalogCommand::PutTopology(Box::new(Topology { version, ..current })));
-    // After a conflict, another change has raised the version.
-    service.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await?;
+    let version = raise_topology_version(service, deadline).await?;
     let mut topology = service.replicas.cluster.watch_topology();
     topology
         .wait_for(|topology| {

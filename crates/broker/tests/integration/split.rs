@@ -192,6 +192,18 @@ fn first_light_message_stops_a_split_that_was_measured_before_it() {
     assert!(error.to_string().contains("light message queues"), "{error}");
 }
 
+#[scenario]
+fn first_light_message_raises_the_version_itself_after_a_conflict() {
+    let node = TestNode::start_with(&|_, options| options.broker_groups = 3).with_topic("t", 2);
+    wait_for_rest(std::slice::from_ref(&node));
+    node.disk.timing.slow_down(Duration::from_millis(20));
+    let version = node.replication().topology().version;
+    let send = |partition| node.deferred().send_messages(vec![SendMessage { partition, ..light_message() }], TIMEOUT);
+    let (first, second) = node.run(async { join(send(0), send(1)).await });
+    assert!(first[0].is_ok() && second[0].is_ok(), "{first:?} {second:?}");
+    assert_eq!(node.replication().topology().version, version + 2, "one per broker group");
+}
+
 /// A later leader that finds the queue does not ask the catalog. It would accept messages for a partition that is still to move.
 #[scenario]
 fn first_light_message_waits_for_a_decided_split() {
