@@ -55,8 +55,9 @@ impl Bootstrap {
             (Some(_), None) => "sasl_plaintext",
             (Some(_), Some(_)) => "sasl_ssl",
         };
-        // The timeout includes the handshake and the login, and all clients connect at once.
-        config.set("security.protocol", protocol).set("socket.connection.setup.timeout.ms", "3000");
+        // The timeout includes the handshake and the login, and all clients connect at once. It equals the node's own:
+        // clients that give up earlier repeat their handshakes, which keeps a busy machine overloaded.
+        config.set("security.protocol", protocol).set("socket.connection.setup.timeout.ms", "10000");
         if let Some(login) = &self.security.login {
             config.set("sasl.mechanism", login.mechanism.to_string());
             config.set("sasl.username", &login.user).set("sasl.password", &login.password);
