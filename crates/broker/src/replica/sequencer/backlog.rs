@@ -58,6 +58,11 @@ impl<T> Backlog<T> {
         self.topics.contains_key(&topic)
     }
 
+    /// Whether other topics wait, and this one has neither waited nor overtaken them since the last turn.
+    pub(super) fn is_new_beside_others(&self, topic: TopicId) -> bool {
+        self.items > 0 && !self.contains(topic) && !self.overtaken_bytes_by_topic.contains_key(&topic)
+    }
+
     /// Returns a new item if it need not wait, and queues it otherwise.
     pub(super) fn admit_or_queue(&mut self, topic: TopicId, item: T, bytes: usize, room: Room) -> Option<T> {
         if self.items == 0 && room.fits(bytes) {

@@ -102,8 +102,13 @@ impl Inbox {
         let bytes = size_bytes.clamp(ITEM_BYTES_MIN, SHARED_BYTES);
         let (reply, response) = oneshot::channel();
         let mut queue = self.queue.lock();
-        if queue.is_closed || !queue.accept(item.partition().topic, bytes) {
+        let topic = item.partition().topic;
+        if queue.is_closed || !queue.accept(topic, bytes) {
             return None;
+        }
+        if queue.backlog.is_new_beside_others(topic) {
+            // The next flush begins before the next round of the backlog, so a held item would miss it.
+            queue.trigger.expect(1);
         }
         queue.items.push_back(QueuedItem { item, ack_point, reply, bytes, sender: tokio::task::try_id() });
         if queue.trigger.add(ack_point, bytes, Instant::now) {
@@ -304,6 +309,23 @@ mod tests {
             lingers.push(round(&inbox, 6, LINGER_MAX).await);
         }
         assert_eq!((lingers[0], lingers[63]), (6 * LINGER_PER_SENDER, Duration::ZERO));
+    }
+
+    #[test]
+    fn small_topic_beside_a_backlog_starts_one_round_per_turn() {
+        let inbox = Inbox::default();
+        let held = only(AckPoint::Committed);
+        let round_is_due = |topic, bytes| {
+            submit_to(&inbox, topic, Durability::SYNC_SYNC, bytes);
+            let is_due = inbox.hold(held);
+            inbox.begin_round(LINGER_MAX);
+            inbox.take_item(Room::FULL);
+            is_due
+        };
+        assert!(!round_is_due(1, 100 << 10) && !round_is_due(1, 1));
+        assert_eq!([1, 1].map(|bytes| round_is_due(2, bytes)), [true, false]);
+        inbox.take_item(Room::UNLIMITED).unwrap();
+        assert!(round_is_due(2, 1));
     }
 
     #[test]
