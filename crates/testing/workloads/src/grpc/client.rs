@@ -171,7 +171,10 @@ pub async fn check_access(access: &Access, address: &str) -> anyhow::Result<()> 
 }
 
 async fn connect(context: &Context, node: usize) -> Option<Stub> {
-    open(&context.setup.access, &context.setup.nodes[node].grpc, CONNECT_LIMIT).await.ok()
+    let access = &context.setup.access;
+    // All clients make their handshakes at once.
+    let limit = if access.grpc_tls.is_some() { CALL_LIMIT } else { CONNECT_LIMIT };
+    open(access, &context.setup.nodes[node].grpc, limit).await.ok()
 }
 
 async fn open(access: &Access, address: &str, limit: Duration) -> Result<Stub, tonic::transport::Error> {
