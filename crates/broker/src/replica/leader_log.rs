@@ -18,7 +18,19 @@ use duolog_types::{
 };
 
 use crate::replica::open_transactions::OpenTransactions;
-use crate::replica::sequencer::round_policy::{AckPoints, position};
+
+/// A flag per ack point.
+pub(super) type AckPoints = [bool; 4];
+
+/// The position of an ack point in [`AckPoints`].
+pub(super) fn position(point: AckPoint) -> usize {
+    match point {
+        AckPoint::Appended => 0,
+        AckPoint::Flushed => 1,
+        AckPoint::Received => 2,
+        AckPoint::Committed => 3,
+    }
+}
 
 /// Batches per partition whose entry is remembered. A consumer that lags further is treated as a cold reader.
 const RECENT_MAX: usize = 256;

@@ -15,8 +15,9 @@ use tokio::time::Instant;
 
 use crate::error::ItemResult;
 use crate::replica::Sequenced;
+use crate::replica::leader_log::AckPoints;
 use crate::replica::sequencer::backlog::Backlog;
-use crate::replica::sequencer::round_policy::{AckPoints, RoundTrigger};
+use crate::replica::sequencer::round_policy::RoundTrigger;
 use crate::replica::sequencer::window::Room;
 
 /// Byte limit of the queued items. Front ends have a smaller limit for in-flight requests, so this bounds the abandoned
@@ -192,8 +193,9 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
+    use crate::replica::leader_log::position;
     use crate::replica::sequencer::round_policy::{
-        LATE_AFTER, LATE_WAKE_UPS_MIN, LINGER_PER_SENDER, LINGER_SENDERS_MIN, ROUND_BYTES, position,
+        LATE_AFTER, LATE_WAKE_UPS_MIN, LINGER_PER_SENDER, LINGER_SENDERS_MIN, ROUND_BYTES,
     };
 
     const LINGER_MAX: Duration = Duration::from_millis(5);

@@ -11,7 +11,7 @@
 
 mod backlog;
 pub(super) mod inbox;
-pub(super) mod round_policy;
+mod round_policy;
 mod window;
 
 use std::collections::{BTreeSet, HashMap};
@@ -35,9 +35,9 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::config::Settings;
 use crate::error::{BrokerError, ItemResult, NotLeaderCause};
-use crate::replica::leader_log::LeaderLog;
+use crate::replica::leader_log::{AckPoints, LeaderLog, position};
 use crate::replica::sequencer::inbox::QueuedItem;
-use crate::replica::sequencer::round_policy::{AckPoints, RoundPolicy, position};
+use crate::replica::sequencer::round_policy::RoundPolicy;
 use crate::replica::sequencer::window::{RateSample, Room, Window};
 use crate::replica::term::StartTasks;
 use crate::replica::{AckLease, Replica, Sequenced, Waiter, outcome_unknown};

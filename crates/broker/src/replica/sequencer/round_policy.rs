@@ -16,6 +16,8 @@ use std::time::Duration;
 use duolog_types::{AckPoint, limits};
 use tokio::time::Instant;
 
+use crate::replica::leader_log::{AckPoints, position};
+
 /// Longest time after a round in which further requests are held. On a slow disk or link, rounds overlap. Without a
 /// quorum, Raft rejects them.
 const HOLD_MAX: Duration = Duration::from_millis(20);
@@ -35,19 +37,6 @@ pub(super) const LATE_WAKE_UPS_MIN: u32 = 3;
 /// Fewer senders gain less from a common round than they lose by the wait.
 pub(super) const LINGER_SENDERS_MIN: u32 = 4;
 pub(super) const LINGER_PER_SENDER: Duration = Duration::from_micros(500);
-
-/// A flag per ack point.
-pub(crate) type AckPoints = [bool; 4];
-
-/// The position of an ack point in [`AckPoints`].
-pub(crate) fn position(point: AckPoint) -> usize {
-    match point {
-        AckPoint::Appended => 0,
-        AckPoint::Flushed => 1,
-        AckPoint::Received => 2,
-        AckPoint::Committed => 3,
-    }
-}
 
 /// Decides when the queued items start a round, and how long that round may linger.
 #[derive(Default)]
