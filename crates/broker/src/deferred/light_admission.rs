@@ -10,7 +10,6 @@
 //!
 //! So the first queue follows every decided split in the group's log. A later leader that finds a queue needs no catalog.
 
-use duolog_leader::sequencer::{Item, MirrorItem};
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_state::{Response, reader};
 use duolog_types::topology::Topology;
@@ -100,17 +99,7 @@ pub(crate) async fn has_queues(leader: &Leader<'_>) -> ItemResult<bool> {
     if admitted.is_none() {
         return Ok(false);
     }
-    if let Some(&partition) = replica.partitions_with(|_| true)?.first() {
-        // The sequencer rejects an empty item after it has proposed all earlier ones.
-        let empty = MirrorItem {
-            waiter: replica.inbox().waiter(),
-            partition,
-            batches: Vec::new(),
-            light_flags: 0,
-            arrival: replica.clock().now(),
-        };
-        drop(produce::submit(replica, Item::Mirror(empty), 0)?.await);
-    }
+    produce::drain(replica, &replica.partitions_with(|_| true)?).await?;
     leader.term.propose(&Command::PartitionsBatch(Vec::new())).await.map_err(|_| replica.not_leader())?;
     let exists = is_applied().await?;
     if !exists {

@@ -32,11 +32,11 @@ pub(crate) async fn publish(term: Arc<LeaderTerm>) {
 }
 
 async fn run_round(term: &LeaderTerm) -> ItemResult<()> {
-    let mut last = None;
+    let mut published = Vec::new();
     for response in submit_committed(term)? {
-        last = Some(response.await.map_err(|_| term.replica.not_leader())??);
+        published.push(response.await.map_err(|_| term.replica.not_leader())??);
     }
-    if let Some(last) = last {
+    if let Some(last) = published.into_iter().max_by_key(|sequenced| sequenced.entry) {
         // Until then, the next scan would find the same records.
         applied(&term.replica, last).await;
     }

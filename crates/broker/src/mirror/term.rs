@@ -16,7 +16,7 @@ use crate::error::{BrokerError, ItemResult};
 use crate::log_start::{self, ADVANCED_AT_ONCE, Start};
 use crate::metadata::image::Topic;
 use crate::monitoring::activity::Volume;
-use crate::partition::produce::{PendingResponse, check_writable, submit};
+use crate::partition::produce::{PendingResponse, check_writable, drain, submit};
 use crate::partition::{PartitionService, light_flags};
 use crate::replica::term::LeaderTerm;
 use crate::replica::{disk_read, outcome_unknown};
@@ -122,9 +122,10 @@ impl MirrorTerm {
     /// The term has ended, or the state cannot be read.
     pub fn positions(&self, partitions: Vec<TopicPartition>) -> BoxFuture<'_, ItemResult<Vec<Option<MirrorPosition>>>> {
         Box::pin(async move {
-            let Some(&first) = partitions.first() else { return Ok(Vec::new()) };
-            // The sequencer rejects an empty item after it has proposed all earlier ones.
-            drop(self.submit_item(first, Vec::new(), 0)?.await);
+            if partitions.is_empty() {
+                return Ok(Vec::new());
+            }
+            drain(&self.term.replica, &partitions).await?;
             self.propose(Vec::new()).await?;
             let read = |&partition: &TopicPartition| -> Result<_, StateError> {
                 let tables = self.term.replica.unchecked_tables();

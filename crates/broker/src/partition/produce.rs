@@ -1,17 +1,18 @@
 //! Produce: validates a partition's batch, submits it to the sequencer and waits for the topic's ack point.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_cluster::DiskState;
-use duolog_leader::sequencer::{Item, ProduceItem, TransactionalWrite};
+use duolog_leader::sequencer::{Item, MirrorItem, ProduceItem, TransactionalWrite};
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{CodecCost, RecordBatch, ValidationRules, validate_produced};
 use duolog_resources::Reservation;
 use duolog_types::{
     Durability, FlushPolicy, LogIndex, Offset, ProducerId, ReplicationMode, Term, TimestampMs, TimestampType,
-    TransactionError,
+    TopicPartition, TransactionError,
 };
 use futures_util::future::join_all;
 use smallvec::SmallVec;
@@ -408,6 +409,21 @@ pub(crate) fn submit(replica: &Replica, item: Item, size_bytes: usize) -> ItemRe
         true => replica.not_leader(),
         false => replica.reject(NotLeaderCause::InboxFull),
     })
+}
+
+/// Waits until the sequencer has proposed or rejected all earlier items of these partitions.
+pub(crate) async fn drain(replica: &Replica, partitions: &[TopicPartition]) -> ItemResult<()> {
+    // Items keep their order only within a topic. The sequencer rejects an empty one when its turn comes.
+    let by_topic: BTreeMap<_, _> = partitions.iter().map(|partition| (partition.topic, *partition)).collect();
+    let arrival = replica.clock().now();
+    let mut responses = Vec::new();
+    for partition in by_topic.into_values() {
+        let waiter = replica.inbox().waiter();
+        let empty = MirrorItem { waiter, partition, batches: Vec::new(), light_flags: 0, arrival };
+        responses.push(submit(replica, Item::Mirror(empty), 0)?);
+    }
+    join_all(responses).await;
+    Ok(())
 }
 
 /// Waits for the result of [`submit`].

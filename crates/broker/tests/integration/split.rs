@@ -204,6 +204,21 @@ fn first_light_message_raises_the_version_itself_after_a_conflict() {
     assert_eq!(node.replication().topology().version, version + 2, "one per broker group");
 }
 
+#[scenario]
+fn split_finds_a_light_message_in_the_backlog_of_any_topic() {
+    let node = TestNode::start_with(&|settings, _| settings.in_flight_bytes_max = 64 << 10);
+    let node = node.with_topic("t", 1).with_topic("u", 1);
+    wait_for_rest(std::slice::from_ref(&node));
+    node.disk.timing.limit_bandwidth(100_000);
+    let light = SendMessage { topic: TopicRef::Id(node.topic_id("t").max(node.topic_id("u"))), ..light_message() };
+    let mut messages = vec![SendMessage { batch: batch([0; 10_000]), has_light_queues: false, ..light.clone() }; 60];
+    messages.push(light);
+    let send = async { node.deferred().send_messages(messages, TIMEOUT).await };
+    let (sent, split) = node.run(join(send, node.broker.split(DATA_GROUP, true)));
+    assert!(sent.iter().all(Result::is_ok), "{sent:?}");
+    assert!(split.unwrap_err().to_string().contains("light message queues"));
+}
+
 /// A later leader that finds the queue does not ask the catalog. It would accept messages for a partition that is still to move.
 #[scenario]
 fn first_light_message_waits_for_a_decided_split() {
