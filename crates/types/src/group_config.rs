@@ -423,6 +423,11 @@ impl GroupConfig {
         Self::new(KEYS.alter(self.explicit.clone(), changes)?)
     }
 
+    /// The configs that were set on the group.
+    pub fn explicit(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.explicit.iter().map(|(key, value)| (key.as_str(), value.as_str()))
+    }
+
     /// Whether nothing is set.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -14,6 +14,7 @@ pub mod bucket;
 mod config;
 mod durability;
 mod endpoint;
+pub mod events;
 pub mod feature_level;
 mod group_config;
 mod hash;

@@ -127,15 +127,21 @@ impl QuotaEntity {
         parts.into_iter().filter_map(|(entity_type, name)| Some((entity_type, name?)))
     }
 
+    /// Names the entity, as in `user ann with client-id app`.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let parts: Vec<String> = self.parts().map(|(entity_type, name)| format!("{entity_type} {name}")).collect();
+        parts.join(" with ")
+    }
+
     /// Describes changes of the entity's quotas, for the audit log.
     #[must_use]
     pub fn describe_changes(&self, changes: &[QuotaChange]) -> String {
-        let parts: Vec<String> = self.parts().map(|(entity_type, name)| format!("{entity_type} {name}")).collect();
         let changes = changes.iter().map(|(kind, rate)| match rate {
             Some(rate) => format!("{} {}", kind.key(), kind.value_of(*rate)),
             None => format!("{} removed", kind.key()),
         });
-        format!("altered the quotas of {}: {}", parts.join(" with "), changes.collect::<Vec<_>>().join(", "))
+        format!("altered the quotas of {}: {}", self.describe(), changes.collect::<Vec<_>>().join(", "))
     }
 
     /// Builds an entity from Kafka's entity types and names. A name of `None` means the default.
