@@ -2,12 +2,13 @@
 
 use duolog_record::group::GroupId;
 use duolog_types::bucket::BucketState;
+use duolog_types::events::{Event, ValueChange};
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, GroupConfig, ProducerId, TimestampMs, TopicConfig, TopicId, limits};
 
 use super::catalog_version::bump_version;
 use super::context::Context;
-use super::{access, links, partition_numbers, rebuild, split};
+use super::{access, history, links, partition_numbers, rebuild, split};
 use crate::command::{CatalogCommand, Response};
 use crate::event::CatalogChange;
 use crate::rows::{
@@ -66,9 +67,15 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
         CatalogCommand::CompleteRecovery => rebuild::complete_recovery(context),
         CatalogCommand::AlterQuotas { entity, changes } => {
             let mut quotas = reader::client_quotas(&context.tables)?;
-            if let Err(error) = quotas.alter(entity, &changes) {
+            let old = history::rates(&quotas, &entity);
+            if let Err(error) = quotas.alter(entity.clone(), &changes) {
                 return Ok(Response::Invalid(error.to_string()));
             }
+            let changes = ValueChange::between(old, history::rates(&quotas, &entity));
+            history::record_changes(context, changes, |changes| Event::QuotasAltered {
+                entity: entity.describe(),
+                changes,
+            });
             context.put(TableId::Catalog, keys::CLIENT_QUOTAS.to_vec(), &QuotasRow(quotas));
             Ok(Response::AccessChanged { version: bump_version(context, CatalogChange::Access)? })
         }
@@ -83,6 +90,8 @@ fn set_expiry(context: &mut Context<'_>, is_paused: bool) -> Result<Response, St
         }
         context.tables.delete(TableId::Catalog, keys::RECOVERY.to_vec());
     }
+    let was_paused = reader::expiry(&context.tables)?.is_some_and(|row| row.is_paused);
+    history::record_switch(context, "expiry.paused", was_paused, is_paused);
     context.put(TableId::Catalog, keys::EXPIRY.to_vec(), &ExpiryRow { is_paused });
     Ok(Response::Ok)
 }
@@ -112,6 +121,7 @@ fn put_topology(context: &mut Context<'_>, topology: &Topology) -> Result<Respon
     }
     context.raise_level(topology.feature_level)?;
     context.put(TableId::Catalog, keys::TOPOLOGY.to_vec(), topology);
+    history::record_topology(context, &before, topology);
     if let Some(mut cluster) = reader::cluster(&context.tables)?
         && add_data_groups(&mut cluster, topology)
     {
@@ -186,6 +196,8 @@ fn create_topic(
     };
     let version = bump_version(context, CatalogChange::Topic(id))?;
     context.put(TableId::Catalog, keys::catalog_name(&name), &NameRow(id));
+    let configs = ValueChange::between([], config.explicit());
+    context.record(Event::TopicCreated { topic: name.clone(), partitions: partitions.len(), configs });
     let topic = CatalogTopic { name, partitions, numbers, config, was_compacted: false, created, version };
     context.put(TableId::Catalog, keys::catalog_topic(id), &topic);
     Ok(Response::TopicCreated { id, version })
@@ -222,6 +234,8 @@ fn delete_topic(context: &mut Context<'_>, id: TopicId) -> Result<Response, Stat
         return Ok(Response::TopicProtected);
     }
     let version = bump_version(context, CatalogChange::Topic(id))?;
+    let configs = ValueChange::between(topic.config.explicit(), []);
+    context.record(Event::TopicDeleted { topic: topic.name.clone(), configs });
     partition_numbers::release(context, &topic.numbers)?;
     context.tables.delete(TableId::Catalog, keys::catalog_topic(id));
     context.tables.delete(TableId::Catalog, keys::catalog_name(&topic.name));
@@ -246,17 +260,20 @@ fn alter_topic_config(
         Ok(config) => config,
         Err(error) => return Ok(Response::Invalid(error.to_string())),
     };
+    let changes = ValueChange::between(topic.config.explicit(), config.explicit());
     let topic = match topic.reconfigured(config) {
         Ok(topic) => topic,
         Err(reason) => return Ok(Response::Invalid(reason.to_owned())),
     };
+    history::record_changes(context, changes, |changes| Event::TopicAltered { topic: topic.name.clone(), changes });
     let version = bump_version(context, CatalogChange::Topic(id))?;
     context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { version, ..topic });
     Ok(Response::TopicChanged { version })
 }
 
 fn put_topic_defaults(context: &mut Context<'_>, defaults: TopicConfig, expected: u64) -> Result<Response, StateError> {
-    let found = reader::topic_defaults(&context.tables)?.version;
+    let old = reader::topic_defaults(&context.tables)?;
+    let found = old.version;
     if found != expected {
         return Ok(Response::VersionConflict { found, expected });
     }
@@ -275,6 +292,11 @@ fn put_topic_defaults(context: &mut Context<'_>, defaults: TopicConfig, expected
     for (id, topic) in changed {
         context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { version, ..topic });
     }
+    history::record_changes(
+        context,
+        ValueChange::between(old.config.explicit(), defaults.explicit()),
+        Event::DefaultsAltered,
+    );
     context.put(TableId::Catalog, keys::TOPIC_DEFAULTS.to_vec(), &TopicDefaultsRow { config: defaults, version });
     Ok(Response::TopicChanged { version })
 }
@@ -302,6 +324,11 @@ fn add_partitions(
         Err(reason) => return Ok(Response::Invalid(reason)),
     };
     let version = bump_version(context, CatalogChange::Topic(id))?;
+    context.record(Event::PartitionsAdded {
+        topic: topic.name.clone(),
+        old: topic.partitions.len(),
+        new: partitions.len(),
+    });
     context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { partitions, numbers, version, ..topic });
     Ok(Response::TopicChanged { version })
 }
@@ -312,11 +339,14 @@ fn put_group_config(
     config: GroupConfig,
     expected: u64,
 ) -> Result<Response, StateError> {
-    let found = reader::group_config(&context.tables, group)?.map_or(0, |row| row.version);
+    let old = reader::group_config(&context.tables, group)?;
+    let found = old.as_ref().map_or(0, |row| row.version);
     if found != expected {
         return Ok(Response::VersionConflict { found, expected });
     }
     let version = bump_version(context, CatalogChange::GroupConfigs)?;
+    let changes = ValueChange::between(old.iter().flat_map(|row| row.config.explicit()), config.explicit());
+    history::record_changes(context, changes, |changes| Event::GroupAltered { group: group.0.clone(), changes });
     let key = keys::catalog_group(group);
     if config.is_empty() {
         context.tables.delete(TableId::Catalog, key);

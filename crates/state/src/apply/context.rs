@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use duolog_types::events::Event;
 use duolog_types::{FeatureLevel, LogIndex};
 
 use crate::apply::cache::Caches;
@@ -17,13 +18,15 @@ pub(super) struct Context<'a> {
     /// The broker group's level. A rule that differs between releases MUST depend on it.
     pub(super) level: FeatureLevel,
     events: Vec<StateEvent>,
+    /// What the current entry adds to the event history.
+    pub(super) recorded: Vec<Event>,
     /// See [`super::ApplyOutcome::released`].
     pub(super) released: Vec<RangeInclusive<LogIndex>>,
 }
 
 impl<'a> Context<'a> {
     pub(super) fn new(tables: Overlay<'a>, caches: &'a mut Caches, level: FeatureLevel) -> Self {
-        Self { tables, caches, level, events: Vec::new(), released: Vec::new() }
+        Self { tables, caches, level, events: Vec::new(), recorded: Vec::new(), released: Vec::new() }
     }
 
     pub(super) fn put<V: Versioned>(&mut self, table: TableId, key: Vec<u8>, value: &V) {
@@ -52,6 +55,11 @@ impl<'a> Context<'a> {
 
     pub(super) fn emit(&mut self, event: StateEvent) {
         self.events.push(event);
+    }
+
+    /// Adds an event to the history that operators read.
+    pub(super) fn record(&mut self, event: Event) {
+        self.recorded.push(event);
     }
 
     /// Writes the producers of the chunk, once each, and closes the chunk.

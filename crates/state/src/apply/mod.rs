@@ -17,6 +17,7 @@ mod consumer_groups;
 mod context;
 mod deferred;
 mod groups;
+mod history;
 mod light;
 mod links;
 mod locks;
@@ -32,6 +33,7 @@ mod transactions;
 
 use std::ops::{Range, RangeInclusive};
 
+use duolog_types::events::AppliedEvent;
 use duolog_types::split::SplitIntent;
 use duolog_types::{FeatureLevel, LogIndex};
 
@@ -54,6 +56,8 @@ pub struct ApplyOutcome {
     pub responses: Vec<Response>,
     /// The changes, in log order.
     pub events: Vec<StateEvent>,
+    /// The events for the history that operators read, in log order.
+    pub history: Vec<AppliedEvent>,
     /// Log entries that may have fewer live batches than before ([`reader::live_batches`]). They tell the log cleaner
     /// which files to measure again.
     pub released: Vec<RangeInclusive<LogIndex>>,
@@ -165,10 +169,14 @@ impl<T: TableWriter> Machine<T> {
         let before = self.validator;
         let mut context = Context::new(Overlay::new(&self.tables), &mut self.caches, self.level);
         let mut responses = Vec::with_capacity(chunk.len());
+        let mut history = Vec::new();
         let mut applied = self.applied;
         for entry in chunk {
             check_follows(applied, entry)?;
             responses.push(apply_entry(&mut context, &mut self.validator, entry)?);
+            for (event, position) in context.recorded.drain(..).zip(0_u32..) {
+                history.push(AppliedEvent { term: entry.term, index: entry.index, position, event });
+            }
             applied = Some(Applied { term: entry.term, index: entry.index });
         }
         let position = Applied { term: last.term, index: last.index };
@@ -187,7 +195,7 @@ impl<T: TableWriter> Machine<T> {
         }
         self.applied = Some(position);
         self.level = level;
-        Ok(ApplyOutcome { responses, events, released })
+        Ok(ApplyOutcome { responses, events, history, released })
     }
 }
 

@@ -1,5 +1,6 @@
 //! Applies the commands of a recovery from a lost quorum (ADRs 0072 and 0092).
 
+use duolog_types::events::Event;
 use duolog_types::{Term, TimestampMs};
 
 use super::catalog_version::bump_version;
@@ -16,6 +17,7 @@ const SKIPPED: u64 = 1 << 32;
 
 /// The first command of a rebuilt broker group. Clients and other groups may know entries that this group has lost.
 pub(super) fn apply(context: &mut Context<'_>, term: Term, at: TimestampMs) -> Result<Response, StateError> {
+    context.record(Event::Rebuilt);
     let mut catalog_version = 0;
     if reader::cluster(&context.tables)?.is_some() {
         let id = reader::next_producer_id(&context.tables)?;

@@ -1,11 +1,13 @@
 //! Applies the catalog's steps of a split.
 
+use duolog_types::events::Event;
 use duolog_types::split::{SplitIntent, SplitPoint};
 use duolog_types::topology::{BROKER_GROUPS_MAX, MoveReason, NodeRecord, Topology};
 use duolog_types::{BrokerGroupId, LogIndex, limits};
 
 use crate::apply::catalog_version::bump_version;
 use crate::apply::context::Context;
+use crate::apply::history;
 use crate::command::{Response, SplitCommand};
 use crate::event::CatalogChange;
 use crate::rows::CatalogTopic;
@@ -27,6 +29,11 @@ pub(in crate::apply) fn apply(context: &mut Context<'_>, command: SplitCommand) 
         }
     };
     if topology.splits != before {
+        history::record_switch(context, "splits.automatic", !before.is_manual, !topology.splits.is_manual);
+        if let (None, Some(intent)) = (&before.intent, &topology.splits.intent) {
+            let partitions = intent.partitions.len();
+            context.record(Event::SplitStarted { parent: intent.parent, partitions, reason: intent.reason });
+        }
         topology.version += 1;
         context.put(TableId::Catalog, keys::TOPOLOGY.to_vec(), &topology);
         context.put(TableId::Catalog, keys::SPLITS.to_vec(), &topology.splits);
@@ -161,6 +168,7 @@ fn switch(
         context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { version, ..topic });
     }
     register_founders(topology, &intent);
+    context.record(Event::SplitCompleted { parent: intent.parent, child });
     topology.groups.insert(child, intent.placement);
     topology.splits.children.insert(child, SplitPoint { parent: intent.parent, index });
     Ok(Response::Ok)
