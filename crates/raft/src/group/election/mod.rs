@@ -9,6 +9,7 @@
 //!
 //! `machine` has the rules. The other modules give it events, and pass to the Raft core what it allows.
 
+mod cause;
 mod contact;
 pub(super) mod machine;
 pub(crate) mod timer;

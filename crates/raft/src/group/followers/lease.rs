@@ -162,6 +162,11 @@ impl Lease {
         }
     }
 
+    pub(crate) fn has_transferred(&self, term: u64) -> bool {
+        let inner = self.inner.lock();
+        inner.term == term && inner.transferring_leadership
+    }
+
     /// Whether a quorum gave this support to the leader of `term` less than `length` before `now`.
     pub(crate) fn is_valid(&self, term: u64, now: Instant, length: Duration, support: Support) -> bool {
         let inner = self.inner.lock();

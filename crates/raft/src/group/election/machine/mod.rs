@@ -47,6 +47,8 @@ pub(in crate::group) struct Election {
     renewable: Option<Term>,
     /// The last renewal, until the core accepts a later heartbeat.
     renewed: Option<(Term, Instant)>,
+    /// The last term whose leader has given up its lease.
+    released: Option<Term>,
     ballots_in_flight: usize,
     /// Counts the renewals and the ended ballots.
     version: u64,
@@ -103,6 +105,7 @@ impl Election {
             suspicion: None,
             renewable: None,
             renewed: None,
+            released: None,
             ballots_in_flight: 0,
             version: 0,
             reports: BTreeMap::new(),
@@ -152,6 +155,11 @@ impl Election {
     /// Ends the promise to the leader of `term`, which has given up its lease.
     pub(super) fn release(&mut self, term: Term) {
         self.renewed.take_if(|(renewed, _)| *renewed == term);
+        self.released = self.released.max(Some(term));
+    }
+
+    pub(super) fn is_released(&self, term: Term) -> bool {
+        self.released == Some(term)
     }
 
     pub(super) fn note_report(&mut self, voter: ReplicaId, last: LastEntry, now: Instant) {
