@@ -1,4 +1,4 @@
-//! The health log: it turns the results of the liveness probes into one log line per change.
+//! The health log: it turns the results of the liveness probes into one log line per change, and into events.
 //!
 //! A problem is logged when it has lasted for some seconds, so an election or a busy node logs nothing. Its end is
 //! logged only if its beginning was.
@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
+use duolog_types::events::Event;
 use duolog_types::{BrokerGroupId, NodeId, list};
 use tokio::time::Instant;
 
@@ -84,9 +85,16 @@ impl HealthLog {
             match self.peers.entry(peer).or_default().update(metadata.is_alive(peer), now) {
                 Some(Change::Began) if metadata.replicas.cluster.has_announced_stop(peer) => {
                     tracing::info!(%peer, %address, "peer has shut down");
+                    metadata.replicas.record(&Event::PeerStopped(peer));
                 }
-                Some(Change::Began) => tracing::warn!(%peer, %address, "peer is unreachable"),
-                Some(Change::Ended) => tracing::info!(%peer, %address, "peer is reachable again"),
+                Some(Change::Began) => {
+                    tracing::warn!(%peer, %address, "peer is unreachable");
+                    metadata.replicas.record(&Event::PeerUnreachable(peer));
+                }
+                Some(Change::Ended) => {
+                    tracing::info!(%peer, %address, "peer is reachable again");
+                    metadata.replicas.record(&Event::PeerReachable(peer));
+                }
                 None => {}
             }
         }
@@ -106,8 +114,12 @@ fn update_quorum(quorum: &mut Outage, metadata: &MetadataCache, replica: &Replic
             let is_guarded = metadata.replicas.cluster.guard().is_guarded(broker_group);
             let cause = quorum_loss_cause(own, leader, voters.len(), &unreachable, is_guarded);
             tracing::error!(%broker_group, "quorum lost: {cause}");
+            metadata.replicas.record(&Event::QuorumLost { group: broker_group, cause });
         }
-        Some(Change::Ended) => tracing::info!(%broker_group, leader = leader.map(|node| node.0), "quorum regained"),
+        Some(Change::Ended) => {
+            tracing::info!(%broker_group, leader = leader.map(|node| node.0), "quorum regained");
+            metadata.replicas.record(&Event::QuorumRegained(broker_group));
+        }
         None => {}
     }
 }

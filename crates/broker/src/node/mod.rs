@@ -2,6 +2,7 @@
 
 pub mod admin;
 pub mod clients;
+mod events;
 mod leader_tasks;
 mod replicas;
 pub(crate) mod reports;
@@ -241,7 +242,7 @@ impl Broker {
     /// # Errors
     /// A flush failed.
     pub fn stop(&self) -> std::io::Result<()> {
-        self.0.replicas.cluster.stop()
+        self.0.replicas.cluster.stop().inspect(|()| self.record_exit(None))
     }
 
     /// Like [`Broker::stop`], but on the caller's runtime. For the simulation.
@@ -250,7 +251,7 @@ impl Broker {
     /// A flush failed.
     #[cfg(feature = "test-util")]
     pub async fn stop_here(&self) -> std::io::Result<()> {
-        self.0.replicas.cluster.stop_here().await
+        self.0.replicas.cluster.stop_here().await.inspect(|()| self.record_exit(None))
     }
 
     /// The handle for calls between nodes.

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use duolog_cluster::{PrepareReplica, ReplicaParts};
+use duolog_events::EventHistory;
 use duolog_types::NodeId;
 use tokio::sync::mpsc;
 
 use crate::config::Settings;
 use crate::delivery::LiteSubscriptions;
-use crate::node::{Broker, leader_tasks};
+use crate::node::{Broker, events, leader_tasks};
 use crate::replica::append_hook::AppendHook;
 use crate::replica::sequencer::{self, SequencerEvent};
 use crate::replica::store::{Factory, StateStore};
@@ -27,6 +28,7 @@ pub(super) fn prepare(
     store: impl StateStore,
     lite: Arc<LiteSubscriptions>,
     cached_producers_max: usize,
+    history: Arc<EventHistory>,
 ) -> (PrepareReplica, mpsc::UnboundedReceiver<OpenReplica>) {
     let store = Arc::new(store);
     let (sender, opened) = mpsc::unbounded_channel();
@@ -37,6 +39,7 @@ pub(super) fn prepare(
             factory: Arc::new(Factory {
                 store: store.clone(),
                 cached_producers_max,
+                events: history.clone(),
                 replica: Arc::downgrade(&replica),
             }),
             append_hook: Arc::new(AppendHook(replica.clone())),
@@ -55,6 +58,7 @@ impl OpenReplica {
     pub(super) fn start(self, broker: &Broker) {
         let Self { replica, sequencer_events } = self;
         broker.0.replicas.add(&replica);
+        let elections = events::watch_leadership(broker.0.replicas.clone(), replica.clone());
         let settings = Settings::clone(&broker.0.settings);
         let broker = broker.clone();
         let runtime = tokio::runtime::Handle::current();
@@ -65,6 +69,7 @@ impl OpenReplica {
         replica.group().spawn("sequencer", sequencer::run(replica.clone(), sequencer_events, start_tasks, settings));
         let tasks = replica.group().tasks();
         let id = Some(replica.id());
+        tasks.spawn_optional("election-events", id, elections);
         tasks.spawn("state-corruption", id, scrubber::watch(replica.clone()));
         tasks.spawn_optional("state-scrubber", id, scrubber::verify(replica.clone()));
     }

@@ -4,11 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use duolog_cluster::{Cluster, ClusterOptions, PrepareReplica, StartError, ThreadSafe};
+use duolog_events::EventHistory;
 use duolog_resources::Resources;
 use duolog_state_store::StoreBudget;
 use tokio::sync::mpsc;
 
 use crate::backup::BucketService;
+use crate::clock::wall_time;
 use crate::config::Settings;
 use crate::controller::Controller;
 use crate::controller::access::create_bootstrap_user;
@@ -48,6 +50,7 @@ use duolog_cluster::testing::Hooks;
 /// The components that exist before the replicas are open.
 struct Parts {
     data_dir: PathBuf,
+    events: Arc<EventHistory>,
     lite: Arc<LiteSubscriptions>,
     tiered_cache: Arc<TieredCache>,
     opened: mpsc::UnboundedReceiver<OpenReplica>,
@@ -57,8 +60,10 @@ impl Parts {
     fn new(settings: &Settings, options: &ClusterOptions, store: impl StateStore) -> (Self, PrepareReplica) {
         let lite = Arc::new(LiteSubscriptions::default());
         let tiered_cache = Arc::new(TieredCache::new(settings.bucket_cache_bytes));
-        let (prepare, opened) = prepare(options.node_id, store, lite.clone(), settings.cached_producers_max);
-        (Self { data_dir: options.data_dir.clone(), lite, tiered_cache, opened }, prepare)
+        let events = Arc::new(EventHistory::open(&options.data_dir, options.node_id, wall_time()));
+        let (prepare, opened) =
+            prepare(options.node_id, store, lite.clone(), settings.cached_producers_max, events.clone());
+        (Self { data_dir: options.data_dir.clone(), events, lite, tiered_cache, opened }, prepare)
     }
 }
 
@@ -111,10 +116,11 @@ impl Broker {
 
     fn assemble(settings: Settings, parts: Parts, cluster: Cluster, handle: &tokio::runtime::Handle) -> Self {
         let _runtime = handle.enter();
-        let Parts { data_dir, lite, tiered_cache, mut opened } = parts;
+        let Parts { data_dir, events, lite, tiered_cache, mut opened } = parts;
         let recovered: Vec<_> = std::iter::from_fn(|| opened.try_recv().ok()).collect();
         let settings = Arc::new(settings);
-        let replicas = Arc::new(ReplicaManager::new(data_dir, cluster, recovered[0].replica.clone()));
+        let replicas = Arc::new(ReplicaManager::new(data_dir, cluster, events, recovered[0].replica.clone()));
+        super::events::start(&replicas);
         let metadata = Arc::new(MetadataCache::new(replicas.clone()));
         let controller = Controller {
             replicas: replicas.clone(),

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use duolog_cluster::{Cluster, ClusterClock, ProposeError};
+use duolog_events::EventHistory;
 use duolog_state::Response;
 use duolog_state::command::Command;
 use duolog_types::bucket::ObjectRef;
+use duolog_types::events::Event;
 use duolog_types::{BrokerGroupId, FlushPolicy, NodeId, Term, TopicEnvironment};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -23,6 +25,7 @@ pub(crate) struct ReplicaManager {
     pub(crate) node_id: NodeId,
     pub(crate) data_dir: PathBuf,
     pub(crate) cluster: Cluster,
+    pub(crate) events: Arc<EventHistory>,
     /// The marker that the other nodes have found in their buckets, and when.
     pub(crate) confirmed_marker: Mutex<Option<(ObjectRef, Instant)>>,
     /// Nothing is deleted below this bucket epoch, because the last check has found another writer. Otherwise 0.
@@ -46,12 +49,13 @@ impl Drop for Registration {
 }
 
 impl ReplicaManager {
-    pub(crate) fn new(data_dir: PathBuf, cluster: Cluster, system: Arc<Replica>) -> Self {
+    pub(crate) fn new(data_dir: PathBuf, cluster: Cluster, events: Arc<EventHistory>, system: Arc<Replica>) -> Self {
         assert!(system.id().is_system(), "the first replica is of broker group {}", system.id());
         Self {
             node_id: system.node_id,
             data_dir,
             cluster,
+            events,
             confirmed_marker: Mutex::default(),
             stop_epoch: AtomicU64::new(0),
             upload_turn: tokio::sync::Mutex::default(),
@@ -123,6 +127,11 @@ impl ReplicaManager {
 
     pub(crate) fn clock(&self) -> &ClusterClock {
         self.cluster.clock()
+    }
+
+    /// Adds an observation of this node to the event history.
+    pub(crate) fn record(&self, event: &Event) {
+        self.events.record(self.clock().now(), event);
     }
 
     pub(crate) fn system(&self) -> Arc<Replica> {

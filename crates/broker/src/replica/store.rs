@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use duolog_cluster::{CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
+use duolog_events::EventHistory;
 use duolog_record::entry::EntryView;
 use duolog_state::command::Command;
 use duolog_state::rows::{Applied, MembershipRow};
@@ -15,10 +16,12 @@ use duolog_state::{
 };
 use duolog_state_store::{RocksFiles, RocksReader, RocksTables, StoreBudget};
 use duolog_types::bucket::{BucketState, ObjectRef};
+use duolog_types::events::AppliedEvent;
 use duolog_types::split::SplitIntent;
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex};
 
+use crate::clock::wall_time;
 use crate::replica::Replica;
 
 /// More released ranges than this are merged.
@@ -80,6 +83,7 @@ pub trait StateReader: TableReader {
 pub(crate) struct Factory<S> {
     pub(crate) store: Arc<S>,
     pub(crate) cached_producers_max: usize,
+    pub(crate) events: Arc<EventHistory>,
     /// Weak, because the replica owns its state.
     pub(crate) replica: Weak<Replica>,
 }
@@ -90,6 +94,7 @@ struct StoredState<T> {
     membership: Option<MembershipRow>,
     /// `None` in a private copy.
     replica: Option<Weak<Replica>>,
+    events: Arc<EventHistory>,
     released: Vec<RangeInclusive<LogIndex>>,
 }
 
@@ -107,7 +112,18 @@ impl<S: StateStore> Factory<S> {
         let mut machine = Machine::open(tables)?;
         machine.set_cached_producers_max(self.cached_producers_max);
         let membership = machine.membership()?;
-        Ok(Box::new(StoredState { machine, membership, replica, released: vec![LogIndex(0)..=LogIndex(u64::MAX)] }))
+        let events = self.events.clone();
+        if let Some(replica) = replica.as_ref().and_then(Weak::upgrade) {
+            let next = LogIndex(machine.applied().map_or(0, |applied| applied.index.0 + 1));
+            record(&events, &replica, next..next, &[]);
+        }
+        Ok(Box::new(StoredState {
+            machine,
+            membership,
+            replica,
+            events,
+            released: vec![LogIndex(0)..=LogIndex(u64::MAX)],
+        }))
     }
 }
 
@@ -118,6 +134,14 @@ impl<S: StateStore> StateFactory for Factory<S> {
 
     fn open_copy(&self, group: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>> {
         self.open_for(None, group, dir)
+    }
+}
+
+/// Adds applied entries to the event history. A data group takes no lock unless they have events.
+fn record(history: &EventHistory, replica: &Replica, entries: Range<LogIndex>, events: &[AppliedEvent]) {
+    if replica.id().is_system() || !events.is_empty() {
+        let now = replica.group.get().map_or_else(wall_time, |group| group.clock().now());
+        history.record_applied(now, replica.id(), entries, events);
     }
 }
 
@@ -185,6 +209,7 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
             self.membership = self.machine.membership()?;
         }
         if let Some((last, replica)) = chunk.last().zip(self.replica.as_ref().and_then(Weak::upgrade)) {
+            record(&self.events, &replica, chunk[0].index..LogIndex(last.index.0 + 1), &applied.history);
             replica.applied(last.index, &applied.events);
         }
         self.released.extend(applied.released);

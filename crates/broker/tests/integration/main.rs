@@ -9,6 +9,7 @@ mod common;
 mod compaction;
 mod corruption;
 mod deferred;
+mod events;
 mod fetch;
 mod forks;
 mod gaps;

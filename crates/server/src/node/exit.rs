@@ -5,9 +5,29 @@
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
-use std::{env, io};
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{env, io, thread};
+
+use duolog_broker::Broker;
 
 use super::{hangup, logging};
+
+/// How long a failed node waits for its disk, which may hang.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Tries to add a fatal error to the event history.
+pub fn record_failure(broker: &Broker, error: &anyhow::Error) {
+    let broker = broker.clone();
+    let reason = format!("{error:#}");
+    let (running, ended) = mpsc::channel::<()>();
+    // The channel also closes if the thread cannot start.
+    let _ = thread::Builder::new().spawn(move || {
+        broker.record_exit(Some(reason));
+        drop(running);
+    });
+    let _ = ended.recv_timeout(RECORD_TIMEOUT);
+}
 
 /// Starts the node again in this process, so that it needs no supervisor. Returns only if that fails.
 pub fn restart() -> io::Error {

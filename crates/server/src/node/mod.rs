@@ -138,6 +138,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     runtime.spawn(dependencies.clone().report(broker.clone()));
     let ports = ClientPorts { kafka, rocketmq, remoting, certificates, dependencies };
     let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, &http_state, http));
+    let result = result.inspect_err(|error| exit::record_failure(broker, error));
     let result = result.map_err(|error| restart_if_rolled_back(&config, error));
     // After a fatal error the node can no longer keep its guarantees, so it exits without flushing.
     match result.inspect_err(|error| tracing::error!(reason = %error, "fatal error, exiting"))? {
@@ -147,6 +148,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
         }
         Stop::Removed => tracing::info!("node {} was removed from the cluster, exiting", config.node_id),
     }
+    broker.record_exit(None);
     Ok(())
 }
 
