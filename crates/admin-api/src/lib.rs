@@ -22,6 +22,7 @@
 //! | `GET /cluster` | | [`Cluster`] |
 //! | `PATCH /cluster` | [`AlterCluster`] | [`Balance`] |
 //! | `GET /cluster/activity` | ?[`ActivityQuery`] | [`Activity`] |
+//! | `GET /cluster/events` | ?[`EventQuery`] | [`EventList`] |
 //! | `GET`, `PATCH /cluster/expiry` | [`AlterExpiry`] | [`Expiry`], for `GET` |
 //! | `GET /cluster/state-hashes` | ?[`StateHashQuery`] | [`StateHashes`] |
 //! | `GET`, `POST /cluster/upgrade` | [`Upgrade`] | [`FeatureLevels`]; 409 if a node is too old, 503 if one is down |
@@ -101,6 +102,7 @@ mod cluster;
 mod common;
 mod diagnostics;
 mod durability;
+mod events;
 mod expiry;
 mod groups;
 mod link_verify;
@@ -120,6 +122,7 @@ pub use cluster::*;
 pub use common::*;
 pub use diagnostics::*;
 pub use durability::*;
+pub use events::*;
 pub use expiry::*;
 pub use groups::*;
 pub use link_verify::*;

@@ -7,6 +7,7 @@ mod cluster;
 mod data;
 mod diagnostics;
 mod durability;
+mod events;
 mod expiry;
 mod links;
 mod nodes;
@@ -27,6 +28,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.api(Permission::Open, route!(openapi));
     session::add(routes);
     cluster::add(routes);
+    events::add(routes);
     nodes::add(routes);
     balancer::add(routes);
     recovery::add(routes);
