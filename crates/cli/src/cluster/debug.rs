@@ -27,8 +27,9 @@ use crate::terminal::output::{count, printable, size};
 use crate::terminal::run;
 
 /// The files about the whole cluster, and their endpoints.
-const OVERVIEWS: [(&str, &str); 9] = [
+const OVERVIEWS: [(&str, &str); 10] = [
     ("cluster.json", "/cluster"),
+    ("events.json", "/cluster/events?limit=10000"),
     ("balancer.json", "/balancer"),
     ("bucket.json", "/bucket"),
     ("links.json", "/links"),

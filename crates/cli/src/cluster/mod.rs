@@ -8,6 +8,7 @@ mod clean;
 mod clients;
 pub(crate) mod debug;
 mod drain;
+mod events;
 mod expiry;
 mod health;
 mod moves;
@@ -36,6 +37,8 @@ pub enum ClusterCommand {
     Status(status::StatusCommand),
     /// Checks cluster health. Exit code 0: healthy, 1: degraded, 2: unavailable.
     Health(health::HealthCommand),
+    /// Shows what happened: starts, crashes, elections, moves, splits and config changes.
+    Events(events::EventsCommand),
     /// Lists the heaviest clients, and the memory pools of each node.
     Clients(clients::ClientsCommand),
     /// Lists the connected RocketMQ producers.
@@ -75,6 +78,7 @@ impl ClusterCommand {
         match self {
             Self::Status(command) => run::block_on(status::run(command))?,
             Self::Health(command) => return run::block_on(health::run(command)),
+            Self::Events(command) => run::block_on(events::run(command))?,
             Self::Clients(command) => run::block_on(clients::run(command))?,
             Self::Producers(command) => run::block_on(producers::run(command))?,
             Self::CanStop(command) => return run::block_on(can_stop::run(command)),

@@ -1,4 +1,4 @@
-//! `duolog debug bundle` against real nodes.
+//! `duolog debug bundle` and `duolog cluster events` against real nodes.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -8,7 +8,7 @@ use std::process::{Output, Stdio};
 use flate2::read::GzDecoder;
 use serde_json::Value;
 
-use crate::common::{Cluster, Layout, command, wait_for};
+use crate::common::{Cluster, Layout, command, duolog, wait_for};
 
 /// Every value that must not be in a bundle contains this.
 const MARK: &str = "classified";
@@ -95,9 +95,24 @@ fn bundle_has_every_reachable_node_and_no_secret() {
     let files = bundle(&cluster, ["ann", "classified-too"]);
     assert!(is_missing(&files, "cluster.json") && files.keys().all(|name| !name.starts_with("node-")), "{files:?}");
 
+    let grant: Vec<_> = "acl create --user ann --cluster --operation describe".split(' ').collect();
+    assert!(run(&cluster, ADMIN, &grant, "").status.success());
+    let output = run(&cluster, ["ann", "classified-too"], &["cluster", "events", "--since", "1h"], "");
+    let events = String::from_utf8_lossy(&output.stdout);
+    assert!(events.contains("node 0 started") && !events.contains("orders"), "{output:?}");
+
     cluster.node_mut(1).kill();
     cluster.node_mut(2).kill();
     let files = bundle(&cluster, ADMIN);
     assert!(files.contains_key("node-0/log.txt") && files.contains_key("cluster.json"), "{:?}", files.keys());
     assert!(is_missing(&files, "node-1") && is_missing(&files, "node-2"), "{}", files["manifest.json"]);
+    assert!(files["events.json"].contains("86400123") && is_missing(&files, "events.json"));
+
+    assert!(cluster.node_mut(0).terminate().success());
+    let output = duolog(&["cluster", "events", "--data-dir", cluster.node(0).data().to_str().unwrap()]);
+    let events = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        events.contains("retention.ms: (not set) -> 86400123") && events.contains("node 0 shut down"),
+        "{output:?}"
+    );
 }
