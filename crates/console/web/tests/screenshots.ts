@@ -16,6 +16,7 @@ const PAGES = [
   "groups",
   "transactions",
   "clients",
+  "events",
   "links",
   "security",
 ];

@@ -7,6 +7,7 @@ import type { Cluster, Identity } from "../api/schema";
 import { BackupsPage } from "../backups/BackupsPage";
 import { ClientsPage } from "../clients/ClientsPage";
 import { DurabilityPage } from "../durability/DurabilityPage";
+import { EventsPage } from "../events/EventsPage";
 import { GroupPage } from "../groups/GroupPage";
 import { GroupsPage } from "../groups/GroupsPage";
 import { LinkPage } from "../links/LinkPage";
@@ -27,6 +28,7 @@ import { Badge, Notice } from "../ui/status";
 
 const SECTIONS = [
   ["overview", "Overview"],
+  ["events", "Events"],
   ["durability", "Durability"],
   ["topics", "Topics"],
   ["producers", "Producers"],
@@ -44,6 +46,8 @@ function page([section, name, tab]: string[], identity: Identity, cluster: Live<
   switch (section || "overview") {
     case "overview":
       return <OverviewPage cluster={cluster} />;
+    case "events":
+      return <EventsPage />;
     case "nodes":
       return name ? <NodePage key={name} id={name} cluster={cluster} /> : <OverviewPage cluster={cluster} />;
     case "durability":

@@ -1,6 +1,7 @@
 /** Strokes on a grid of 16 × 16. */
 const PATHS = {
   overview: "M2.5 2.5h4v4h-4zM9.5 2.5h4v4h-4zM2.5 9.5h4v4h-4zM9.5 9.5h4v4h-4z",
+  events: "M8 1.8a6.2 6.2 0 1 0 0 12.4A6.2 6.2 0 0 0 8 1.8M8 4.5V8l2.5 1.5",
   durability: "M8 1.8 13.2 3.6v4.2c0 3-2.1 5.3-5.2 6.4C4.9 13.1 2.8 10.8 2.8 7.8V3.6zM5.8 8l1.6 1.6 2.9-3.1",
   topics: "M2.5 4h7m3 0h1M2.5 8h3m3 0h5M2.5 12h8m3 0h0",
   producers: "M2.5 6h4v4h-4zM6.5 8h7M11 5.5 13.5 8 11 10.5",
