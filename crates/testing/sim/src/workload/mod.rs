@@ -11,6 +11,7 @@ mod backups;
 mod check_back;
 mod cluster_calls;
 mod consumer_protocol;
+mod events;
 mod extra;
 mod groups;
 mod lite;
@@ -209,6 +210,7 @@ pub async fn run(clients: Clients, mut random: Random) -> duolog_simulator::Resu
         tasks.push(spawn_local(backups::run(clients.clone(), random.fork())));
         tasks.push(spawn_local(records::replay::run(clients.clone(), random.fork())));
     }
+    tasks.push(spawn_local(events::run(clients.clone(), random.fork())));
     for task in tasks {
         task.await?;
     }
