@@ -52,7 +52,7 @@ pub struct Guarantee {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TopicDurability {
     pub topic: String,
-    /// The mode for new records, with its guarantees on this topic's number of replicas.
+    /// The weakest mode that a producer can get, with its guarantees on this topic's number of replicas.
     #[serde(flatten)]
     pub mode: DurabilityMode,
     /// How long a record may wait for its flush. Null with synchronous flush.

@@ -35,7 +35,7 @@ pub struct Topic {
     pub mirror: Option<TopicMirror>,
     pub partitions: u32,
     pub replicas: u32,
-    /// `REPLICATION/FLUSH`, such as `sync/async`.
+    /// `REPLICATION/FLUSH`, such as `sync/async`: the weakest mode that a producer can get.
     pub durability: String,
     /// The high watermarks minus the log start offsets. It exceeds the number of records by those that compaction removed, and
     /// by transaction markers. Null if a leader is missing.

@@ -25,7 +25,7 @@ const TAIL: &str = "unreplicated records may be lost";
 const INTERVAL: &str = "the last flush interval may be lost";
 const RETURNS: &str = "kept, if the only machine returns";
 const ACKS_NOTE: &str =
-    "min.insync.replicas=1: this applies to acks=all; batches with acks=0 or acks=1 are replicated asynchronously";
+    "min.insync.replicas=1: only acks=0 and acks=1 get this mode; acks=all and RocketMQ wait for a quorum";
 
 pub(super) fn add(routes: &mut Routes) {
     routes.api(Permission::Cluster(Describe), route!(report));

@@ -239,7 +239,10 @@ fn alters_topic(http: Http) {
     http.ok("PATCH /topics/t/configs", r#"{"durability": "sync/async"}"#);
     wait_for("the leader has the new partition", || http.get("/topics/t")["partitions"][2]["high_watermark"] == 0);
     assert_eq!(http.get("/topics/t")["topic"]["durability"], "sync/async");
-    http.ok("POST /topics", r#"{"name": "gone"}"#);
+    let created = http.ok("POST /topics", r#"{"name": "gone", "configs": {"min.insync.replicas": "1"}}"#);
+    assert_eq!(created["durability"], "async/sync");
+    assert_eq!(http.get("/topics/gone")["topic"]["durability"], "async/sync");
+    assert_eq!(http.get("/durability?topic=gone")["topics"][0]["durability"], "async/sync");
     http.ok("DELETE /topics/gone", "");
     http.fails("GET /topics/gone/records", "", 404, "does not exist");
 }

@@ -176,6 +176,15 @@ impl TopicConfig {
         Durability { replication, flush }
     }
 
+    /// The weakest durability that a producer can get. Operators see this mode.
+    #[must_use]
+    pub fn weakest_durability(&self) -> Durability {
+        match self.acks_select_replication() {
+            true => Durability { replication: ReplicationMode::Async, ..self.durability() },
+            false => self.durability(),
+        }
+    }
+
     /// Whether `acks=0` and `acks=1` select asynchronous replication for their batch: with `min.insync.replicas=1`, unless
     /// `duolog.replication` is set.
     #[must_use]

@@ -92,6 +92,15 @@ fn acks_select_the_replication_only_with_min_insync_replicas_1() {
     assert!(!selects(&[("min.insync.replicas", "1"), ("duolog.replication", "sync")]));
 }
 
+#[test]
+fn weakest_durability_is_that_of_acks_1() {
+    let weakest = |pairs: &[(&str, &str)]| config(pairs).unwrap().weakest_durability().to_string();
+    assert_eq!(weakest(&[]), "sync/sync");
+    assert_eq!(weakest(&[("min.insync.replicas", "1")]), "async/sync");
+    assert_eq!(weakest(&[("min.insync.replicas", "1"), ("flush.messages", "9")]), "async/async");
+    assert_eq!(weakest(&[("min.insync.replicas", "1"), ("duolog.replication", "sync")]), "sync/sync");
+}
+
 /// What Kafka 4.4.0 describes after each value was set; `None` where it responds with INVALID_CONFIG.
 #[test]
 fn values_have_kafkas_syntax() {

@@ -13,9 +13,9 @@ use crate::replica::leader_log::Exposure;
 pub struct TopicDurability {
     /// The topic's name.
     pub topic: String,
-    /// The mode for new records.
+    /// The weakest mode that a producer can get.
     pub durability: Durability,
-    /// Whether batches with `acks=0` or `acks=1` are replicated asynchronously regardless of the mode.
+    /// Whether only batches with `acks=0` or `acks=1` are replicated asynchronously.
     pub acks_select_replication: bool,
     /// How long a record may wait for its flush, in milliseconds; `None` with synchronous flush.
     pub flush_ms: Option<u32>,
@@ -79,7 +79,7 @@ impl Broker {
         let config = &topic.row.config;
         TopicDurability {
             topic: topic.row.name.clone(),
-            durability: config.durability(),
+            durability: config.weakest_durability(),
             acks_select_replication: config.acks_select_replication(),
             flush_ms: match config.flush_policy() {
                 FlushPolicy::Now => None,

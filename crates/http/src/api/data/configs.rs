@@ -137,11 +137,15 @@ pub(super) fn with_durability(
     Ok(configs)
 }
 
-/// The durability according to a topic's effective configs.
+/// [`TopicConfig::weakest_durability`], according to a topic's effective configs.
 pub(super) fn durability_of(configs: &[ConfigValue]) -> String {
-    let value =
-        |key: &str| configs.iter().find(|config| config.key.name == key).map_or("unknown", |config| &config.value);
-    format!("{}/{}", value(REPLICATION_KEY), value(FLUSH_KEY))
+    let selecting = [REPLICATION_KEY, FLUSH_KEY, "min.insync.replicas", "flush.messages"];
+    let set =
+        configs.iter().filter(|config| config.source != ConfigSource::Default && selecting.contains(&config.key.name));
+    match TopicConfig::new(set.map(|config| (config.key.name, config.value.as_str()))) {
+        Ok(config) if !configs.is_empty() => config.weakest_durability().to_string(),
+        _ => "unknown".to_owned(),
+    }
 }
 
 #[cfg(test)]

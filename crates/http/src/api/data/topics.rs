@@ -68,7 +68,7 @@ fn summary(view: &TopicView, ranges: &Ranges) -> Topic {
         mirror: view.config.mirror().map(|mirror| TopicMirror { link: mirror.link, promoting: mirror.is_fenced }),
         partitions: view.partitions.len() as u32,
         replicas: view.partitions.iter().map(|partition| partition.replicas.len() as u32).max().unwrap_or(0),
-        durability: view.config.durability().to_string(),
+        durability: view.config.weakest_durability().to_string(),
         retained_offsets: ranges.offsets(view),
         retained_bytes: ranges.sum(view, |range| range.bytes),
         local_bytes: ranges.sum(view, |range| range.local_bytes),
