@@ -4,6 +4,7 @@
 
 mod load;
 mod report;
+mod watch;
 
 use std::pin::pin;
 use std::time::Duration;
@@ -24,6 +25,7 @@ use crate::terminal::run;
 use crate::terminal::time::parse_duration;
 use load::{Load, Shape};
 use report::{Measurement, Target};
+use watch::weakest_during;
 
 const BATCH_BYTES_MAX: u64 = 16 << 20;
 const DURATION_MAX: Duration = Duration::from_secs(86_400);
@@ -161,6 +163,9 @@ impl BenchCommand {
             };
             if !self.output.is_json() {
                 crate::note!("measuring {} for {:?} on topic {}\n", target.durability, self.duration, target.topic);
+                if self.topic.is_some() {
+                    explain_mode(&api, &target.topic).await;
+                }
             }
             tokio::select! {
                 biased;
@@ -201,12 +206,24 @@ impl BenchCommand {
     }
 
     async fn measure(&self, cluster: &Cluster, target: Target, bytes_max: u64) -> anyhow::Result<Measurement> {
+        let api = cluster.api()?;
         let producers = (0..self.concurrency).map(|_| cluster.kafka()).collect::<anyhow::Result<Vec<_>>>()?;
         let load = Load::new(&producers, &target.topic, target.partitions, self.shape());
         let warm_up_bytes = bytes_max / 5;
         load.run(self.warm_up, warm_up_bytes).await?;
-        let tally = load.run(self.duration, bytes_max - warm_up_bytes).await?;
-        Ok(Measurement::new(target, self.shape(), tally))
+        let measured = load.run(self.duration, bytes_max - warm_up_bytes);
+        let (tally, durability) = if self.topic.is_some() {
+            weakest_during(measured, target.durability, || current_mode(&api, &target.topic)).await
+        } else {
+            (measured.await, target.durability)
+        };
+        if durability != target.durability {
+            crate::note!(
+                "warning: the mode of topic {} changed during the run; the result names the weakest\n",
+                target.topic
+            );
+        }
+        Ok(Measurement::new(Target { durability, ..target }, self.shape(), tally?))
     }
 
     fn print(&self, bytes_max: u64, measurements: &[Measurement]) -> anyhow::Result<()> {
@@ -255,6 +272,19 @@ async fn describe(api: &Api, name: &str) -> anyhow::Result<Target> {
     ensure!(topic.partitions > 0, "topic {name:?} has no partitions");
     let durability = mode(&topic.durability)?;
     Ok(Target { topic: topic.name, partitions: topic.partitions.into(), replicas: topic.replicas, durability })
+}
+
+async fn current_mode(api: &Api, topic: &str) -> Option<Durability> {
+    Some(describe(api, topic).await.ok()?.durability)
+}
+
+/// Prints the conditions of a topic's mode, if the user may describe the cluster.
+async fn explain_mode(api: &Api, topic: &str) {
+    let filter = admin::TopicFilter { topic: Some(topic.to_owned()) };
+    let Ok(report) = api.query::<admin::DurabilityReport>("/durability", &filter).await else { return };
+    for note in report.topics.into_iter().filter_map(|topic| topic.note) {
+        crate::note!("note: {note}\n");
+    }
 }
 
 async fn delete(api: &Api, topics: &[String]) -> anyhow::Result<()> {
