@@ -59,7 +59,7 @@ struct Services {
     locks: LockService,
     bucket: BucketService,
     mirrors: MirrorService,
-    remote_offsets: Mutex<Arc<crate::node::reports::lag::RemoteOffsets>>,
+    lag_sources: Mutex<Arc<crate::node::reports::lag::LagSources>>,
     history: Arc<Mutex<History>>,
     dependency_problems: Mutex<Vec<admin::health::Problem>>,
     started_at: tokio::time::Instant,

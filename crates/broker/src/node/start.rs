@@ -186,7 +186,7 @@ impl Broker {
             pop,
             locks,
             bucket,
-            remote_offsets: Default::default(),
+            lag_sources: Default::default(),
             history: Arc::default(),
             dependency_problems: parking_lot::Mutex::default(),
             started_at: tokio::time::Instant::now(),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::background::{quiet, rows_per_item, rows_read_in};
 use crate::common::{Node, TIMEOUT, until};
+use crate::transactions::Producer;
 use bytes::Bytes;
 use duolog_broker::BrokerError;
 use duolog_broker::api::{
@@ -17,7 +18,10 @@ use duolog_record::group::{CommittedOffset, OffsetCommit};
 use duolog_simulator::{Executor, pass, scenario};
 use duolog_state::EntryKind;
 use duolog_state::command::{Command, GroupCommand};
-use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use duolog_types::{
+    BrokerGroupId, FeatureLevel, FlushPolicy, LeaderEpoch, Offset, TimestampMs, TopicPartition, TransactionOutcome,
+    TransactionVersion,
+};
 
 fn join_of(group: &str) -> JoinRequest {
     JoinRequest {
@@ -144,6 +148,13 @@ impl Node {
         let mut lags: Vec<String> = lags.map(str::to_owned).collect();
         lags.sort();
         lags
+    }
+
+    /// The lag in time of group "g" in topic "t", in whole minutes.
+    fn lag_minutes(&self) -> u64 {
+        let metrics = self.broker.render_metrics();
+        let name = "duolog_consumer_group_lag_seconds{group=\"g\",topic=\"t\"} ";
+        metrics.lines().find_map(|line| line.strip_prefix(name)).unwrap().parse::<u64>().unwrap() / 60
     }
 
     fn truncated_offsets(&self) -> u64 {
@@ -325,6 +336,49 @@ fn lag_is_reported_until_group_is_deleted() {
     let per_topic = duolog_broker::prometheus::encode(&registry);
     assert!(per_topic.contains("\nduolog_consumer_group_lag{group=\"h\",topic=\"t\"} 5\n"), "{per_topic}");
     assert!(!per_topic.contains("partition=\""), "{per_topic}");
+}
+
+#[scenario]
+fn assigned_partition_has_a_lag_before_its_first_commit() {
+    let node = Node::with_topic(&[]);
+    for records in [3, 2] {
+        node.produce_records("t", 0, records);
+        pass(Duration::from_secs(61));
+    }
+    let joined = node.join("g");
+    // Partition 0 of topic "t".
+    node.sync("g", &joined, &[0, 0, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0]);
+    let check = |records: u64, minutes: u64| {
+        pass(Duration::from_secs(1));
+        assert_eq!(node.lags(), [format!("group=\"g\",topic=\"t\",partition=\"0\"}} {records}")]);
+        assert_eq!(node.lag_minutes(), minutes);
+    };
+    let has_commit_time = || node.broker.render_metrics().contains("_last_commit_timestamp_seconds{group=\"g\"");
+    check(5, 2);
+    assert!(node.committed_offsets("g", None).is_empty() && !has_commit_time());
+
+    assert_eq!(node.commit_offsets("g", Some(&joined), &[("t", 0, 1)]), [Ok(())]);
+    check(4, 2);
+    assert!(has_commit_time());
+    let topic = TopicRef::Name("t".to_owned());
+    node.runtime.block_on(node.broker.partitions().delete_records(topic, 0, Some(Offset(3)), TIMEOUT)).unwrap();
+    check(2, 1);
+    assert_eq!(node.commit_offsets("g", Some(&joined), &[("t", 0, 5)]), [Ok(())]);
+    check(0, 0);
+}
+
+#[scenario]
+fn transaction_marker_has_no_lag_in_time() {
+    let node = Node::with_topic(&[]);
+    let mut producer = Producer::new(&node, "p", TransactionVersion::V2, 60_000);
+    producer.write(&node, "read", 1);
+    producer.end(&node, TransactionOutcome::Commit);
+    pass(Duration::from_secs(61));
+    assert_eq!(node.lags(), ["group=\"g\",topic=\"t\",partition=\"1\"} 1"]);
+    assert_eq!(node.lag_minutes(), 0);
+    node.produce_records("t", 1, 1);
+    pass(Duration::from_secs(61));
+    assert_eq!(node.lag_minutes(), 1);
 }
 
 #[scenario]

@@ -16,7 +16,7 @@ use crate::node::Broker;
 use crate::replica::term::published::MARK;
 
 /// The protocol type of Kafka's consumers. Groups of other types encode assignments differently.
-const CONSUMER: &str = "consumer";
+pub(super) const CONSUMER: &str = "consumer";
 
 /// A consumer group as its coordinator knows it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -231,7 +231,7 @@ fn consumer(broker: &Broker, empty: GroupOverview, group: ConsumerGroupDescripti
 }
 
 /// The partitions of a consumer's assignment, by topic; `None` if it is malformed.
-fn assigned_partitions(assignment: &[u8]) -> Option<BTreeMap<String, Vec<u32>>> {
+pub(super) fn assigned_partitions(assignment: &[u8]) -> Option<BTreeMap<String, Vec<u32>>> {
     let mut assigned: BTreeMap<String, Vec<u32>> = BTreeMap::new();
     decode_assignment(assignment, |topic, partition| {
         // No topic has a longer name, and each partition would pay for its comparison.

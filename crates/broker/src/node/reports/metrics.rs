@@ -16,19 +16,13 @@ use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
-use crate::delivery::share::progress;
 use crate::metadata::image::{MetadataImage, Topic};
 use crate::monitoring::activity::Traffic;
 use crate::monitoring::prometheus;
 use crate::node::Broker;
-use crate::node::reports::lag;
+use crate::node::reports::lag_series::LagSeries;
 use crate::replica::Replica;
 use crate::replica::counters::Counters;
-
-/// Byte limit for all lag lines. Any offset commit creates a group, and group names may be long.
-const LAG_BYTES_MAX: usize = 8 << 20;
-/// Estimated bytes of a lag line without the names of its group and topic.
-const LAG_LINE_BYTES: usize = 70;
 
 type Labels = Vec<(&'static str, String)>;
 
@@ -640,74 +634,14 @@ impl Broker {
         }
 
         let led: HashMap<_, _> = led.into_iter().map(|(topic, at, ends)| (at, (topic, ends.0))).collect();
-        let mut lags = Vec::new();
-        let mut in_flight = Vec::new();
-        let is_cut = !led.is_empty() && self.collect_lags(&catalog, &led, per_partition, &mut lags);
-        let is_cut = self.collect_shares(&catalog, per_partition, &mut lags, &mut in_flight) || is_cut;
-        family(encoder, "share_group_in_flight_records", Gauge, "Records that the members hold.", in_flight)?;
-        family(encoder, "consumer_group_lag", Gauge, "Records from a committed offset to the high watermark.", lags)?;
-        let cut = [(Labels::new(), u64::from(is_cut))];
+        let lags = LagSeries::collect(self, &catalog, &led, per_partition);
+        family(encoder, "share_group_in_flight_records", Gauge, "Records that the members hold.", lags.in_flight)?;
+        family(encoder, "consumer_group_lag", Gauge, "Records that a group still has to read.", lags.records)?;
+        family(encoder, "consumer_group_lag_seconds", Gauge, "Age of the oldest unread record.", lags.seconds)?;
+        let help = "Time of the newest offset commit.";
+        family(encoder, "consumer_group_last_commit_timestamp_seconds", Gauge, help, lags.last_commits)?;
+        let cut = [(Labels::new(), u64::from(lags.is_cut))];
         family(encoder, "consumer_group_lag_cut", Gauge, "1 while the lag metrics are incomplete.", cut)
-    }
-
-    /// Collects the lags of the partitions that this node leads. Returns whether some are missing.
-    fn collect_lags(
-        &self,
-        catalog: &MetadataImage,
-        led: &HashMap<TopicPartition, (&Topic, Offset)>,
-        per_partition: bool,
-        lags: &mut Vec<(Labels, u64)>,
-    ) -> bool {
-        let (remote, mut bytes) = (self.0.remote_offsets.lock().clone(), 0);
-        let local = self.0.replicas.all().filter(|replica| !remote.contains_key(&replica.id()));
-        let local = local.flat_map(|replica| lag::stored_offsets(replica, catalog));
-        for (group, offsets) in local.chain(remote.values().flat_map(|listed| listed.groups.iter().cloned())) {
-            let mut sums = BTreeMap::<(&str, Option<u32>), u64>::new();
-            for (at, committed) in offsets {
-                let Some((topic, high_watermark)) = led.get(&at) else { continue };
-                let sum = sums.entry((topic.row.name.as_str(), per_partition.then_some(at.partition))).or_default();
-                // After an allowed loss, a committed offset may exceed the log end until it is truncated.
-                *sum = sum.saturating_add(non_negative(high_watermark.0.saturating_sub(committed.0)));
-            }
-            for ((topic, partition), lag) in sums {
-                if bytes >= LAG_BYTES_MAX {
-                    return true;
-                }
-                let (labels, line_bytes) = lag_labels(&group.0, topic, partition);
-                bytes += line_bytes;
-                lags.push((labels, lag));
-            }
-        }
-        remote.values().any(|listed| !listed.is_complete)
-    }
-
-    /// Like [`Self::collect_lags`], for share groups.
-    fn collect_shares(
-        &self,
-        catalog: &MetadataImage,
-        per_partition: bool,
-        lags: &mut Vec<(Labels, u64)>,
-        in_flight: &mut Vec<(Labels, u64)>,
-    ) -> bool {
-        let mut sums = BTreeMap::<Labels, (u64, u64)>::new();
-        let mut bytes = 0;
-        for (group, at, progress) in self.0.replicas.all().flat_map(|replica| progress::led(&replica)) {
-            let Some(topic) = catalog.by_id(at.topic) else { continue };
-            let (labels, line_bytes) = lag_labels(&group.0, &topic.row.name, per_partition.then_some(at.partition));
-            if let Some(sum) = sums.get_mut(&labels) {
-                *sum = (sum.0 + progress.lag, sum.1 + progress.in_flight);
-            } else if bytes < LAG_BYTES_MAX {
-                bytes += 2 * line_bytes;
-                sums.insert(labels, (progress.lag, progress.in_flight));
-            }
-        }
-        in_flight.extend(sums.iter().map(|(labels, sum)| (labels.clone(), sum.1)));
-        // A share fetch may name a consumer group, and a series must not occur twice.
-        for (labels, _) in &*lags {
-            sums.remove(labels);
-        }
-        lags.extend(sums.into_iter().map(|(labels, sum)| (labels, sum.0)));
-        bytes >= LAG_BYTES_MAX
     }
 
     /// The partitions that this node leads, with their topics, high watermarks and log ends.
@@ -786,15 +720,6 @@ fn of_group(group: BrokerGroupId) -> Labels {
 
 fn of_partition(topic: &Topic, at: &TopicPartition) -> Labels {
     vec![("topic", topic.row.name.to_string()), ("partition", at.partition.to_string())]
-}
-
-/// The labels of a group's series, and the estimated size of its line.
-fn lag_labels(group: &str, topic: &str, partition: Option<u32>) -> (Labels, usize) {
-    let mut labels = vec![("group", group.to_owned()), ("topic", topic.to_owned())];
-    labels.extend(partition.map(|partition| ("partition", partition.to_string())));
-    let escapes = group.matches(['\\', '"', '\n']).count();
-    let bytes = LAG_LINE_BYTES + escapes + labels.iter().map(|(_, value)| value.len()).sum::<usize>();
-    (labels, bytes)
 }
 
 fn non_negative(value: i64) -> u64 {
