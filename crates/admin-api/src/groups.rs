@@ -29,9 +29,13 @@ pub struct Group {
     pub members: Option<u32>,
     /// The topics with a committed offset, an assignment or a subscription.
     pub topics: Vec<String>,
-    /// The offsets between the committed offsets and the high watermarks. Null if a leader is missing or nothing is committed.
+    /// The offsets that it still has to read. Null if a leader is missing, or the group has no partitions.
     /// The lag of a share group excludes the offsets that it has settled.
     pub lag: Option<u64>,
+    /// The longest `lag_ms` of its partitions. Null if one is unknown.
+    pub lag_ms: Option<u64>,
+    /// The time of its newest offset commit, in milliseconds since 1970. Null if there is none, as in a share group.
+    pub last_commit_ms: Option<i64>,
     /// The offsets that the members of a share group hold. Null for other groups, and if the lag is null.
     pub in_flight: Option<u64>,
     /// The node that coordinates the group.
@@ -97,8 +101,13 @@ pub struct GroupOffset {
     /// In a share group, the start offset: all records below it are settled.
     pub committed: Option<i64>,
     pub high_watermark: Option<i64>,
-    /// Null if nothing is committed or the leader is missing.
+    /// The retained offsets from the committed offset on, or all if nothing is committed. Null if the leader is missing, and
+    /// before the first fetch of a share group.
     pub lag: Option<u64>,
+    /// The time since the oldest unread record arrived; 0 if there is none. Null if it is unknown.
+    pub lag_ms: Option<u64>,
+    /// When the offset was committed, in milliseconds since 1970. Null if it was not, as in a share group.
+    pub last_commit_ms: Option<i64>,
     /// The offsets that the members of a share group hold. Null for other groups, and if the lag is null.
     pub in_flight: Option<u64>,
     /// The member that is assigned the partition. Null in a share group, whose members share partitions.

@@ -222,6 +222,7 @@ impl Broker {
         let broker = Arc::new(self.clone());
         calls.register::<ListRanges>(&broker);
         calls.register::<crate::node::reports::lag::ListCommitted>(&broker);
+        calls.register::<crate::node::reports::lag_time::FindLagTimes>(&broker);
         calls.register::<ListGroups>(&broker);
         calls.register::<crate::node::admin::expiry::FindOverdue>(&broker);
         calls.register::<DescribeGroup>(&broker);

@@ -223,6 +223,8 @@ fn resets_and_deletes_group(http: Http) {
     assert_eq!(reset(true), json!([1, 1]));
     assert_eq!(column(&http.get("/groups")["groups"], "lag"), json!([4]));
     assert_eq!(column(&http.get("/groups/g")["offsets"], "lag"), json!([2, 2]));
+    wait_for("a lag in time", || http.get("/groups")["groups"][0]["lag_ms"].as_u64() > Some(0));
+    assert!(http.get("/groups/g")["offsets"][0]["last_commit_ms"].is_i64());
     let trace = http.get("/topics/t/partitions/0/records/0/trace");
     assert_eq!(trace["groups"], json!([{"group": "g", "committed": 1, "is_past": true}]));
     assert_eq!(http.get("/groups/g/dead-letters")["records"], json!([]));

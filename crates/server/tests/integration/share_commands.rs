@@ -65,6 +65,7 @@ fn share_group_is_shown_reset_and_deleted() {
         json!(["protocol", "members", "lag", "in_flight"].map(|field| &group[field])),
         json!(["share", 1, 4, 3])
     );
+    assert!(group["lag_ms"].is_u64() && group["last_commit_ms"].is_null(), "{group}");
     let described = run("group describe workers");
     assert!(described.contains("IN FLIGHT") && described.contains("dead letters in letters: 1"), "{described}");
     assert!(node.get("/api/v1/groups/workers/dead-letters").unwrap().1.contains("__dlq.errors.offset"));

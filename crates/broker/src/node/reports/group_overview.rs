@@ -70,6 +70,8 @@ pub struct MemberOverview {
 pub struct GroupProgress {
     /// Partition numbers and their offsets, by topic name.
     pub committed: BTreeMap<String, Vec<(u32, i64)>>,
+    /// When each offset was committed, in milliseconds since 1970, by topic name and partition number.
+    pub commit_times_ms: BTreeMap<String, BTreeMap<u32, i64>>,
     /// Whether a partition leader committed an offset for RocketMQ consumers.
     pub is_rocketmq: bool,
     /// Whether an offset is the commit of a RocketMQ pull consumer, or a pending reset.
@@ -114,6 +116,8 @@ impl Broker {
             progress.is_pulled |=
                 committed.metadata == CommittedOffset::PULL_METADATA || committed.redirects().is_some();
             progress.committed.entry(topic.row.name.clone()).or_default().push((at.partition, committed.offset.0));
+            let times = progress.commit_times_ms.entry(topic.row.name.clone()).or_default();
+            times.insert(at.partition, committed.commit_timestamp.0);
         }
         Ok(progress)
     }

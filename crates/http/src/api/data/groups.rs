@@ -15,7 +15,7 @@ use futures_util::future::{join, join_all};
 use tokio::time::sleep;
 
 use super::group_state::{GroupState, non_empty_group, unknown_group};
-use super::{Context, PAUSE, clients, page_of, read};
+use super::{Context, PAUSE, clients, group_lag, page_of, read};
 use crate::error::ApiResult;
 use crate::extract::Json;
 
@@ -86,18 +86,21 @@ pub(super) async fn list(context: &Context) -> GroupList {
     let mut topics = BTreeSet::new();
     for (_, state) in &mut states {
         hide_topics(context, state);
-        topics.extend(state.progress.committed.keys().cloned());
+        topics.extend(topics_of(state));
     }
     let ranges = match topics.is_empty() {
         true => Ranges::default(),
         false => context.node.broker.ranges(Some(topics.into_iter().collect()), false).await,
     };
-    let groups = states.iter().map(|(node, state)| {
-        let group = summary(context, *node, state, &ranges);
+    let broker = &context.node.broker;
+    let mut offsets: Vec<_> = states.iter().map(|(_, state)| group_lag::offsets(broker, state, &ranges)).collect();
+    group_lag::add_times(broker, &ranges, &mut offsets).await;
+    let groups = states.iter().zip(&offsets).map(|((node, state), offsets)| {
+        let group = summary(context, *node, state, offsets);
         if may_describe(context, &state.id) {
             group
         } else {
-            Group { members: None, topics: Vec::new(), lag: None, ..group }
+            Group { members: None, topics: Vec::new(), lag: None, lag_ms: None, last_commit_ms: None, ..group }
         }
     });
     let groups = groups.collect();
@@ -108,13 +111,14 @@ pub(super) async fn list(context: &Context) -> GroupList {
     GroupList { groups, warnings }
 }
 
-fn summary(context: &Context, coordinator: NodeId, state: &GroupState, ranges: &Ranges) -> Group {
-    let committed = &state.progress.committed;
-    let lags = committed.iter().flat_map(|(topic, offsets)| {
-        offsets
-            .iter()
-            .map(move |&(partition, offset)| lag(Some(offset), ranges.get(topic, partition).map(|range| range.end)))
-    });
+fn summary(context: &Context, coordinator: NodeId, state: &GroupState, offsets: &[GroupOffset]) -> Group {
+    let lag = match state.protocol {
+        GroupProtocol::Share => state.share_sum(|share| share.lag),
+        _ => offsets.iter().map(|row| row.lag).sum::<Option<u64>>().filter(|_| !offsets.is_empty()),
+    };
+    // A share group has no lag where it has not fetched.
+    let mut with_lag = offsets.iter().filter(|row| row.lag.is_some());
+    let lag_ms = with_lag.try_fold(0_u64, |longest, row| row.lag_ms.map(|lag_ms| longest.max(lag_ms)));
     Group {
         id: state.id.clone(),
         protocol: state.protocol,
@@ -122,17 +126,12 @@ fn summary(context: &Context, coordinator: NodeId, state: &GroupState, ranges: &
         paused: context.node.broker.metadata().group_config(&GroupId(state.id.clone())).paused().is_on_anywhere(),
         members: Some(state.members.len() as u32),
         topics: topics_of(state).into_iter().collect(),
-        lag: match state.protocol {
-            GroupProtocol::Share => state.share_sum(|share| share.lag),
-            _ => lags.sum::<Option<u64>>().filter(|_| !committed.is_empty()),
-        },
+        lag,
+        lag_ms: lag.and(lag_ms),
+        last_commit_ms: offsets.iter().filter_map(|row| row.last_commit_ms).max(),
         in_flight: state.share_sum(|share| share.in_flight),
         coordinator: Some(coordinator.0),
     }
-}
-
-fn lag(committed: Option<i64>, high_watermark: Option<i64>) -> Option<u64> {
-    Some(high_watermark?.saturating_sub(committed?.max(0)).max(0).unsigned_abs())
 }
 
 /// The node that coordinates a group.
@@ -159,50 +158,22 @@ pub(super) async fn describe(context: &Context, id: &str, page: &Page) -> ApiRes
     topics.extend(letters.iter().map(|view| view.name.clone()));
     let mut ranges = context.node.broker.ranges(Some(topics.into_iter().collect()), false).await;
     ranges.warnings.extend(state.check_shares().err().map(|error| error.message));
-    let (offsets, offsets_total) = offsets(&state, &ranges, page);
+    let mut offsets = group_lag::offsets(&context.node.broker, &state, &ranges);
+    group_lag::add_times(&context.node.broker, &ranges, std::slice::from_mut(&mut offsets)).await;
+    let offsets_total = offsets.len() as u32;
     let may_see_configs = context.caller.may(Action::on_group(AclOperation::DescribeConfigs, id));
     let configs =
         config.describe().into_iter().filter(|value| may_see_configs && value.source == ConfigSource::Explicit);
     Ok(GroupDetails {
-        group: summary(context, node, &state, &ranges),
+        group: summary(context, node, &state, &offsets),
         strategy: state.strategy,
         configs: configs.map(|value| (value.key.name.to_owned(), value.value)).collect(),
         members: state.members,
-        offsets,
+        offsets: page_of(offsets.into_iter(), page).collect(),
         offsets_total,
         dead_letters: letters.map(|view| DeadLetters { records: ranges.offsets(&view), topic: view.name }),
         warnings: ranges.warnings,
     })
-}
-
-/// A page of the partitions with a committed offset or an owner, and their number.
-fn offsets(state: &GroupState, ranges: &Ranges, page: &Page) -> (Vec<GroupOffset>, u32) {
-    // The committed offset and the owner, by topic and partition.
-    let mut rows: BTreeMap<_, (Option<i64>, Option<&str>)> = BTreeMap::new();
-    for (topic, offsets) in &state.progress.committed {
-        rows.extend(offsets.iter().map(|&(partition, offset)| ((topic.as_str(), partition), (Some(offset), None))));
-    }
-    for (topic, partition) in state.shares.keys() {
-        rows.entry((topic.as_str(), *partition)).or_default();
-    }
-    for member in &state.members {
-        let owner = (state.protocol != GroupProtocol::Share).then_some(member.member_id.as_str());
-        for (topic, partitions) in &member.assignment {
-            for partition in partitions {
-                rows.entry((topic.as_str(), *partition)).or_default().1 = owner;
-            }
-        }
-    }
-    let total = rows.len() as u32;
-    let shown = page_of(rows.into_iter(), page).map(|((topic, partition), (committed, owner))| {
-        let high_watermark = ranges.get(topic, partition).map(|range| range.end);
-        let share = state.shares.get(&(topic.to_owned(), partition)).copied().flatten();
-        let lag = share.map(|share| share.lag).or(lag(committed, high_watermark));
-        let in_flight = share.map(|share| share.in_flight);
-        let member_id = owner.map(str::to_owned);
-        GroupOffset { topic: topic.to_owned(), partition, committed, high_watermark, lag, in_flight, member_id }
-    });
-    (shown.collect(), total)
 }
 
 pub(super) async fn delete(context: &Context, id: &str) -> ApiResult<()> {
@@ -248,15 +219,4 @@ pub(super) async fn dead_letters(context: &Context, id: &str, query: &ReadQuery)
         );
     }
     read::read(context, &topic, query).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lag_is_offset_difference_and_never_negative() {
-        assert_eq!((lag(Some(3), Some(10)), lag(Some(12), Some(10))), (Some(7), Some(0)));
-        assert_eq!((lag(None, Some(10)), lag(Some(1), None)), (None, None));
-    }
 }

@@ -6,6 +6,7 @@ mod clients;
 mod configs;
 mod cursor;
 mod fields;
+mod group_lag;
 mod group_state;
 mod groups;
 mod handlers;

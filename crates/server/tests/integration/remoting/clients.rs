@@ -36,6 +36,7 @@ fn clients_of_other_nodes_are_listed_once_and_get_a_resent_message() {
     let summary = ["protocol", "state", "members"].map(|field| details["group"][field].clone());
     assert_eq!(summary, [json!("remoting"), json!("Stable"), json!(1)]);
     assert_eq!(details["members"][0]["rocketmq"]["subscriptions"], json!({ "t": "*" }));
+    assert!(details["offsets"][0]["committed"].is_null() && details["group"]["lag"].as_u64() > Some(0), "{details}");
 
     let resend = |group| ["message", "resend", "t", "--partition", "0", "--offset", "0", "--group", group];
     for group in ["pulls", "elsewhere", "unknown"] {
