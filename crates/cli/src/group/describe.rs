@@ -3,10 +3,11 @@
 use clap::Args;
 use duolog_admin_api::{GroupDetails, GroupOffset, GroupProtocol, Member, RocketmqMember};
 
-use super::path;
+use super::{lag_time, path};
 use crate::connection::ConnectionArgs;
 use crate::terminal::arguments::OutputArgs;
 use crate::terminal::output::{Out, Table, or_dash, or_unknown, printable, warn, word};
+use crate::terminal::time::{format_elapsed, now};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -40,7 +41,7 @@ pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
         out.line(&format!("dead letters in {}: {}", dead_letters.topic, or_unknown(dead_letters.records)))?;
     }
     out.line("")?;
-    out.table(&offset_table(&offsets, &members, group.protocol == GroupProtocol::Share))?;
+    out.table(&offset_table(&offsets, &members, group.protocol == GroupProtocol::Share, now()?.0))?;
     let (rocketmq, members): (Vec<Member>, Vec<Member>) =
         members.into_iter().partition(|member| member.rocketmq.is_some());
     if !rocketmq.is_empty() {
@@ -78,17 +79,23 @@ fn rocketmq_table(members: Vec<Member>) -> Table {
 }
 
 /// Member ids are long, so this table refers to the rows of the table of members.
-fn offset_table(offsets: &[GroupOffset], members: &[Member], is_share: bool) -> Table {
+fn offset_table(offsets: &[GroupOffset], members: &[Member], is_share: bool, now_ms: i64) -> Table {
     let (position, last) = if is_share { (">START", ">IN FLIGHT") } else { (">COMMITTED", ">MEMBER") };
-    let mut table = Table::new(&["TOPIC", ">PARTITION", position, ">HIGH WATERMARK", ">LAG", last]);
+    let mut table =
+        Table::new(&["TOPIC", ">PARTITION", position, ">HIGH WATERMARK", ">LAG", ">LAG TIME", ">LAST COMMIT", last])
+            .unwrapped(0);
     for row in offsets {
         let member = members.iter().position(|member| Some(&member.member_id) == row.member_id.as_ref());
+        // A share group has no lag where it has not fetched.
+        let has_lag = !is_share || row.committed.is_some();
         table.row(vec![
             row.topic.clone(),
             row.partition.to_string(),
             or_dash(row.committed),
             or_unknown(row.high_watermark),
-            or_dash(row.committed.map(|_| or_unknown(row.lag))),
+            or_dash(has_lag.then(|| or_unknown(row.lag))),
+            or_dash(has_lag.then(|| or_unknown(row.lag_ms.map(lag_time)))),
+            or_dash(row.last_commit_ms.map(|time_ms| format!("{} ago", format_elapsed(time_ms, now_ms)))),
             if is_share { or_dash(row.in_flight) } else { or_dash(member.map(|index| index + 1)) },
         ]);
     }

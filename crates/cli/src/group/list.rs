@@ -4,6 +4,7 @@ use anyhow::ensure;
 use clap::Args;
 use duolog_admin_api::{Group, GroupList};
 
+use super::lag_time;
 use crate::connection::ConnectionArgs;
 use crate::terminal::arguments::OutputArgs;
 use crate::terminal::output::{Out, Table, or_dash, or_unknown, printable, word};
@@ -33,16 +34,19 @@ pub async fn run(command: ListCommand) -> anyhow::Result<()> {
 }
 
 fn table(groups: Vec<Group>) -> Table {
-    let mut table = Table::new(&["GROUP", "PROTOCOL", "STATE", ">MEMBERS", ">LAG", ">IN FLIGHT", "TOPICS"]);
+    let mut table =
+        Table::new(&["GROUP", "PROTOCOL", "STATE", ">MEMBERS", ">LAG", ">LAG TIME", ">IN FLIGHT", "TOPICS"])
+            .unwrapped(0);
     for group in groups {
         let (lag, topics) = match group.topics.is_empty() {
             true => (or_dash(group.lag), "-".to_owned()),
             false => (or_unknown(group.lag), group.topics.join(" ")),
         };
+        let time = or_dash(group.lag.map(|_| or_unknown(group.lag_ms.map(lag_time))));
         let state = if group.paused { format!("{},Paused", group.state) } else { group.state };
         let members = or_unknown(group.members);
         let in_flight = or_dash(group.in_flight);
-        table.row(vec![group.id, word(group.protocol), state, members, lag, in_flight, topics]);
+        table.row(vec![group.id, word(group.protocol), state, members, lag, time, in_flight, topics]);
     }
     table
 }

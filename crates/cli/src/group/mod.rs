@@ -12,6 +12,7 @@ use duolog_admin_api::segment;
 
 use crate::terminal::exit::Exit;
 use crate::terminal::run;
+use crate::terminal::time::format_elapsed;
 
 /// Manages consumer groups.
 #[derive(Debug, Subcommand)]
@@ -51,6 +52,10 @@ impl ConsumerGroupCommand {
         }
         Ok(Exit::Success)
     }
+}
+
+fn lag_time(lag_ms: u64) -> String {
+    format_elapsed(0, i64::try_from(lag_ms).unwrap_or(i64::MAX))
 }
 
 fn path(group: &str) -> String {
