@@ -7,7 +7,7 @@ import { nodeLink } from "../nodes/parts";
 import { Chart } from "../ui/Chart";
 import { ConfigTable } from "../ui/Configs";
 import { DialogButton, FormDialog } from "../ui/dialog";
-import { compact, count, ranges } from "../ui/format";
+import { compact, count, dateTime, duration, ranges } from "../ui/format";
 import { Card, Figures, Page, Tabs } from "../ui/layout";
 import { href, navigate } from "../ui/route";
 import { Empty, known, Loaded, NONE, Warnings } from "../ui/status";
@@ -67,6 +67,7 @@ export function GroupPage({ id, tab = "offsets" }: { id: string; tab?: string })
                 ["Members", memberCount(group)],
                 ["Assignment", strategy || NONE],
                 ["Coordinator", known(group.coordinator, nodeLink)],
+                ["Lag time", known(group.lag_ms, duration)],
                 group.protocol === "share" && ["In flight", known(group.in_flight, count)],
                 dead_letters && ["Dead letters", known(dead_letters.records, count)],
               ]}
@@ -123,7 +124,7 @@ function LagChart({ lags }: { lags: Details["lags"] }) {
       formatAxis={compact}
       minTop={10}
       height={120}
-      emptyText="Unknown, because nothing is committed or a leader is missing"
+      emptyText="Unknown, because the group has no partitions or a leader is missing"
       series={[
         {
           label: "Records",
@@ -170,9 +171,20 @@ const offsetColumns = (members: Member[], isShare: boolean): Column<GroupOffset>
       ),
   },
   { title: "High watermark", kind: "number", cell: (row) => known(row.high_watermark, count) },
-  { title: "Lag", kind: "number", cell: (row) => (row.committed == null ? NONE : known(row.lag, count)) },
-  ...(isShare ? [IN_FLIGHT_COLUMN] : []),
+  { title: "Lag", kind: "number", cell: (row) => (isShare && row.committed == null ? NONE : known(row.lag, count)) },
+  {
+    title: "Lag time",
+    kind: "number",
+    cell: (row) => (isShare && row.committed == null ? NONE : known(row.lag_ms, duration)),
+  },
+  isShare ? IN_FLIGHT_COLUMN : LAST_COMMIT_COLUMN,
 ];
+
+const LAST_COMMIT_COLUMN: Column<GroupOffset> = {
+  title: "Last commit",
+  kind: "number",
+  cell: (row) => (row.last_commit_ms == null ? NONE : dateTime(row.last_commit_ms)),
+};
 
 const IN_FLIGHT_COLUMN: Column<GroupOffset> = {
   title: "In flight",

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import { api, call } from "../api/client";
 import { intervalFor, useLive } from "../api/live";
 import type { Group, GroupProtocol } from "../api/schema";
-import { count } from "../ui/format";
+import { count, duration } from "../ui/format";
 import { Card, Page } from "../ui/layout";
 import { href } from "../ui/route";
 import { Badge, Empty, known, Loaded, NONE, Warnings } from "../ui/status";
@@ -41,6 +41,7 @@ const COLUMNS: Column<Group>[] = [
   { title: "Coordinator", cell: (group) => known(group.coordinator, (node) => `Node ${node}`) },
   { title: "Members", kind: "number", sort: (group) => group.members, cell: memberCount },
   numberColumn("Lag", (group) => group.lag, count),
+  numberColumn("Lag time", (group) => group.lag_ms, duration),
 ];
 
 const IN_FLIGHT: Column<Group> = {
