@@ -510,6 +510,20 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologConsumerGroupLagging", job="duolog", group="g", topic="t"}', value: 1 }
 
+  - name: DuologConsumerGroupDelayed
+    interval: 1m
+    input_series:
+      - { series: 'duolog_consumer_group_lag_seconds{job="duolog", instance="a", group="g", topic="t"}', values: 4000x60 }
+      - { series: 'duolog_consumer_group_lag_seconds{job="duolog", instance="a", group="h", topic="t"}', values: 2000x60 }
+      - { series: 'duolog_consumer_group_lag_seconds{job="duolog", instance="b", group="h", topic="t"}', values: 2000x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="DuologConsumerGroupDelayed", job="duolog", group="g", topic="t"}', value: 1 }
+
   - name: DuologBucketObjectsMissing
     interval: 1m
     input_series:

@@ -431,6 +431,14 @@ groups:
           summary: "Group {{ $labels.group }} is {{ $value }} records behind in topic {{ $labels.topic }}."
           runbook_url: docs/operations/runbook.md#troubleshooting
 
+      - alert: DuologConsumerGroupDelayed
+        expr: max by (job, namespace, group, topic) (duolog_consumer_group_lag_seconds) > 3600
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in topic {{ $labels.topic }}."
+          runbook_url: docs/operations/runbook.md#troubleshooting
+
       - alert: DuologDeadLettersFailing
         expr: increase(duolog_share_dead_letter_failures_total[2m]) > 0
         for: 5m
