@@ -17,7 +17,7 @@ pub struct Diagnostics {
     pub broker_groups: serde_json::Value,
     /// The text of `/metrics`.
     pub metrics: String,
-    /// The last MiB of the log since the node started, oldest line first. It has the levels from INFO up, and no audit events.
+    /// The last MiB of the log since the node started, oldest line first. It has the levels from INFO up, and no audit events or rejected requests.
     pub log: Vec<String>,
 }
 

@@ -1,14 +1,15 @@
 //! A connection as the holder of resources.
 
 use std::fmt;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
 use duolog_types::{Protocol, Session};
 
 use crate::limits::{PerPool, PoolKind};
 use crate::pool::{Holder, Pool, PoolUsage};
+use crate::request_log::{ClientLog, PerStage, Stage};
 
 /// A longer client id is truncated.
 const CLIENT_ID_BYTES_MAX: usize = 255;
@@ -35,6 +36,10 @@ pub(crate) struct Account {
     received_bytes: AtomicU64,
     sent_bytes: AtomicU64,
     shortages: AtomicU64,
+    /// `None` for a client without a session.
+    log: Option<ClientLog>,
+    /// The waits of the request that is being read.
+    early_waits_ms: PerStage<AtomicU32>,
 }
 
 /// What a connection holds now, and what it has used since it opened.
@@ -61,8 +66,8 @@ pub struct ClientUsage {
 }
 
 impl Account {
-    pub(crate) fn new(holder: Holder) -> Self {
-        Self { holder: Arc::new(holder), ..Self::default() }
+    pub(crate) fn new(holder: Holder, log: ClientLog) -> Self {
+        Self { holder: Arc::new(holder), log: Some(log), ..Self::default() }
     }
 
     pub(crate) fn usage(&self, id: u64, session: Session, protocol: Protocol) -> ClientUsage {
@@ -124,6 +129,23 @@ impl Client {
     #[must_use]
     pub fn pool_usage(&self, pool: PoolKind) -> PoolUsage {
         self.pool(pool).usage()
+    }
+
+    pub(crate) fn client_id(&self) -> &str {
+        self.0.account.client_id.get().map_or("", String::as_str)
+    }
+
+    pub(crate) fn log(&self) -> Option<&ClientLog> {
+        self.0.account.log.as_ref()
+    }
+
+    /// The requests of a gRPC connection wait concurrently, so only the longest wait is kept.
+    pub(crate) fn add_early_wait(&self, stage: Stage, time_ms: u32) {
+        self.0.account.early_waits_ms[stage as usize].fetch_max(time_ms, Relaxed);
+    }
+
+    pub(crate) fn take_early_waits(&self) -> PerStage<u32> {
+        self.0.account.early_waits_ms.each_ref().map(|ms| if ms.load(Relaxed) == 0 { 0 } else { ms.swap(0, Relaxed) })
     }
 
     pub(crate) fn count_shortage(&self, pool: PoolKind) {

@@ -1,5 +1,7 @@
 //! The pools and their sizes.
 
+use std::time::Duration;
+
 /// A memory pool of a node. All protocols share it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PoolKind {
@@ -52,6 +54,8 @@ pub struct Limits {
     pub connections_per_address_max: usize,
     /// The connections of one user in one protocol.
     pub connections_per_user_max: usize,
+    /// A request that takes this long is logged. Zero logs none.
+    pub request_log_threshold: Duration,
 }
 
 impl Limits {
@@ -76,6 +80,7 @@ impl Default for Limits {
             codec_bytes: 128 << 20,
             connections_per_address_max: usize::MAX,
             connections_per_user_max: usize::MAX,
+            request_log_threshold: Duration::from_millis(500),
         }
     }
 }

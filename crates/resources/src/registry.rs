@@ -10,6 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 use crate::client::{Account, Client, ClientUsage};
 use crate::limits::{Limits, PerPool, PoolKind};
 use crate::pool::{Held, Holder, Pool, PoolUsage};
+use crate::request_log::{ClientLog, RequestLog, Stage};
 
 /// One owner can hold this many times as many connections as are free: eight ninths of all.
 const OWNER_FACTOR: usize = 8;
@@ -20,6 +21,7 @@ pub struct Resources {
     limits: Limits,
     pools: Arc<PerPool<Pool>>,
     connections: Arc<Mutex<Connections>>,
+    request_log: Arc<RequestLog>,
     pub(crate) rejected_connections: Counter,
 }
 
@@ -90,7 +92,8 @@ impl Resources {
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         let pools = Arc::new(PoolKind::ALL.map(|kind| Pool::new(kind, limits.bytes(kind))));
-        Self { limits, pools, connections: Arc::default(), rejected_connections: Counter::default() }
+        let request_log = Arc::new(RequestLog::new(limits.request_log_threshold));
+        Self { limits, pools, connections: Arc::default(), request_log, rejected_connections: Counter::default() }
     }
 
     /// Registers an authenticated connection.
@@ -128,6 +131,12 @@ impl Resources {
     #[must_use]
     pub fn usage(&self, pool: PoolKind) -> PoolUsage {
         self.pools[pool as usize].usage()
+    }
+
+    /// The number of slow requests that have waited longest at this stage.
+    #[must_use]
+    pub fn slow_requests(&self, stage: Stage) -> u64 {
+        self.request_log.slow_requests[stage as usize].get()
     }
 
     /// All connections and forwarded requests, the oldest first.
@@ -176,7 +185,8 @@ impl Resources {
         }
         let (owner, count) = connections.owners.entry(owner_of(session)).or_default();
         *count += 1;
-        let account = Arc::new(Account::new(Holder { connection: Held::default(), owner: owner.clone() }));
+        let log = ClientLog { node: self.request_log.clone(), session: session.clone(), protocol };
+        let account = Arc::new(Account::new(Holder { connection: Held::default(), owner: owner.clone() }, log));
         let id = connections.next_id;
         connections.next_id += 1;
         connections

@@ -5,6 +5,7 @@ use std::mem;
 use crate::client::Client;
 use crate::limits::PoolKind;
 use crate::pool::Source;
+use crate::request_log::Stage;
 
 /// Bytes that a client holds in a pool, until this is dropped.
 #[derive(Debug)]
@@ -24,8 +25,12 @@ impl Client {
         if let Some(reservation) = self.try_reserve(pool, bytes) {
             return reservation;
         }
+        let wait = Stage::Memory.begin();
         // Boxed, so that the queue's state is not part of every request.
         let source = Box::pin(self.pool(pool).wait(self.holder(), bytes)).await;
+        if pool != PoolKind::Responses {
+            wait.end_for(self);
+        }
         Reservation { client: self.clone(), pool, bytes, source }
     }
 

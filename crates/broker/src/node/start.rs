@@ -32,6 +32,7 @@ use crate::node::admin::split::measure::MeasurePartitions;
 use crate::node::replicas::{OpenReplica, prepare};
 use crate::node::reports::group_overview::{DescribeGroup, ListGroups};
 use crate::node::reports::ranges::ListRanges;
+use crate::node::reports::watermark_sampler;
 use crate::node::{Broker, Services};
 use crate::partition::append::AppendBatch;
 use crate::partition::codecs::Codecs;
@@ -202,6 +203,7 @@ impl Broker {
         tasks.spawn("run-loader", None, cache::loader::run(tiered_cache, replicas.clone()));
         tasks.spawn_optional("trace-writer", None, trace::run(pop.clone(), trace_events));
         tasks.spawn_optional("automatic-splits", None, automatic::run(broker.clone()));
+        tasks.spawn_optional("watermark-sampler", None, watermark_sampler::run(replicas.clone()));
         compaction::start(replicas, settings);
         if let Some(user) = settings.bootstrap_user.clone() {
             tasks.spawn("bootstrap-user", None, create_bootstrap_user(controller.clone(), user));

@@ -9,7 +9,7 @@ use duolog_cluster::DiskState;
 use duolog_leader::sequencer::{Item, MirrorItem, ProduceItem, TransactionalWrite};
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{CodecCost, RecordBatch, ValidationRules, validate_produced};
-use duolog_resources::Reservation;
+use duolog_resources::{Reservation, Stage};
 use duolog_types::{
     Durability, FlushPolicy, LogIndex, Offset, ProducerId, ReplicationMode, Term, TimestampMs, TimestampType,
     TopicPartition, TransactionError,
@@ -302,6 +302,7 @@ impl ExtraReplicas {
             let marks = *replica.group().watermarks().borrow();
             (Term(marks.term), LogIndex(marks.committed_next.saturating_sub(1)))
         });
+        let _wait = Stage::Follower.begin();
         // Boxed, so that this large future is not part of every produce.
         match Box::pin(tokio::time::timeout_at(deadline, replica.group().received_by(count, term, index))).await {
             Ok(true) => Ok(()),
@@ -428,11 +429,12 @@ pub(crate) async fn drain(replica: &Replica, partitions: &[TopicPartition]) -> I
 
 /// Waits for the result of [`submit`].
 pub(crate) async fn wait(replica: &Replica, response: PendingResponse, deadline: Instant) -> ItemResult<Sequenced> {
+    let mut ack_wait = replica.watermark_history.begin_wait(replica.id());
     match tokio::time::timeout_at(deadline, response).await {
         Ok(Ok(Err(BrokerError::RequestTimedOut(_)))) if replica.group().injected_bugs().false_rejections() => {
             Err(replica.not_leader())
         }
-        Ok(Ok(result)) => result,
+        Ok(Ok(result)) => result.inspect(|sequenced| ack_wait.set_index(sequenced.entry.map(|(_, index)| index))),
         Ok(Err(_)) => Err(replica.not_leader()),
         Err(_) => Err(BrokerError::RequestTimedOut("the ack point was not reached in time".to_owned())),
     }

@@ -18,6 +18,7 @@ pub(crate) mod sequencer;
 pub(crate) mod store;
 pub(crate) mod term;
 mod view;
+pub(crate) mod watermark_history;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -48,6 +49,7 @@ use crate::replica::store::StateReader;
 use crate::replica::term::retention_timer::DueChecks;
 use crate::replica::term::{LeaderTerm, StartTasks};
 use crate::replica::view::StateView;
+use crate::replica::watermark_history::WatermarkHistory;
 
 /// Longest time that a request waits for a leader that is about to serve.
 pub(crate) const PARK_MAX: Duration = Duration::from_millis(1_500);
@@ -124,6 +126,7 @@ pub(crate) struct Replica {
     listener: Arc<dyn LightQueueListener>,
     pub(crate) counters: Counters,
     pub(crate) read_failures: ReadFailures,
+    pub(crate) watermark_history: WatermarkHistory,
     /// The last entry that was logged as having a corrupt batch.
     logged_corrupt: Mutex<Option<LogIndex>>,
     /// The newest catalog version of a topic that this broker group hosts.
@@ -163,6 +166,7 @@ impl Replica {
             listener,
             counters: Counters::default(),
             read_failures: ReadFailures::default(),
+            watermark_history: WatermarkHistory::default(),
             logged_corrupt: Mutex::new(None),
             topics_version: AtomicU64::new(0),
             quorum_lacks_disk: AtomicBool::new(false),

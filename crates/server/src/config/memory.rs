@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use duolog_broker::resources::Limits;
 use schemars::JsonSchema;
@@ -91,6 +92,7 @@ impl NodeConfig {
                 codec_bytes: percent(6),
                 connections_per_address_max: self.broker.max_connections_per_ip as usize,
                 connections_per_user_max: self.broker.max_connections_per_user as usize,
+                request_log_threshold: Duration::from_millis(self.logging.slow_request_ms),
             },
         }
     }

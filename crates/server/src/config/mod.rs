@@ -235,7 +235,7 @@ pub struct Broker {
 }
 
 /// Logging settings.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Logging {
     /// Log format on standard output: `text`, or `json` for one JSON object per line. `RUST_LOG` sets the log level.
@@ -243,6 +243,14 @@ pub struct Logging {
     /// File to which the audit log is appended, one JSON object per line. If unset, audit events go to standard output.
     /// `RUST_LOG` does not affect them.
     pub audit_path: Option<PathBuf>,
+    /// A request that takes this long is logged, with a rate limit. The time that a long poll is held does not count. 0 logs none.
+    pub slow_request_ms: u64,
+}
+
+impl Default for Logging {
+    fn default() -> Self {
+        Self { format: LogFormat::default(), audit_path: None, slow_request_ms: 500 }
+    }
 }
 
 /// Format of log lines.

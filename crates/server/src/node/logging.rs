@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use anyhow::Context;
+use duolog_broker::resources::REJECTION_TARGET;
 use duolog_security::audit;
 use tracing::Level;
 use tracing_subscriber::filter::Targets;
@@ -48,8 +49,8 @@ pub fn init(config: &Logging) -> anyhow::Result<()> {
         LogFormat::Text => lines.boxed(),
         LogFormat::Json => lines.json().boxed(),
     };
-    // `RUST_LOG` does not apply: these lines go into bug reports, and debug events may quote requests.
-    let recent_filter = EnvFilter::new(format!("{LOG_FILTER},{}=off", audit::TARGET));
+    // `RUST_LOG` does not apply: these lines go into bug reports, and debug events and rejections may quote requests.
+    let recent_filter = EnvFilter::new(format!("{LOG_FILTER},{REJECTION_TARGET}=off,{}=off", audit::TARGET));
     let recent = fmt::layer().with_ansi(false).with_writer(|| &RECENT_LOG).with_filter(recent_filter);
     tracing_subscriber::registry().with(lines.with_filter(filter)).with(recent).with(audit).init();
     Ok(())

@@ -9,3 +9,4 @@ pub(crate) mod log_status;
 pub(crate) mod metrics;
 pub(crate) mod ranges;
 pub(crate) mod sampler;
+pub(crate) mod watermark_sampler;
