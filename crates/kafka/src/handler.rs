@@ -37,7 +37,7 @@ pub(crate) trait Handler: Request + Send + 'static {
     ) -> impl Future<Output = Self::Output> + Send;
 
     /// Responds to a supported version that kafka-protocol cannot decode. Returns `None` for the other versions.
-    fn handle_undecodable(_: &ServerState, _: RequestHeader, _body: &Bytes) -> Result<Option<Response>, CloseReason> {
+    fn handle_undecodable(_: &ServerState, _: &RequestContext, _body: &Bytes) -> Result<Option<Response>, CloseReason> {
         Ok(None)
     }
 }

@@ -15,7 +15,7 @@ use crate::fetch_sessions::FetchSessions;
 use crate::metrics::KafkaMetrics;
 use crate::protocol::api::SupportedApi;
 use crate::protocol::convert::{KafkaCluster, group_id};
-use crate::protocol::error_codes;
+use crate::protocol::{error_codes, rejections};
 use crate::request_context::RequestContext;
 
 /// The error fields of a response.
@@ -70,14 +70,19 @@ impl ServerState {
         result: &ItemResult<T>,
         code_of: impl FnOnce(&BrokerError) -> kafka_protocol::ResponseError,
     ) -> i16 {
-        result.as_ref().err().map_or(0, |error| self.rejection(code_of(error), "").code)
+        let Err(error) = result else { return 0 };
+        let code = code_of(error);
+        rejections::note(code, error);
+        self.rejection(code, "").code
     }
 
     /// Returns the code and message of an error raised by the front end, and counts it.
     pub(crate) fn rejection(&self, code: kafka_protocol::ResponseError, message: impl Into<String>) -> Failure {
+        let message: String = message.into();
+        rejections::note(code, &message);
         let code = code.code();
         self.metrics.count_error(code);
-        Failure { code, message: Some(StrBytes::from_string(message.into())) }
+        Failure { code, message: Some(StrBytes::from_string(message)) }
     }
 
     /// Returns the cluster view for a client: the reachable nodes, and those that the response needs. Admin clients query every

@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use duolog_broker::resources::{Client, Stage};
 use duolog_broker::{Quota, QuotaLimiter};
 use tokio::time::{Instant, sleep_until};
 
@@ -54,9 +55,11 @@ impl Throttle {
     }
 
     /// Waits until the pause has ended.
-    pub(crate) async fn wait(&self) {
+    pub(crate) async fn wait(&self, client: &Client) {
         while self.until_us.load(Ordering::Relaxed) != 0 {
+            let wait = Stage::Quota.begin();
             sleep_until(self.created + Duration::from_micros(self.until_us.swap(0, Ordering::Relaxed))).await;
+            wait.end_for(client);
         }
     }
 }

@@ -24,8 +24,16 @@ pub struct SupportedApi {
     pub version_max_inclusive: i16,
     /// What a client needs for a request.
     pub permissions: Permissions,
+    pub(crate) name: &'static str,
     pub(crate) schema: &'static Schema,
     pub(crate) ordering: OrderingClass,
+}
+
+impl SupportedApi {
+    /// Whether a request may be held until there are records, or until other members have joined.
+    pub(crate) fn is_held(&self) -> bool {
+        matches!(self.key, ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup)
+    }
 }
 
 /// What a client needs for a request of an API.

@@ -7,6 +7,7 @@ pub(crate) mod error_codes;
 pub(crate) mod frame;
 pub(crate) mod header;
 pub(crate) mod output;
+pub(crate) mod rejections;
 pub(crate) mod response;
 pub(crate) mod schema;
 mod utf8;

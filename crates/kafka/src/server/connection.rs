@@ -232,7 +232,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         }
         let frame = {
             let read = pin!(async {
-                authenticator.peer.throttle().wait().await;
+                authenticator.peer.throttle().wait(client).await;
                 read_frame(&mut reader, client, server.config.frame_bytes_max, frame_time_max).await
             });
             advance_during(responses, read).await??
@@ -252,7 +252,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         }
         if api.key == ApiKey::Produce {
             let response = registry::dispatch(server, &authenticator.peer, header, api, frame)?;
-            responses.push_produce(response).await;
+            responses.push_produce(client.trace(api.name, tokio::time::Instant::now(), response)).await;
         } else {
             let starting = pin!(begin(server, &authenticator.peer, &response_turn, &mut commits, header, api, frame));
             let item = advance_during(responses, starting).await??;
@@ -309,7 +309,7 @@ async fn begin(
     let response_turn = response_turn.clone();
     let turn = async move { if waits { Some(response_turn.take().await) } else { taken } };
     let response = registry::dispatch(server, peer, header, api, frame)?;
-    let response = timed(server.metrics.clone(), api.key as usize, response);
+    let response = timed(server.metrics.clone(), client.clone(), *api, response);
     let before = if class.waits_for_commits() { commits.in_flight.clone() } else { Vec::new() };
     if matches!(class, OrderingClass::Join | OrderingClass::Leave) {
         commits.connection.has_left.store(class == OrderingClass::Leave, Ordering::Relaxed);
@@ -339,11 +339,16 @@ async fn begin(
     })
 }
 
-/// Records the request latency.
-async fn timed(metrics: Arc<KafkaMetrics>, api: usize, response: Pending) -> Result<Response, CloseReason> {
-    let started_at = Instant::now();
-    let response = response.await;
-    metrics.observe_latency(api, started_at.elapsed());
+/// Records the request latency, and logs a slow or rejected request.
+async fn timed(
+    metrics: Arc<KafkaMetrics>,
+    client: Client,
+    api: SupportedApi,
+    response: Pending,
+) -> Result<Response, CloseReason> {
+    let (response, latency) =
+        client.trace(api.name, tokio::time::Instant::now(), response).long_poll(api.is_held()).await;
+    metrics.observe_latency(api.key as usize, latency);
     response
 }
 

@@ -46,7 +46,7 @@ macro_rules! hook {
 /// Defines `TABLE` and `route` for a list of request types that implement [`Handler`].
 macro_rules! registry {
     ($($request:ident $(: $mark:ident)? $(+ $audit:ident)?,)*) => {
-        static TABLE: LazyLock<Vec<SupportedApi>> = LazyLock::new(|| vec![$(describe::<messages::$request>()),*]);
+        static TABLE: LazyLock<Vec<SupportedApi>> = LazyLock::new(|| vec![$(describe::<messages::$request>(stringify!($request))),*]);
 
         fn route(
             server: &ServerState,
@@ -125,7 +125,7 @@ registry! {
     DeleteShareGroupOffsetsRequest + audited,
 }
 
-fn describe<H: Handler>() -> SupportedApi {
+fn describe<H: Handler>(type_name: &'static str) -> SupportedApi {
     let key = ApiKey::try_from(H::KEY).expect("kafka-protocol knows the key of each of its requests");
     let (version_min, version_max_inclusive) = H::SUPPORTED.into_inner();
     SupportedApi {
@@ -133,6 +133,7 @@ fn describe<H: Handler>() -> SupportedApi {
         version_min,
         version_max_inclusive,
         permissions: H::PERMISSIONS,
+        name: type_name.trim_end_matches("Request"),
         schema: H::SCHEMA,
         ordering: H::ORDERING,
     }
@@ -217,7 +218,7 @@ fn start<H: Handler>(
     audit: Option<Hook<H>>,
 ) -> Result<Pending, CloseReason> {
     let header = context.header;
-    if let Some(response) = H::handle_undecodable(server, header, &body)? {
+    if let Some(response) = H::handle_undecodable(server, &context, &body)? {
         return Ok(Box::pin(std::future::ready(Ok(response))));
     }
     let server = server.clone();

@@ -9,10 +9,10 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::resources::{Client, Reservation};
+use duolog_broker::resources::{Client, Reservation, Traced};
 use duolog_frontend::pipeline::Pipeline;
 use duolog_frontend::write_buffer::WriteBuffer;
 use futures_util::future::BoxFuture;
@@ -44,7 +44,7 @@ pub(super) struct ResponseQueue<'a, W> {
 /// An entry in the queue.
 pub(super) enum Item {
     Ready(Result<Computed, CloseReason>),
-    Produce { response: Pending, started_at: Instant },
+    Produce(Traced<Pending>),
     Task(AbortOnDropHandle<Result<Computed, CloseReason>>),
     NonCancellable(JoinHandle<Result<Computed, CloseReason>>),
 }
@@ -116,8 +116,8 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
     }
 
     /// Polls a produce for the first time, and appends it. Never waits.
-    pub(super) async fn push_produce(&mut self, response: Pending) {
-        let mut item = Item::Produce { response, started_at: Instant::now() };
+    pub(super) async fn push_produce(&mut self, response: Traced<Pending>) {
+        let mut item = Item::Produce(response);
         let metrics = self.metrics;
         // Bypass tokio's cooperative budget. Once it is used up, a broker channel returns Pending without taking the
         // batch, which would reorder produce requests.
@@ -208,16 +208,16 @@ impl<W: AsyncWrite + Unpin> Pipeline for ResponseQueue<'_, W> {
 impl Item {
     /// Makes the item ready if it is a produce that has completed.
     fn poll_produce(&mut self, cx: &mut Context<'_>, metrics: &KafkaMetrics) {
-        let Self::Produce { response, started_at } = self else { return };
-        let Poll::Ready(result) = response.as_mut().poll(cx) else { return };
-        metrics.observe_latency(ApiKey::Produce as usize, started_at.elapsed());
+        let Self::Produce(response) = self else { return };
+        let Poll::Ready((result, latency)) = Pin::new(response).poll(cx) else { return };
+        metrics.observe_latency(ApiKey::Produce as usize, latency);
         *self = Self::Ready(result.map(Computed::from));
     }
 
     /// Makes the item ready if it is a task that has ended.
     fn poll_task(&mut self, cx: &mut Context<'_>) {
         let polled = match self {
-            Self::Ready(_) | Self::Produce { .. } => return,
+            Self::Ready(_) | Self::Produce(_) => return,
             Self::Task(task) => Pin::new(task).poll(cx),
             Self::NonCancellable(task) => Pin::new(task).poll(cx),
         };

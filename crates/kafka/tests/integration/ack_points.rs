@@ -13,6 +13,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use duolog_broker::api::{ConfigChange, ConfigEdit};
+use duolog_broker::resources::Stage;
 use duolog_simulator::{links, scenario};
 use futures_util::future::join_all;
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -134,6 +135,27 @@ async fn spare_follower_gets_few_appends_until_the_needed_one_stalls() {
     let stalled = latency(&mut client, topic).await;
     assert!(stalled <= Duration::from_millis(10 + 8 + 10), "{stalled:?} exceeds the hedge, a round trip and the hops");
     nodes[1].disk.release_flushes();
+}
+
+#[scenario]
+async fn slow_produce_has_its_stage_and_a_long_poll_is_not_slow() {
+    for (held_nodes, topic, expected) in
+        [(&LEADER[..], MODES[2], Stage::Flush), (&FOLLOWERS, MODES[0], Stage::Follower)]
+    {
+        let (nodes, server) = start(&[], false).await;
+        let mut client = server.client().await;
+        fetch(&mut client, topic, 1_000).await;
+        latency(&mut client, topic).await;
+        held_nodes.iter().for_each(|node| nodes[*node].disk.hold_flushes());
+        let release = async {
+            tokio::time::sleep(Duration::from_millis(600)).await;
+            held_nodes.iter().for_each(|node| nodes[*node].disk.release_flushes());
+        };
+        tokio::join!(latency(&mut client, topic), release);
+        let counts = Stage::ALL.map(|stage| nodes[0].resources().slow_requests(stage));
+        assert_eq!(counts, Stage::ALL.map(|stage| u64::from(stage == expected)), "{topic}");
+        server.stop().await;
+    }
 }
 
 fn configs(mode: &str) -> [(&str, &str); 2] {

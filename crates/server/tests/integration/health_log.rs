@@ -42,7 +42,9 @@ fn wait_for_command(cluster: &Cluster, command: &str, code: i32, text: &str) {
 
 fn problems(node: &Node) -> Vec<String> {
     let output = node.output();
-    output.lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR ")).map(str::to_owned).collect()
+    // A busy machine makes requests slow.
+    let lines = output.lines().filter(|line| !line.contains("slow request"));
+    lines.filter(|line| line.contains(" WARN ") || line.contains(" ERROR ")).map(str::to_owned).collect()
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! error then closes the connection, so that the client refreshes its metadata.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 
 use bytes::Bytes;
 use duolog_broker::api::{Acks, ItemResult, ProducePartition, Produced, TopicRef, Unconfirmed};
@@ -30,6 +31,7 @@ use crate::protocol::convert::{
 };
 use crate::protocol::error_codes::produce_error;
 use crate::protocol::header::RequestHeader;
+use crate::protocol::rejections;
 use crate::protocol::response::{self, CloseReason, Response};
 use crate::protocol::schema::{INT16, INT32, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
@@ -143,6 +145,7 @@ impl Handler for ProduceRequest {
         if acks != ACKS_NONE && results.iter().any(lacks_leader) {
             Box::pin(follow_split(&server, header.version, &topics, &mut results)).await;
         }
+        note_rejections(header.version, &topics, &results);
         let depends_on_lease = results.iter().flatten().any(Unconfirmed::depends_on_lease);
         if !depends_on_lease || acks == ACKS_NONE {
             return Encoded(reply(&server, context.listener(), header, acks, topics, results, throttle_ms));
@@ -155,12 +158,30 @@ impl Handler for ProduceRequest {
 
     fn handle_undecodable(
         server: &ServerState,
-        header: RequestHeader,
+        context: &RequestContext,
         body: &Bytes,
     ) -> Result<Option<Response>, CloseReason> {
-        (header.version < produce_legacy::VERSIONS_END)
-            .then(|| produce_legacy::reject(server, header, body))
+        (context.header.version < produce_legacy::VERSIONS_END)
+            .then(|| produce_legacy::reject(server, context, body))
             .transpose()
+    }
+}
+
+/// Notes the rejected partitions for the request log, with their topics.
+fn note_rejections(version: i16, topics: &RequestedTopics, results: &[ItemResult<Unconfirmed<Produced>>]) {
+    let mut results = results.iter();
+    for (name, id, indexes) in topics {
+        let name = name.as_str();
+        let topic: &dyn Display = if version >= 13 { id } else { &name };
+        for (_, decided) in indexes {
+            if let Some(Outcome::Rejected(code, reason)) = decided {
+                rejections::note(*code, format_args!("topic {topic}: {reason}"));
+            } else if decided.is_none()
+                && let Some(Err(error)) = results.next()
+            {
+                rejections::note(produce_error(error, version), format_args!("topic {topic}: {error}"));
+            }
+        }
     }
 }
 

@@ -9,15 +9,21 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 
-use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{self, CloseReason, Pieces, Response};
+use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
 
 /// First version that is served.
 pub(crate) const VERSIONS_END: i16 = 3;
 
 /// Builds the error response for a body that passed schema validation.
-pub(crate) fn reject(server: &ServerState, header: RequestHeader, body: &Bytes) -> Result<Response, CloseReason> {
+pub(crate) fn reject(server: &ServerState, context: &RequestContext, body: &Bytes) -> Result<Response, CloseReason> {
+    let header = context.header;
+    let reason = format!(
+        "version {} has record format 0 or 1: upgrade the client, or configure it for Kafka 0.11 or later",
+        header.version
+    );
+    context.client.log_rejection("Produce", "UnsupportedForMessageFormat", &reason);
     let short = |error| CloseReason(format!("Produce version {}: {error}", header.version));
     let mut body = body.clone();
     let acks = body.try_get_i16().map_err(|error| short(error.to_string()))?;
