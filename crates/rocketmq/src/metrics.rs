@@ -16,6 +16,12 @@ macro_rules! calls {
         #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
         pub(crate) enum Call { $($name),* }
 
+        impl Call {
+            pub(crate) fn name(self) -> &'static str {
+                match self { $(Self::$name => stringify!($name)),* }
+            }
+        }
+
         const CALLS: &[Call] = &[$(Call::$name),*];
     };
 }

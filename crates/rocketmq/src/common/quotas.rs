@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use duolog_broker::resources::Stage;
 use duolog_broker::{Quota, QuotaLimiter};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -33,6 +34,7 @@ pub(crate) async fn wait_until_within(
     if throttle.is_zero() {
         return true;
     }
+    let _wait = Stage::Quota.begin();
     let started_at = Instant::now();
     let until = started_at + wait_max;
     // Other polls that share the quota may extend the wait.

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use duolog_broker::Quota;
+use duolog_broker::resources::Stage;
 use duolog_types::QuotaKind;
 use tokio::time::sleep;
 
@@ -51,6 +52,7 @@ pub(crate) async fn admit_send(
     let wait = reserve_send(limiter, quota, bytes, wait_max(context, SEND_WAIT_MAX))
         .map_err(|reason| RequestError::new(Code::TooManyRequests, reason))?;
     if !wait.is_zero() {
+        let _wait = Stage::Quota.begin();
         sleep(wait).await;
     }
     Ok(())

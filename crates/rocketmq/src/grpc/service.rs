@@ -12,6 +12,7 @@ use crate::grpc::auth::access::{RequiredActions, authorize_request, reauthorize_
 use crate::grpc::delivery::Delivery;
 use crate::grpc::limits::response_budget::UnreadItems;
 use crate::grpc::protocol::error_codes::{RequestError, ok};
+use crate::grpc::protocol::rejections;
 use crate::grpc::quotas;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
@@ -45,19 +46,23 @@ impl Service {
         A: UnaryResponse,
         F: Future<Output = Result<A, RequestError>>,
     {
-        let started_at = Instant::now();
+        let started_at = tokio::time::Instant::now();
         self.server.metrics.count_request(call);
         let (context, request) = RequestContext::of_request(call, request);
-        let response = match authorize_request(&self.server, &context, &request) {
-            Ok(()) => handle(self.server.clone(), context, request).await,
-            Err(rejection) => Err(rejection),
+        let client = context.client.clone();
+        let (response, latency) = match authorize_request(&self.server, &context, &request) {
+            Ok(()) => {
+                client.trace(call.name(), started_at, Box::pin(handle(self.server.clone(), context, request))).await
+            }
+            Err(rejection) => (Err(rejection), started_at.elapsed()),
         };
         let mut response = response.unwrap_or_else(|rejection| A::rejected(&rejection));
-        if response.status().is_none() {
-            response.set_status(ok());
+        match response.status() {
+            Some(status) => rejections::log(&client, call, status),
+            None => response.set_status(ok()),
         }
         self.server.metrics.count_response(response.code());
-        self.server.metrics.observe_latency(call, started_at.elapsed());
+        self.server.metrics.observe_latency(call, latency);
         Ok(Response::new(response))
     }
 }
@@ -98,7 +103,15 @@ impl MessagingService for Service {
         let (context, request) = RequestContext::of_request(Call::ReceiveMessage, request);
         let original = request.clone();
         let received = match authorize_request(&self.server, &context, &request) {
-            Ok(()) => api::receive_message::handle(self.server.clone(), context.clone(), request).await,
+            Ok(()) => {
+                let poll = Box::pin(api::receive_message::handle(self.server.clone(), context.clone(), request));
+                context
+                    .client
+                    .trace(Call::ReceiveMessage.name(), tokio::time::Instant::now(), poll)
+                    .long_poll(true)
+                    .await
+                    .0
+            }
             Err(rejection) => Err(rejection),
         };
         let received = match (received, reauthorize_request(&self.server, &context, &original, started_at)) {
@@ -115,6 +128,7 @@ impl MessagingService for Service {
             Err(rejection) => (rejection.status(), Vec::new()),
         };
         quotas::charge_poll(&self.server, &context, || messages.iter().map(prost::Message::encoded_len).sum());
+        rejections::log(&context.client, Call::ReceiveMessage, &status);
         metrics.count_response(status.code());
         metrics.observe_latency(Call::ReceiveMessage, started_at.elapsed());
         let delivery = Delivery::new(self.server.clone(), context, original.group, status, messages);
@@ -144,13 +158,24 @@ impl MessagingService for Service {
         let (context, request) = RequestContext::of_request(Call::PullMessage, request);
         let original = request.clone();
         let pulled = match authorize_request(&self.server, &context, &request) {
-            Ok(()) => api::pull_message::handle(self.server.clone(), context.clone(), request).await,
+            Ok(()) => {
+                let poll = Box::pin(api::pull_message::handle(self.server.clone(), context.clone(), request));
+                context
+                    .client
+                    .trace(Call::PullMessage.name(), tokio::time::Instant::now(), poll)
+                    .long_poll(true)
+                    .await
+                    .0
+            }
             Err(rejection) => Err(rejection),
         };
         let pulled = pulled.and_then(|contents| {
             reauthorize_request(&self.server, &context, &original, started_at)?;
             Ok(contents)
         });
+        if let Err(rejection) = &pulled {
+            rejections::log(&context.client, Call::PullMessage, &rejection.status());
+        }
         metrics.count_response(pulled.as_ref().map_or_else(RequestError::code, |_| Code::Ok));
         metrics.observe_latency(Call::PullMessage, started_at.elapsed());
         let contents =

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use duolog_broker::resources::Stage;
 use duolog_broker::{Controller, MutationQuota, Quota};
 use duolog_types::QuotaKind;
 use tokio::time::{Instant, sleep_until};
@@ -45,6 +46,7 @@ pub(super) async fn admit_send(server: &Server, request: &Request) -> Result<()>
     let wait = reserve_send(server.broker.metadata().quota_limiter(), quota, bytes, SEND_WAIT_MAX)
         .map_err(|remark| RemotingError::new(codes::SYSTEM_BUSY, remark))?;
     let until = Instant::now() + wait;
+    let _wait = (!wait.is_zero()).then(|| Stage::Quota.begin());
     let _turn = connection.throttled_sends.lock().await;
     if until > Instant::now() {
         sleep_until(until).await;

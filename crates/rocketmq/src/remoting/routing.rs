@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Duration;
 
+use duolog_broker::resources::note_forwarded;
 use duolog_broker::{Backoff, BrokerError, Call};
 use duolog_record::light::lock_host;
 use duolog_types::{BrokerGroupId, NodeId, TopicPartition};
@@ -111,6 +112,7 @@ pub(super) async fn route<F: Future<Output = Result<Command>>, L: Future<Output 
             return serve_locally().await;
         }
         server.metrics.forwarded.inc();
+        note_forwarded();
         forward(group).await
     };
     let has_lost_quorum = || target.host(server).is_ok_and(|group| server.broker.replication().has_lost_quorum(group));

@@ -16,8 +16,10 @@ use crate::grpc::clients::profile::Profile;
 use crate::grpc::clients::settings;
 use crate::grpc::names;
 use crate::grpc::protocol::error_codes::{RequestError, ok};
+use crate::grpc::protocol::rejections;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
+use crate::metrics::Call;
 use crate::proto::settings::PubSub;
 use crate::proto::telemetry_command::Command;
 use crate::proto::{ClientType, Code, Settings, TelemetryCommand};
@@ -49,7 +51,7 @@ pub(crate) fn handle(
                 server.clients.detach(&context.client_id, stream);
             }
             Err(rejection) => {
-                let _ = sender.send(Ok(error_command(&server, &rejection))).await;
+                let _ = sender.send(Ok(error_command(&server, &context, &rejection))).await;
             }
         }
     });
@@ -74,7 +76,7 @@ async fn listen(
                 let still = verify_signature(server, context).and_then(|()| authorize(server, context, || Ok(needs.clone())));
                 match still {
                     Err(rejection) if !rejection.is_transient() => {
-                        let _ = timeout(WRITE_TIMEOUT, sender.send(Ok(error_command(server, &rejection)))).await;
+                        let _ = timeout(WRITE_TIMEOUT, sender.send(Ok(error_command(server, context, &rejection)))).await;
                         return;
                     }
                     _ => continue,
@@ -108,7 +110,7 @@ async fn listen(
                 server.metrics.count_response(Code::Ok);
                 (TelemetryCommand { status: Some(ok()), command: Some(Command::Settings(response)) }, false)
             }
-            Err(rejection) => (error_command(server, &rejection), true),
+            Err(rejection) => (error_command(server, context, &rejection), true),
         };
         let is_sent = matches!(timeout(WRITE_TIMEOUT, sender.send(Ok(response))).await, Ok(Ok(())));
         // Some clients wait for settings for as long as the stream is open.
@@ -118,9 +120,11 @@ async fn listen(
     }
 }
 
-fn error_command(server: &ServerState, rejection: &RequestError) -> TelemetryCommand {
+fn error_command(server: &ServerState, context: &RequestContext, rejection: &RequestError) -> TelemetryCommand {
     server.metrics.count_response(rejection.code());
-    TelemetryCommand { status: Some(rejection.status()), command: None }
+    let status = rejection.status();
+    rejections::log(&context.client, Call::Telemetry, &status);
+    TelemetryCommand { status: Some(status), command: None }
 }
 
 /// Records a client's settings and returns the reply.

@@ -228,6 +228,7 @@ impl<T> BudgetedBody<T> {
     fn admitted(&mut self, permit: Option<Reservation>, frame: Frame<Bytes>) -> Result<Frame<Bytes>, Status> {
         let Some(permit) = permit else {
             self.metrics.requests_crowded_out.inc();
+            self.client.log_rejection("unread", "RESOURCE_EXHAUSTED", EXHAUSTED);
             return Err(Status::resource_exhausted(EXHAUSTED));
         };
         self.reservations.lock().push(permit);

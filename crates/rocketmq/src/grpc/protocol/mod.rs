@@ -4,6 +4,7 @@ pub(crate) mod convert;
 pub(crate) mod digest;
 pub(crate) mod error_codes;
 pub(crate) mod normalize;
+pub(crate) mod rejections;
 pub(crate) mod signature;
 pub(crate) mod time;
 pub(crate) mod validator;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::CallError;
+use duolog_broker::resources::note_forwarded;
 use duolog_types::NodeId;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
@@ -136,6 +137,7 @@ async fn call<R: Forward>(
 ) -> Result<Vec<R::Response>, RequestError> {
     let _permit = admit(server, node, request.encoded_len(), deadline).await?;
     server.metrics.forwarded.inc();
+    note_forwarded();
     let timeout = deadline.saturating_duration_since(Instant::now()).max(TIMEOUT_MIN);
     let forwarded =
         Forwarded { rpc: R::RPC, origin: context.origin(), timeout, request: request.encode_to_vec().into() };

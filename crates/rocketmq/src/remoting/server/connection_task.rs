@@ -291,6 +291,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         let Some(permit) = self.client.try_reserve(PoolKind::LongPolls, bytes) else {
             let remark =
                 "too many pulls are held: divide the queues among more consumers or nodes, or raise memory.limit_bytes";
+            self.client.log_rejection(api::name(command.code).unwrap_or_default(), "SYSTEM_BUSY", remark);
             respond(server, connection, &command, RemotingError::new(codes::SYSTEM_BUSY, remark).into());
             return;
         };
@@ -312,13 +313,21 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
             hold_left: None,
         };
         let serve = async move {
-            let response = api::handle(server, &request).await.unwrap_or_else(|error| {
+            let is_long_poll = api::LONG_POLLS.contains(&request.command.code);
+            let (result, latency) = request
+                .client
+                .trace(request.name, started_at, api::handle(server, &request))
+                .long_poll(is_long_poll)
+                .await;
+            let response = result.unwrap_or_else(|error| {
                 if error.is_unreadable {
                     report_unreadable(server, connection, &request, &error.remark);
+                } else if let Some(code) = logged_code(error.code, is_long_poll) {
+                    request.client.log_rejection(request.name, code, &error.remark);
                 }
                 error.into()
             });
-            server.metrics.observe_latency(metric_index(request.command.code), started_at.elapsed());
+            server.metrics.observe_latency(metric_index(request.command.code), latency);
             respond(server, connection, &request.command, response);
             drop(reservation);
         };
@@ -388,6 +397,19 @@ impl<W: AsyncWrite + Unpin> Pipeline for Task<'_, W> {
             }
         }
         Poll::Pending
+    }
+}
+
+/// The name of a response code, if a person must act on it.
+fn logged_code(code: i32, is_long_poll: bool) -> Option<&'static str> {
+    match code {
+        codes::SYSTEM_BUSY => Some("SYSTEM_BUSY"),
+        codes::MESSAGE_ILLEGAL => Some("MESSAGE_ILLEGAL"),
+        codes::SUBSCRIPTION_PARSE_FAILED => Some("SUBSCRIPTION_PARSE_FAILED"),
+        codes::INVALID_PARAMETER => Some("INVALID_PARAMETER"),
+        // The consumers of a paused group keep polling.
+        codes::NO_PERMISSION if !is_long_poll => Some("NO_PERMISSION"),
+        _ => None,
     }
 }
 

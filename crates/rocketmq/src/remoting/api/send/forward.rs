@@ -53,7 +53,8 @@ impl Call for ForwardedSends {
 
     async fn serve(self, server: &Server) -> CallResult<Self> {
         let Self { origin, commands } = self;
-        let deadline = Instant::now() + TIMEOUT;
+        let started_at = Instant::now();
+        let deadline = started_at + TIMEOUT;
         let client = server.broker.resources().forwarded(&origin.session, Protocol::Remoting);
         let mut sends = Vec::with_capacity(commands.len());
         for command in commands {
@@ -68,7 +69,7 @@ impl Call for ForwardedSends {
             // A send that yielded for tokio's cooperative budget could be overtaken.
             sends.push(unconstrained(store_forwarded(server, request, deadline)));
         }
-        let results = join_all(sends).await;
+        let (results, _) = client.trace("SEND_MESSAGE", started_at, Box::pin(join_all(sends))).await;
         // The lease may expire while a send waits for the others, so the confirmations come last.
         Ok(results.into_iter().map(|stored| stored?.confirm(server)).collect())
     }
