@@ -34,7 +34,7 @@ pub struct Balance {
     /// Whether a split for new nodes may be about to begin. The planned moves wait for it, and then change.
     #[serde(default)]
     pub split_due: bool,
-    /// Why no group splits for now, although a node leads none.
+    /// Why no group splits for now, although a node leads none or a group is too large.
     pub split_deferred: Option<String>,
 }
 

@@ -161,9 +161,12 @@ impl Cluster {
         self.shared.system().current_leadership().is_self.then(|| self.shared.splits_of(&self.topology()))
     }
 
-    /// Tells the balancer which groups have partitions to divide. The caller must begin the splits that become due.
-    pub fn set_splittable(&self, groups: BTreeSet<BrokerGroupId>) {
-        self.shared.balancer.lock().splittable = groups;
+    /// Tells the balancer which groups have partitions to divide, and why measured groups did not split.
+    /// The caller must begin the splits that become due.
+    pub fn set_splittable(&self, groups: BTreeSet<BrokerGroupId>, obstacles: BTreeMap<BrokerGroupId, &'static str>) {
+        let mut seen = self.shared.balancer.lock();
+        seen.splittable = groups;
+        seen.split_obstacles = obstacles;
     }
 
     /// Checks that the nodes and the topology allow a split now. Returns the id that the child would get.

@@ -39,6 +39,8 @@ pub(crate) struct Observations {
     alerts: Vec<AlertKind>,
     /// See [`ClusterLoad::splittable`]. The broker sets it.
     pub(crate) splittable: BTreeSet<BrokerGroupId>,
+    /// See [`ClusterLoad::split_obstacles`].
+    pub(crate) split_obstacles: BTreeMap<BrokerGroupId, &'static str>,
     /// The available nodes, and since when they are.
     available: Option<(Vec<NodeId>, Instant)>,
     /// See [`ClusterLoad::surplus_nodes`].
@@ -199,6 +201,7 @@ impl Shared {
         });
         let mut load = ClusterLoad { nodes: nodes.collect(), leaderless, ..ClusterLoad::default() };
         load.splittable.clone_from(&seen.splittable);
+        load.split_obstacles.clone_from(&seen.split_obstacles);
         load.traffic = seen.traffic.windows();
         load.disk_free_bytes_min = self.options.disk_free_bytes_min;
         if let Some((available, since)) = &seen.available

@@ -22,6 +22,9 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// How often large groups, and those with light message queues, are measured.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(600);
 
+const LIGHT_QUEUES: &str = "it has light message queues, which span its partitions. Add groups with `duolog cluster alter`, and then partitions";
+const LOPSIDED: &str = "one partition has most of its data. Add partitions to that topic, or shorten its retention";
+
 struct Splitter {
     broker: Broker,
     /// The groups with at least two partitions in `catalog`.
@@ -29,7 +32,11 @@ struct Splitter {
     catalog: Weak<MetadataImage>,
     /// The groups that were found to have light message queues.
     pinned: BTreeSet<BrokerGroupId>,
+    /// Why the last review has not split these large groups.
+    too_large: BTreeMap<BrokerGroupId, &'static str>,
     reviewed_at: Instant,
+    /// When a deferred split was last logged.
+    logged_at: Option<Instant>,
 }
 
 /// Runs until shutdown.
@@ -41,7 +48,9 @@ pub(crate) async fn run(broker: Broker) {
         divisible: BTreeSet::new(),
         catalog: Weak::new(),
         pinned: BTreeSet::new(),
+        too_large: BTreeMap::new(),
         reviewed_at: Instant::now(),
+        logged_at: None,
     };
     while topology.wait_for(|topology| topology.nodes.len() >= SPLIT_NODES_MIN).await.is_ok() {
         if let Err(error) = splitter.round().await {
@@ -59,13 +68,22 @@ pub(crate) async fn run(broker: Broker) {
 impl Splitter {
     async fn round(&mut self) -> Result<(), AdminError> {
         let splittable = self.splittable();
-        self.broker.replication().set_splittable(splittable.clone());
+        let mut obstacles = self.too_large.clone();
+        obstacles.extend(self.pinned.iter().map(|group| (*group, LIGHT_QUEUES)));
+        self.broker.replication().set_splittable(splittable.clone(), obstacles);
         let Some(status) = self.broker.replication().split_status() else { return Ok(()) };
+        if let SplitNeed::Deferred(reason) = &status.need
+            && self.logged_at.is_none_or(|at| at.elapsed() >= REVIEW_INTERVAL)
+        {
+            self.logged_at = Some(Instant::now());
+            tracing::info!(reason = reason.as_str(), "an automatic split is deferred");
+        }
         if status.need == SplitNeed::Now {
             self.split_for_nodes(splittable).await?;
         } else if self.reviewed_at.elapsed() >= REVIEW_INTERVAL {
             self.reviewed_at = Instant::now();
             self.pinned.clear();
+            self.too_large.clear();
             self.split_for_size(status.oversized).await?;
         }
         Ok(())
@@ -102,19 +120,28 @@ impl Splitter {
             .map(drop)
     }
 
-    async fn split_for_size(&self, groups: Vec<BrokerGroupId>) -> Result<(), AdminError> {
+    async fn split_for_size(&mut self, groups: Vec<BrokerGroupId>) -> Result<(), AdminError> {
         let broker = &self.broker;
         for parent in groups {
             let _turn = broker.bucket().take_turn_for_split().await;
             let version = broker.replication().topology().version;
-            let [kept, moved] = halves::divide(measure(&broker.0.replicas, parent).await?.unwrap_or_default());
-            if is_worthwhile(Load::sum(kept.values()).bytes, Load::sum(moved.values()).bytes) {
+            let Some(loads) = measure(&broker.0.replicas, parent).await? else {
+                self.too_large.insert(parent, LIGHT_QUEUES);
+                continue;
+            };
+            let [kept, moved] = halves::divide(loads);
+            let kept_bytes = Load::sum(kept.values()).bytes;
+            let moved_bytes = Load::sum(moved.values()).bytes;
+            if is_worthwhile(kept_bytes, moved_bytes) {
                 let partitions = moved.into_keys().collect();
                 return broker
                     .replication()
                     .begin_split(parent, partitions, SplitReason::Size, Some(version))
                     .await
                     .map(drop);
+            }
+            if kept_bytes + moved_bytes > GROUP_BYTES_MAX {
+                self.too_large.insert(parent, LOPSIDED);
             }
         }
         Ok(())

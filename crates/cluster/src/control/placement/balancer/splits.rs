@@ -21,7 +21,7 @@ const SPARE_WAIT_MS: u64 = 3_600_000;
 /// Whether a group must split, so that every node can lead one.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum SplitNeed {
-    /// The groups suffice, none has two partitions, or automatic splits are off.
+    /// The groups suffice.
     #[default]
     None,
     /// Not in the near future. The text has the cause.
@@ -39,7 +39,7 @@ pub struct SplitStatus {
     pub is_manual: bool,
     /// See [`Topology::running_split`].
     pub running: Option<(BrokerGroupId, BrokerGroupId)>,
-    /// The next split for new nodes.
+    /// The next split for new nodes. Without one, it is `Deferred` if a group that is too large cannot split.
     pub need: SplitNeed,
     /// The groups that may split now, and whose files exceed [`GROUP_BYTES_MAX`]. The files may include dead records.
     pub oversized: Vec<BrokerGroupId>,
@@ -63,7 +63,15 @@ pub(crate) fn status(topology: &Topology, load: &ClusterLoad) -> SplitStatus {
     let is_manual = topology.splits.is_manual;
     let running = topology.running_split();
     let status = SplitStatus { is_manual, running, ..SplitStatus::default() };
-    if is_manual || topology.balancer.is_paused || topology.nodes.values().any(|node| node.is_leaving) {
+    if let Some(cause) = suspension(topology) {
+        let nodes = load.available(topology).len();
+        let is_needed = nodes > topology.data_groups().count() || large_groups(topology, load).next().is_some();
+        if nodes >= SPLIT_NODES_MIN && is_needed {
+            return SplitStatus {
+                need: SplitNeed::Deferred(format!("no broker group splits while {cause}")),
+                ..status
+            };
+        }
         return status;
     }
     if awaits_first_report(topology, load) {
@@ -78,6 +86,32 @@ pub(crate) fn status(topology: &Topology, load: &ClusterLoad) -> SplitStatus {
     SplitStatus { need: need(topology, load), oversized, ..status }
 }
 
+/// Why no group splits by itself.
+fn suspension(topology: &Topology) -> Option<&'static str> {
+    if topology.splits.is_manual {
+        Some("automatic splits are off")
+    } else if topology.balancer.is_paused {
+        Some("the balancer is paused")
+    } else {
+        topology.nodes.values().any(|node| node.is_leaving).then_some("a node is leaving")
+    }
+}
+
+fn large_groups(topology: &Topology, load: &ClusterLoad) -> impl Iterator<Item = BrokerGroupId> {
+    topology.data_groups().filter(move |group| load.group_bytes(*group) > GROUP_BYTES_MAX)
+}
+
+/// Why a group cannot split, unless a move or an election is the cause.
+fn obstacle(topology: &Topology, load: &ClusterLoad, group: BrokerGroupId) -> Option<String> {
+    match load.split_obstacles.get(&group) {
+        Some(reason) => Some((*reason).to_owned()),
+        None if !load.splittable.contains(&group) => {
+            Some("it has a single partition, or none. Add partitions".to_owned())
+        }
+        None => check_capacity(topology, load, group).err(),
+    }
+}
+
 /// Whether nodes that have just joined may need a split. They count as silent until their first report.
 fn awaits_first_report(topology: &Topology, load: &ClusterLoad) -> bool {
     let unreported = load.nodes.values().filter(|node| node.disk_total_bytes == 0);
@@ -88,8 +122,18 @@ fn awaits_first_report(topology: &Topology, load: &ClusterLoad) -> bool {
 
 fn need(topology: &Topology, load: &ClusterLoad) -> SplitNeed {
     let available = load.available(topology);
-    if available.len() <= topology.data_groups().count() || load.splittable.is_empty() {
-        return SplitNeed::None;
+    if available.len() <= topology.data_groups().count() {
+        let blocked = large_groups(topology, load).find_map(|group| Some((group, obstacle(topology, load, group)?)));
+        return blocked.map_or(SplitNeed::None, |(group, reason)| {
+            SplitNeed::Deferred(format!("broker group {group} is too large, but cannot split: {reason}"))
+        });
+    }
+    if load.splittable.is_empty() {
+        let reason = match load.split_obstacles.first_key_value() {
+            Some((group, reason)) => format!("For example, broker group {group}: {reason}"),
+            None => "None has two partitions".to_owned(),
+        };
+        return SplitNeed::Deferred(format!("a node leads no broker group, but no group can split. {reason}"));
     }
     // One unfit group defers all splits. Otherwise the small groups would split in its place.
     for group in topology.data_groups().filter(|group| load.splittable.contains(group)) {

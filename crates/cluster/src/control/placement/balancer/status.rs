@@ -30,6 +30,8 @@ pub(crate) struct ClusterLoad {
     pub(crate) leaderless: BTreeSet<BrokerGroupId>,
     /// The groups with at least two partitions that can change their group.
     pub(crate) splittable: BTreeSet<BrokerGroupId>,
+    /// Why the broker has not split a group that it has measured.
+    pub(crate) split_obstacles: BTreeMap<BrokerGroupId, &'static str>,
     /// For how long the same nodes have been available.
     pub(crate) same_nodes_ms: u64,
     /// The most by which available nodes have exceeded the data groups since the members changed.

@@ -438,8 +438,23 @@ fn replicas_move_if_no_group_can_split() {
     for obstacle in obstacles {
         let mut model = Model::grown_by(3);
         obstacle(&mut model);
+        assert!(matches!(model.splits().need, SplitNeed::Deferred(_)), "the status has the cause");
         assert_eq!((model.split_as_needed(), model.settle()), (3, 3));
     }
+}
+
+#[test]
+fn a_split_that_cannot_happen_names_the_group_and_the_cause() {
+    let mut model = Model::grown_by(1);
+    model.observed.splittable.clear();
+    model.observed.split_obstacles.insert(BrokerGroupId(2), "light queues");
+    assert!(matches!(model.splits().need, SplitNeed::Deferred(text) if text.ends_with("group 2: light queues")));
+    model.topology.add_group(&[1, 2, 3].map(NodeId));
+    assert_eq!(model.splits().need, SplitNeed::None);
+    model.disk_gib = (1..=4).map(|node| (node, 4_000)).collect();
+    model.group_gib.insert(2, 1_025);
+    let expected = "broker group 2 is too large, but cannot split: light queues";
+    assert_eq!(model.splits().need, SplitNeed::Deferred(expected.to_owned()));
 }
 
 #[test]
