@@ -15,7 +15,7 @@ pub enum ConfigCommand {
   duolog config doc
   duolog config doc | grep flush")]
     Doc,
-    /// Validates a config file and shows the environment overrides.
+    /// Validates a config file and shows the environment overrides. An unknown DUOLOG_ variable is an error.
     #[command(after_help = "Examples:
   duolog config check node.toml
   DUOLOG_NODE_ID=2 duolog config check node.toml --output json")]
@@ -35,9 +35,7 @@ impl ConfigCommand {
             Self::Doc => out.text(&config::markdown())?,
             Self::Check { file, output } => {
                 let loaded = Loaded::read(file.as_deref())?;
-                for warning in &loaded.warnings {
-                    duolog_cli::note!("duolog: {warning}\n");
-                }
+                anyhow::ensure!(loaded.warnings.is_empty(), "{}", loaded.warnings.join("\n"));
                 let file = file.map_or("environment".to_owned(), |file| file.display().to_string());
                 match output {
                     OutputFormat::Json => out.json(&as_json(&file, &loaded))?,
@@ -60,7 +58,7 @@ fn as_json(file: &str, loaded: &Loaded) -> serde_json::Value {
     let environment = environment
         .map(|from| json!({"key": from.key, "value": from.value, "variable": from.variable}))
         .collect::<Vec<_>>();
-    json!({"file": file, "ok": true, "environment": environment, "warnings": loaded.warnings})
+    json!({"file": file, "ok": true, "environment": environment})
 }
 
 fn as_table(loaded: &Loaded) -> Table {

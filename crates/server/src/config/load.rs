@@ -11,6 +11,7 @@ use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
+use super::foreign_variables::is_foreign;
 use super::keys::{KEYS, Key, Kind, VARIABLE_PREFIX};
 use super::{NodeConfig, own_id};
 
@@ -26,7 +27,7 @@ pub struct Loaded {
     pub config: NodeConfig,
     /// Environment overrides, in key order.
     pub environment: Vec<FromEnvironment>,
-    /// Warnings about probably misspelled variables.
+    /// Warnings about unknown variables, and about a development node.
     pub warnings: Vec<String>,
 }
 
@@ -277,8 +278,8 @@ fn with_variables(what: String, environment: &[FromEnvironment]) -> String {
     named.fold(what.clone(), |text, from| format!("{text}; {} comes from {}", from.key, from.variable))
 }
 
-/// Warns about variables that look like misspelled config variables. Others are ignored, because an orchestrator may
-/// derive variable names from a service name. A misspelled security setting is an error.
+/// Warns about unknown variables. A node still starts, because an orchestrator may add variables at any restart.
+/// A misspelled security setting is an error.
 fn warnings(variables: &[(String, String)], environment: &[FromEnvironment]) -> Result<Vec<String>, String> {
     let known: Vec<String> = KEYS.iter().flat_map(|key| (0..9).map(|list_index| key.variable(list_index))).collect();
     let is_used = |name: &String| environment.iter().any(|from| from.variable == *name);
@@ -292,9 +293,11 @@ fn warnings(variables: &[(String, String)], environment: &[FromEnvironment]) -> 
     };
     variables
         .iter()
-        .filter(|(name, _)| !is_used(name))
-        .filter_map(|(name, _)| Some((name, similar(name)?)))
-        .map(|(name, meant)| {
+        .filter(|(name, value)| !is_used(name) && !is_foreign(name, value))
+        .map(|(name, _)| {
+            let Some(meant) = similar(name) else {
+                return Ok(format!("{name} is not used; unset it, or find its name with `duolog config doc`"));
+            };
             let key = meant.trim_start_matches(VARIABLE_PREFIX);
             match ["AUTH_", "TLS_", "LISTENERS_"].iter().any(|table| key.starts_with(table)) {
                 true => Err(format!(

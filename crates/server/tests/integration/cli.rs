@@ -492,6 +492,9 @@ fn a_config_may_come_from_the_environment() {
         json!({"key": "nodes[0].host", "value": "localhost", "variable": "DUOLOG_NODES_0_HOST"})
     );
     assert_eq!(response["environment"][1]["variable"], "DUOLOG_BROKER_NUM_PARTITIONS");
+    let output = check(&[("DUOLOG_LOG_LEVEL", "debug")]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("DUOLOG_LOG_LEVEL is not used"), "{output:?}");
     let output = check(&[("DUOLOG_LISTEN_HTTP", "nowhere")]);
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains("DUOLOG_LISTEN_HTTP=\"nowhere\""), "{output:?}");
