@@ -29,6 +29,8 @@
 //! | `POST /cluster/recovery` | [`RecoverCluster`] | [`Recovery`]; 409 if a lost node responds, or a silent one is not named |
 //! | `GET /durability` | ?[`TopicFilter`] | [`DurabilityReport`] |
 //! | `GET /nodes/{node}/diagnostics` | | [`Diagnostics`] |
+//! | `GET /nodes/{node}/config` | | [`NodeSettings`] |
+//! | `GET`, `PATCH /nodes/{node}/log-level` | [`AlterLogLevel`] | [`NodeLogLevel`] |
 //! | `GET /nodes/{node}/can-stop` | | [`StopCheck`] |
 //! | `POST /nodes/{node}/drain` | [`Drain`] | [`Outcome`] |
 //! | `GET`, `POST /nodes/{node}/cleaning` | | [`Cleaning`]; `POST` starts one |
@@ -107,6 +109,7 @@ mod expiry;
 mod groups;
 mod link_verify;
 mod links;
+mod node_settings;
 mod nodes;
 mod records;
 mod security;
@@ -127,6 +130,7 @@ pub use expiry::*;
 pub use groups::*;
 pub use link_verify::*;
 pub use links::*;
+pub use node_settings::*;
 pub use nodes::*;
 pub use records::*;
 pub use security::*;

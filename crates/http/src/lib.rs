@@ -12,6 +12,7 @@ mod error;
 mod extract;
 mod host;
 mod listener;
+mod log_level;
 mod probes;
 mod routes;
 mod shares;
@@ -24,6 +25,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use axum::extract::FromRequestParts;
 use axum::http::request;
 use duolog_admin_api::ErrorCode;
+pub use duolog_admin_api::{LogLevel, NodeSetting};
 use duolog_broker::{Broker, CallService, Calls};
 use duolog_frontend::listener::Port;
 use duolog_link::Links;
@@ -36,6 +38,7 @@ use serde::de::DeserializeOwned;
 
 pub use crate::api::backups::describe_backup;
 use crate::error::ApiError;
+pub use crate::log_level::LogLevelSwitch;
 use crate::routes::Routes;
 
 /// The settings of the HTTP front end.
@@ -52,6 +55,10 @@ pub struct HttpConfig {
     pub init_user: Option<String>,
     /// The node's config as TOML without secrets, or why it has no such form.
     pub node_config: Result<String, String>,
+    /// The same config, key by key.
+    pub node_settings: Result<Vec<NodeSetting>, String>,
+    /// The log level of the process.
+    pub log_level: Arc<LogLevelSwitch>,
     /// Returns the recent log lines without secrets, oldest first.
     pub recent_log: Box<dyn Fn() -> Vec<String> + Send + Sync>,
 }

@@ -23,11 +23,17 @@ pub(super) fn add(routes: &mut Routes) {
 /// Returns a node's version, host, config without secrets, metrics and recent log.
 #[utoipa::path(get, path = "/nodes/{node}/diagnostics", responses((status = 200, body = Diagnostics)))]
 async fn describe(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Diagnostics>> {
+    let id = member(&node, id)?;
+    node.calls.call(id, Diagnose).await.map(Json)
+}
+
+/// Checks that the id is that of a member, or of this node.
+pub(super) fn member(node: &NodeHandles, id: u64) -> ApiResult<NodeId> {
     let id = NodeId(id);
     if id != node.node_id && !node.broker.replication().members().contains_key(&id) {
         return Err(ApiError::not_found(format!("node {id} is not a member: `duolog cluster status` lists all")));
     }
-    node.calls.call(id, Diagnose).await.map(Json)
+    Ok(id)
 }
 
 #[derive(Serialize, Deserialize)]

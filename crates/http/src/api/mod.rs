@@ -10,6 +10,7 @@ mod durability;
 mod events;
 mod expiry;
 mod links;
+mod node_settings;
 mod nodes;
 mod quotas;
 mod recovery;
@@ -30,6 +31,7 @@ pub(super) fn add(routes: &mut Routes) {
     cluster::add(routes);
     events::add(routes);
     nodes::add(routes);
+    node_settings::add(routes);
     balancer::add(routes);
     recovery::add(routes);
     upgrade::add(routes);

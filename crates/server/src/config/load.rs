@@ -105,7 +105,7 @@ pub(super) fn parse(text: &str, variables: &[(String, String)]) -> Result<Loaded
     Ok(Loaded { config, warnings: warnings(variables, &environment)?, environment })
 }
 
-fn shown(key: &Key, list_index: usize) -> String {
+pub(super) fn shown(key: &Key, list_index: usize) -> String {
     match key.name.split_once('.') {
         Some((list, name)) if key.list().is_some() => format!("{list}[{list_index}].{name}"),
         _ => key.name.to_owned(),

@@ -3,6 +3,7 @@
 
 mod bucket;
 mod dev;
+mod effective;
 mod foreign_variables;
 mod keys;
 mod listeners;

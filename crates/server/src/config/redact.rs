@@ -1,4 +1,4 @@
-//! The config without its secrets, for bug reports.
+//! The config without its secrets, for bug reports and the admin API.
 
 use super::NodeConfig;
 use super::keys::{KEYS, Kind};
@@ -10,6 +10,10 @@ impl NodeConfig {
     /// # Errors
     /// A value has no TOML form.
     pub fn redacted(&self) -> Result<String, toml::ser::Error> {
+        toml::to_string(&self.redacted_value()?)
+    }
+
+    pub(super) fn redacted_value(&self) -> Result<toml::Value, toml::ser::Error> {
         let mut root = toml::Value::try_from(self)?;
         for key in KEYS.iter().filter(|key| key.kind == Kind::Secret) {
             hide(&mut root, &key.name.split('.').collect::<Vec<_>>());
@@ -22,7 +26,7 @@ impl NodeConfig {
                 hide(&mut root, &["bucket", "options", key]);
             }
         }
-        toml::to_string(&root)
+        Ok(root)
     }
 
     /// Redacts a log line. No secret key is ever logged, but an error might quote the URL of the JWKS.

@@ -10,11 +10,12 @@ use std::sync::OnceLock;
 
 use anyhow::Context;
 use duolog_broker::resources::REJECTION_TARGET;
+use duolog_http::LogLevel;
 use duolog_security::audit;
 use tracing::Level;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
-use tracing_subscriber::{EnvFilter, fmt};
+use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
 use crate::config::{LogFormat, Logging};
 use crate::node::log_output::LogOutput;
@@ -28,6 +29,8 @@ pub static STDOUT: OnceLock<LogOutput> = OnceLock::new();
 /// Unset without `logging.audit_path`.
 pub static AUDIT: OnceLock<LogOutput> = OnceLock::new();
 static STDERR: OnceLock<LogOutput> = OnceLock::new();
+/// The filter of standard output.
+static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
 pub fn init(config: &Logging) -> anyhow::Result<()> {
     // This bypasses the standard library's buffer, which would hide how much of a line was written.
@@ -41,9 +44,8 @@ pub fn init(config: &Logging) -> anyhow::Result<()> {
         let events = Targets::new().with_target(audit::TARGET, Level::INFO);
         fmt::layer().json().flatten_event(true).with_writer(move || output).with_filter(events)
     });
-    let audit_level = if audit.is_some() { "off" } else { "info" };
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| LOG_FILTER.into());
-    let filter = filter.add_directive(format!("{}={audit_level}", audit::TARGET).parse()?);
+    let (filter, handle) = reload::Layer::new(stdout_filter(LogLevel::Default));
+    FILTER.get_or_init(|| handle);
     let lines = fmt::layer().with_ansi(false).with_writer(move || stdout);
     let lines = match config.format {
         LogFormat::Text => lines.boxed(),
@@ -54,6 +56,23 @@ pub fn init(config: &Logging) -> anyhow::Result<()> {
     let recent = fmt::layer().with_ansi(false).with_writer(|| &RECENT_LOG).with_filter(recent_filter);
     tracing_subscriber::registry().with(lines.with_filter(filter)).with(recent).with(audit).init();
     Ok(())
+}
+
+/// Sets the level of Duolog's own lines on standard output.
+pub fn set_level(level: LogLevel) {
+    if let Some(Err(error)) = FILTER.get().map(|filter| filter.reload(stdout_filter(level))) {
+        tracing::error!(%error, "failed to change the log level");
+    }
+}
+
+fn stdout_filter(level: LogLevel) -> EnvFilter {
+    let filter = match level {
+        LogLevel::Default => EnvFilter::try_from_default_env().unwrap_or_else(|_| LOG_FILTER.into()),
+        // Libraries keep their levels, because their debug events may quote credentials.
+        level => EnvFilter::new(format!("{LOG_FILTER},duolog={}", level.name())),
+    };
+    let audit_level = if AUDIT.get().is_some() { "off" } else { "info" };
+    filter.add_directive(format!("{}={audit_level}", audit::TARGET).parse().expect("the directive is valid"))
 }
 
 fn open_audit_file(path: &Path) -> anyhow::Result<File> {

@@ -32,7 +32,7 @@ use duolog_cluster::{
     CleanerOptions, ClusterOptions, Identity, NodeAddress, NodeFile, NodeTls, RaftTimes, ScrubOptions, StartError,
 };
 use duolog_commit_log::LogOptions;
-use duolog_http::{HttpConfig, HttpState};
+use duolog_http::{HttpConfig, HttpState, LogLevelSwitch};
 use duolog_kafka::{KafkaConfig, KafkaServer};
 use duolog_link::Links;
 use duolog_net::Network;
@@ -63,6 +63,8 @@ struct ClientPorts {
     /// Covers the HTTP and node-to-node ports too.
     certificates: CertificateMetrics,
     dependencies: Dependencies,
+    /// The admin API opens with them.
+    http_config: HttpConfig,
 }
 
 /// A planned end of a node.
@@ -86,6 +88,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     NodeFile::check_level(&config.data_dir).map_err(|error| config::Invalid(error.into()))?;
     tracing::info!(limit_bytes = config.memory_plan().limit_bytes, "set the memory limit");
     open_files::raise_limit();
+    let http_config = http_config(&config, &environment);
     for FromEnvironment { key, variable, .. } in environment {
         tracing::info!(key, variable, "config key set by environment variable");
     }
@@ -136,7 +139,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     runtime.spawn(limits.check_replicas(rocketmq_protocols, broker.clone()));
     runtime.spawn(open_files::monitor(broker.clone()));
     runtime.spawn(dependencies.clone().report(broker.clone()));
-    let ports = ClientPorts { kafka, rocketmq, remoting, certificates, dependencies };
+    let ports = ClientPorts { kafka, rocketmq, remoting, certificates, dependencies, http_config };
     let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, &http_state, http));
     let result = result.inspect_err(|error| exit::record_failure(broker, error));
     let result = result.map_err(|error| restart_if_rolled_back(&config, error));
@@ -209,14 +212,7 @@ async fn serve(
     kafka.metrics().register(&mut registry);
     rocketmq.register_metrics(&mut registry);
     links.register_metrics(&mut registry);
-    http_state.open(
-        http_config(config),
-        broker.clone(),
-        links,
-        Arc::new(registry),
-        authenticator,
-        is_accepting.clone(),
-    );
+    http_state.open(ports.http_config, broker.clone(), links, Arc::new(registry), authenticator, is_accepting.clone());
     let mut serving = JoinSet::new();
     let known = broker.clone();
     let stopped = stop.clone();
@@ -263,7 +259,7 @@ async fn serve(
     outcome
 }
 
-fn http_config(config: &NodeConfig) -> HttpConfig {
+fn http_config(config: &NodeConfig, environment: &[FromEnvironment]) -> HttpConfig {
     let config = config.clone();
     HttpConfig {
         data_dir: config.data_dir.clone(),
@@ -272,6 +268,8 @@ fn http_config(config: &NodeConfig) -> HttpConfig {
         has_public_metrics: config.auth.public_metrics,
         init_user: config.auth.init_user.clone(),
         node_config: config.redacted().map_err(|error| error.to_string()),
+        node_settings: config.effective(environment).map_err(|error| error.to_string()),
+        log_level: Arc::new(LogLevelSwitch::new(logging::set_level)),
         recent_log: Box::new(move || RECENT_LOG.lines().into_iter().map(|line| config.redact_line(line)).collect()),
     }
 }
