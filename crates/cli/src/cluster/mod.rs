@@ -12,6 +12,7 @@ mod events;
 mod expiry;
 mod health;
 mod moves;
+mod node_settings;
 mod producers;
 mod recover;
 mod remove_node;
@@ -43,6 +44,10 @@ pub enum ClusterCommand {
     Clients(clients::ClientsCommand),
     /// Lists the connected RocketMQ producers.
     Producers(producers::ProducersCommand),
+    /// Shows a node's effective config, without secrets.
+    Config(node_settings::ConfigCommand),
+    /// Shows the log levels of the nodes, or changes them for a limited period.
+    LogLevel(node_settings::LogLevelCommand),
     /// Checks whether a node can stop now without an outage. Exit code 0: yes, 1: no.
     CanStop(can_stop::CanStopCommand),
     /// Admits a node that waits to join, and waits until replicas have moved to it.
@@ -81,6 +86,8 @@ impl ClusterCommand {
             Self::Events(command) => run::block_on(events::run(command))?,
             Self::Clients(command) => run::block_on(clients::run(command))?,
             Self::Producers(command) => run::block_on(producers::run(command))?,
+            Self::Config(command) => run::block_on(node_settings::config(command))?,
+            Self::LogLevel(command) => run::block_on(node_settings::log_level(command))?,
             Self::CanStop(command) => return run::block_on(can_stop::run(command)),
             Self::AddNode(command) => run::block_on(add_node::run(command))?,
             Self::RemoveNode(command) => run::block_on(remove_node::run(command))?,

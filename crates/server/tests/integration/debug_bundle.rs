@@ -1,4 +1,5 @@
 //! `duolog debug bundle` and `duolog cluster events` against real nodes.
+//! `duolog debug bundle`, the log level and the effective config, against real nodes.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -115,4 +116,37 @@ fn bundle_has_every_reachable_node_and_no_secret() {
         events.contains("retention.ms: (not set) -> 86400123") && events.contains("node 0 shut down"),
         "{output:?}"
     );
+}
+
+#[test]
+fn operator_reads_the_config_finds_a_rejected_client_and_changes_the_log_level() {
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: TABLES });
+    let run_line =
+        |login: [&str; 2], line: &str, input: &str| run(&cluster, login, &line.split(' ').collect::<Vec<_>>(), input);
+    let admin = |line: &str, input: &str| {
+        let output = run_line(ADMIN, line, input);
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let has_line =
+        |words: &[&str]| cluster.node(0).output().lines().any(|line| words.iter().all(|word| line.contains(word)));
+
+    admin("topic create small --config max.message.bytes=1024", "");
+    let config = admin("cluster config --id 0 --all --output json", "");
+    assert!(config.contains("auth.secrets_key") && !config.contains(MARK), "{config}");
+
+    let large: String = (0..5_000_u32).map(|number| number.to_string()).collect();
+    assert!(!run_line(ADMIN, "produce small", &large).status.success());
+    wait_for("the rejection", || has_line(&["request rejected", "MessageTooLarge", "user=\"admin\""]));
+
+    admin("user create ann --password-stdin", "classified-too\n");
+    assert!(!run_line(["ann", "classified-too"], "cluster log-level debug --id 0", "").status.success());
+    assert!(!run_line(ADMIN, "cluster log-level debug --for 2d", "").status.success());
+    admin("cluster log-level error", "");
+    wait_for("the audit event", || has_line(&["change made", "log level of node 0 to error"]));
+
+    assert!(admin("cluster log-level debug", "").contains("debug"));
+    let mut http = std::net::TcpStream::connect(("127.0.0.1", cluster.node(0).ports.http)).unwrap();
+    http.write_all(b"\0\r\n\r\n").unwrap();
+    wait_for("a debug line", || has_line(&["DEBUG", "HTTP connection closed"]));
 }
