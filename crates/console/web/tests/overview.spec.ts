@@ -51,6 +51,11 @@ test("a node's page shows its build and its replicas, and whether it can stop", 
   await expect(figure("Highest feature level")).toHaveText(`${level}`);
   await expect(row(page, "Group 1")).toContainText("Leader");
   await expect(row(page, "Group 2")).toContainText("Follower");
+  await page.getByLabel("Filter keys").fill("slow_request_ms");
+  await expect(row(page, "logging.slow_request_ms")).toContainText("500");
+  await page.getByRole("button", { name: "Log level: default" }).click();
+  await page.getByRole("button", { name: "Change", exact: true }).click();
+  await expect(page.getByRole("button", { name: "Log level: debug for" })).toBeVisible();
   await expect(row(page, "Kafka")).toContainText(cluster.address(1, "kafka"));
   await expect(page.locator(".charts").getByText(/^Node \d/)).toHaveText([/^Node 1/]);
   await expect(page.getByText("This node can stop.")).toBeVisible();

@@ -1,5 +1,4 @@
-//! `duolog debug bundle` and `duolog cluster events` against real nodes.
-//! `duolog debug bundle`, the log level and the effective config, against real nodes.
+//! `duolog debug bundle`, the events, the log level and the effective config, against real nodes.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -1,4 +1,4 @@
-// One node: its build, whether it can stop, its replicas, its activity and its addresses.
+// One node: its build, whether it can stop, its replicas, its activity, its addresses and its config.
 
 import { api, call } from "../api/client";
 import { type Live, useLive } from "../api/live";
@@ -9,6 +9,7 @@ import { Card, Figures, Page } from "../ui/layout";
 import { href } from "../ui/route";
 import { Badge, Empty, known, Loaded, NONE, Notice, UNKNOWN, Warnings } from "../ui/status";
 import { type Column, numberColumn, Table } from "../ui/Table";
+import { LogLevelButton, NodeConfig } from "./NodeSettings";
 import { diskSpace, NodeBadges } from "./parts";
 
 /** For the requests that call every node. */
@@ -20,7 +21,15 @@ export function NodePage({ id, cluster }: { id: string; cluster: Live<Cluster> }
     <Page
       title={`Node ${id}`}
       parent={{ label: "Overview", href: href(["overview"]) }}
-      actions={node && !cluster.error && <NodeBadges node={node} />}
+      actions={
+        node &&
+        !cluster.error && (
+          <>
+            <NodeBadges node={node} />
+            {node.reachable && <LogLevelButton node={node.id} />}
+          </>
+        )
+      }
     >
       <Loaded live={cluster}>
         {({ nodes, broker_groups }) =>
@@ -32,6 +41,7 @@ export function NodePage({ id, cluster }: { id: string; cluster: Live<Cluster> }
               <Replicas node={node} groups={broker_groups} />
               {node.reachable && <ActivityCharts node={node.id} />}
               <Addresses node={node} />
+              {node.reachable && <NodeConfig node={node.id} />}
             </>
           ) : (
             <Card>
