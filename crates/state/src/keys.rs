@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! meta            "applied" | "membership" | "run" | "bucket_epoch" | "feature_level" | "rebuilds" | "last_split"
+//!                 "unsealed" | "pending_gaps"
+//!                 'g' term u64              gap
 //! catalog         'c'                       cluster
 //!                 'v'                       catalog version
 //!                 'p'                       next producer id
@@ -92,6 +94,10 @@ pub const FEATURE_LEVEL: &[u8] = b"feature_level";
 pub const REBUILDS: &[u8] = b"rebuilds";
 /// Meta: the last split of a data group.
 pub const LAST_SPLIT: &[u8] = b"last_split";
+/// Meta: the permission to acknowledge before the commit.
+pub const UNSEALED: &[u8] = b"unsealed";
+/// Meta: the gaps whose partitions are not listed yet.
+pub const PENDING_GAPS: &[u8] = b"pending_gaps";
 /// Catalog: the splits.
 pub const SPLITS: &[u8] = b"s";
 /// Catalog: the cluster.
@@ -220,6 +226,12 @@ pub fn tiered_run(tp: TopicPartition, last_offset: Offset) -> Vec<u8> {
 #[must_use]
 pub fn time(tp: TopicPartition, timestamp: TimestampMs) -> Vec<u8> {
     with_number(tp, timestamp.0.cast_unsigned() ^ SIGN_BIT)
+}
+
+/// Meta: the gap after a term.
+#[must_use]
+pub fn gap(term: Term) -> Vec<u8> {
+    [b"g".as_slice(), &term.0.to_be_bytes()].concat()
 }
 
 /// Leader epochs: a term.

@@ -22,6 +22,7 @@ mod compaction;
 mod deferred;
 mod light;
 mod links;
+mod loss;
 mod tiering;
 mod transactions;
 
@@ -30,6 +31,7 @@ pub use compaction::{CompactionRow, Horizon, RewrittenRow};
 pub use deferred::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
 pub use light::{DeferredQueuesRow, LightCommit, LightCommitsRow, LightMessageRow, LightQueueRow, LiteCursorRow};
 pub use links::{MirrorRow, MirrorStop};
+pub use loss::{Discarded, Evidence, Gap, GapCause, GapTopic, PendingGapsRow, UnsealedRow};
 pub use tiering::TieredRunRow;
 pub use transactions::{
     AbortedTransaction, LastMarker, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, Participant, Participants,
@@ -194,6 +196,8 @@ pub struct QuotasRow(pub ClientQuotas);
 /// A topic tombstone. It prevents reuse of the id, and data groups that missed the deletion find it here.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedTopic {
+    /// Its name, which another topic may have by now.
+    pub name: String,
     /// Catalog version of the deletion.
     pub version: u64,
     /// The broker group that each partition had.

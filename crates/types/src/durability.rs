@@ -97,6 +97,13 @@ impl Durability {
         }
     }
 
+    /// Whether this mode, or a stricter one, acknowledges at `point`.
+    #[must_use]
+    pub fn permits(self, point: AckPoint) -> bool {
+        let is_as_strict = |mode: &Self| mode.replication <= self.replication && mode.flush <= self.flush;
+        Self::ALL.iter().any(|mode| mode.ack_point() == point && is_as_strict(mode))
+    }
+
     /// When a record becomes visible to consumers. The loss of one node never removes a visible record.
     #[must_use]
     pub fn visibility_point(self) -> VisibilityPoint {

@@ -23,6 +23,7 @@ mod latency;
 pub mod limits;
 pub mod link;
 mod list;
+pub mod loss;
 mod machine_rooms;
 mod nearest;
 mod partitioner;

@@ -31,7 +31,7 @@ use duolog_raft::transport::codec::to_log_entry;
 use duolog_raft::transport::dialer::Dialer;
 use duolog_raft::types::type_config::{Proposal, RaftEntry, RaftMembership, RaftPayload, RaftVote, raft_log_id};
 use duolog_raft::util::files;
-use duolog_state::command::{CatalogCommand, Command, SplitCommand, TransactionCommand};
+use duolog_state::command::{CatalogCommand, Command, LossCommand, SplitCommand, TransactionCommand};
 use duolog_types::bucket::BucketState;
 use duolog_types::topology::{BROKER_GROUPS_MAX, ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, Incarnation, LogIndex, ProducerId, Term, TimestampMs};
@@ -306,9 +306,12 @@ impl Restore<'_> {
             self.catalog_commands(state)?.into_iter().chain([pause]).map(Command::Catalog).collect()
         } else if saved.is_none() {
             // Other groups have offsets and transactions that name its records.
-            vec![Command::Rebuild(TimestampMs(self.plan.planned_at_ms.cast_signed()))]
+            vec![
+                Command::Rebuild(TimestampMs(self.plan.planned_at_ms.cast_signed())),
+                Command::Loss(LossCommand::Clear),
+            ]
         } else {
-            vec![Command::Transactions(TransactionCommand::Restore)]
+            vec![Command::Transactions(TransactionCommand::Restore), Command::Loss(LossCommand::Clear)]
         };
         let commands = commands
             .into_iter()

@@ -239,7 +239,11 @@ fn delete_topic(context: &mut Context<'_>, id: TopicId) -> Result<Response, Stat
     partition_numbers::release(context, &topic.numbers)?;
     context.tables.delete(TableId::Catalog, keys::catalog_topic(id));
     context.tables.delete(TableId::Catalog, keys::catalog_name(&topic.name));
-    context.put(TableId::Catalog, keys::catalog_deleted(id), &DeletedTopic { version, partitions: topic.partitions });
+    context.put(
+        TableId::Catalog,
+        keys::catalog_deleted(id),
+        &DeletedTopic { name: topic.name.clone(), version, partitions: topic.partitions },
+    );
     context.put(TableId::Catalog, keys::catalog_deleted_name(&topic.name), &NameRow(id));
     Ok(Response::TopicChanged { version })
 }

@@ -21,6 +21,7 @@ mod history;
 mod light;
 mod links;
 mod locks;
+mod loss;
 mod partition_numbers;
 mod partitions;
 mod pop;
@@ -173,7 +174,7 @@ impl<T: TableWriter> Machine<T> {
         let mut applied = self.applied;
         for entry in chunk {
             check_follows(applied, entry)?;
-            responses.push(apply_entry(&mut context, &mut self.validator, entry)?);
+            responses.push(apply_entry(&mut context, &mut self.validator, applied, entry)?);
             for (event, position) in context.recorded.drain(..).zip(0_u32..) {
                 history.push(AppliedEvent { term: entry.term, index: entry.index, position, event });
             }
@@ -219,6 +220,7 @@ fn check_follows(applied: Option<Applied>, entry: &AppliedEntry) -> Result<(), S
 fn apply_entry(
     context: &mut Context<'_>,
     validator: &mut EntryValidator,
+    previous: Option<Applied>,
     entry: &AppliedEntry,
 ) -> Result<Response, StateError> {
     let bad = |error: StateError| StateError::BadEntry { index: entry.index, reason: error.to_string() };
@@ -226,6 +228,9 @@ fn apply_entry(
         && let Some((level, _)) = codec::split(&entry.body)
     {
         context.raise_level(level).map_err(bad)?;
+    }
+    if let Some(last) = previous.filter(|previous| previous.term < entry.term) {
+        loss::end_term(context, last)?;
     }
     match entry.kind {
         EntryKind::Blank => Ok(Response::Ok),
@@ -236,33 +241,42 @@ fn apply_entry(
             Ok(Response::Ok)
         }
         EntryKind::Batches => batches::apply(context, validator, entry),
-        EntryKind::Command => match Command::decode(&entry.body).map_err(bad)? {
-            command if split::names_moved(context, &command)? => Ok(Response::Moved),
-            Command::Catalog(command) => catalog::apply(context, command),
-            Command::Partitions(command) => partitions::apply(context, entry.index, command),
-            Command::Groups(command) => groups::apply(context, command),
-            Command::Pop(updates) => pop::apply(context, updates),
-            Command::Deferred(command) => deferred::apply(context, command),
-            Command::Transactions(command) => transactions::apply(context, command),
-            Command::Rewrite(rewrite) => compaction::apply(context, entry, &rewrite),
-            Command::Locks(changes) => locks::apply(context, changes),
-            Command::Tier(command) => tiering::apply(context, command),
-            Command::RaiseLevel(level) => context.raise_level(level).map(|()| Response::Ok),
-            Command::Rebuild(at) => rebuild::apply(context, entry.term, at),
-            Command::Split(intent) => split::in_parent(context, entry.index, *intent),
-            Command::BecomeChild(intent) => split::in_child(context, entry.index, &intent),
-            Command::CatalogBatch(commands) => {
-                let responses = commands.into_iter().map(|command| catalog::apply(context, command));
-                responses.collect::<Result<_, _>>().map(Response::Each)
-            }
-            Command::PartitionsBatch(commands) => {
-                let responses = commands.into_iter().map(|command| partitions::apply(context, entry.index, command));
-                responses.collect::<Result<_, _>>().map(Response::Each)
-            }
-        },
+        EntryKind::Command => {
+            let command = Command::decode(&entry.body).map_err(bad)?;
+            loss::before_command(context, previous, &command)?;
+            apply_command(context, entry, command)
+        }
         EntryKind::RunBarrier => {
             let barrier = RunBarrier::decode(&entry.body).map_err(bad)?;
             Ok(if validator.barrier(entry.term, barrier) { Response::RunOpened } else { Response::RunSkipped })
+        }
+    }
+}
+
+fn apply_command(context: &mut Context<'_>, entry: &AppliedEntry, command: Command) -> Result<Response, StateError> {
+    match command {
+        command if split::names_moved(context, &command)? => Ok(Response::Moved),
+        Command::Catalog(command) => catalog::apply(context, command),
+        Command::Partitions(command) => partitions::apply(context, entry.index, command),
+        Command::Groups(command) => groups::apply(context, command),
+        Command::Pop(updates) => pop::apply(context, updates),
+        Command::Deferred(command) => deferred::apply(context, command),
+        Command::Transactions(command) => transactions::apply(context, command),
+        Command::Rewrite(rewrite) => compaction::apply(context, entry, &rewrite),
+        Command::Locks(changes) => locks::apply(context, changes),
+        Command::Tier(command) => tiering::apply(context, command),
+        Command::RaiseLevel(level) => context.raise_level(level).map(|()| Response::Ok),
+        Command::Rebuild(at) => rebuild::apply(context, entry.term, at),
+        Command::Split(intent) => split::in_parent(context, entry.index, *intent),
+        Command::BecomeChild(intent) => split::in_child(context, entry.index, &intent),
+        Command::Loss(command) => loss::apply(context, command),
+        Command::CatalogBatch(commands) => {
+            let responses = commands.into_iter().map(|command| catalog::apply(context, command));
+            responses.collect::<Result<_, _>>().map(Response::Each)
+        }
+        Command::PartitionsBatch(commands) => {
+            let responses = commands.into_iter().map(|command| partitions::apply(context, entry.index, command));
+            responses.collect::<Result<_, _>>().map(Response::Each)
         }
     }
 }

@@ -9,6 +9,7 @@ mod deferred;
 mod groups;
 mod links;
 mod locks;
+mod loss;
 mod partitions;
 mod pop;
 mod split;
@@ -30,6 +31,7 @@ pub use deferred::{CheckBack, CheckOutcome, DeferredCommand};
 pub use groups::{GroupCommand, OffsetTruncation, Progress};
 pub use links::LinkCommand;
 pub use locks::LockChange;
+pub use loss::LossCommand;
 pub use partitions::{LightAction, LightChange, PartitionCommand};
 pub use pop::PopUpdate;
 pub use split::SplitCommand;
@@ -69,6 +71,8 @@ pub enum Command {
     Split(Box<SplitIntent>),
     /// The first command of a split's child, which keeps only its partitions.
     BecomeChild(Box<SplitIntent>),
+    /// To a data group.
+    Loss(LossCommand),
 }
 versioned!(Command);
 
@@ -90,6 +94,7 @@ enum Kind {
     Rebuild,
     Split,
     BecomeChild,
+    Loss,
 }
 
 impl Command {
@@ -121,6 +126,7 @@ impl Command {
                     | Kind::Tier
                     | Kind::Split
                     | Kind::BecomeChild
+                    | Kind::Loss
             )
         ) || body.len() > 64 << 10
     }

@@ -88,7 +88,12 @@ pub(crate) fn last_epoch(tables: &dyn TableReader, tp: TopicPartition) -> Result
     epoch_before(tables, &keys::partition_end(tp), tp)
 }
 
-fn first_above(tables: &dyn TableReader, tp: TopicPartition, term: Term) -> Result<Option<Offset>, StateError> {
+/// The first offset of a later term.
+pub(crate) fn first_above(
+    tables: &dyn TableReader,
+    tp: TopicPartition,
+    term: Term,
+) -> Result<Option<Offset>, StateError> {
     let from = keys::epoch(tp, Term(term.0 + 1));
     let rows = tables.scan(TableId::LeaderEpochs, &from, Some(&keys::partition_end(tp)), 1)?;
     rows.first().map(|(key, value)| Ok(decode(key, value)?.1)).transpose()

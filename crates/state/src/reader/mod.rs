@@ -13,6 +13,7 @@ mod light;
 mod links;
 mod live;
 mod locks;
+mod loss;
 mod partitions;
 mod pop;
 mod producers;
@@ -30,8 +31,8 @@ pub use catalog::{
 pub use check_back::{check_back_counts, expiring_ids, prepared_id};
 pub use consumer_groups::{consumer_groups, has_consumer_members, is_share_group};
 pub use deferred::{Timer, deferred, deferred_of_topic, reference_behind, references, timers, timers_from};
-pub(crate) use epochs::last_epoch;
 pub use epochs::{CurrentEpoch, EpochEnd, epoch_end_offset, epoch_of, leader_epochs};
+pub(crate) use epochs::{first_above, last_epoch};
 pub use groups::{
     committed_offset, committed_offsets, group, groups, groups_with_offsets, has_groups, has_members, has_offsets,
     stored_group,
@@ -46,6 +47,7 @@ pub use live::{
     search_live,
 };
 pub use locks::{queue_lock, queue_locks};
+pub use loss::{gap, gaps, pending_gaps};
 pub(crate) use partitions::batch_before;
 pub use partitions::{
     Batch, PartitionState, batches_in, compaction, find_batch, hosted_topic, hosted_topics, is_short_lived, last_batch,

@@ -3,6 +3,7 @@
 use super::Category::{Config, Election, Health, Hole, Loss, Node, Placement};
 use super::Severity::{Error, Info, Warning};
 use super::{Category, Description, ElectionCause, Event, EventId, PreviousRun, Severity, Subject, ValueChange};
+use crate::loss::{LossId, LossStatus};
 use crate::split::SplitReason;
 use crate::{NodeId, VERSION, list};
 
@@ -19,7 +20,7 @@ impl Event {
             category,
             name: name.to_owned(),
             severity,
-            subject: self.subject().unwrap_or(own),
+            subject: self.subject(id).unwrap_or(own),
             message: self.message(&source),
             changes: self.changes().to_vec(),
         }
@@ -65,12 +66,14 @@ impl Event {
             Self::SplitStarted { .. } => (Placement, "split_started", Info),
             Self::SplitCompleted { .. } => (Placement, "split_completed", Info),
             Self::Rebuilt => (Loss, "rebuilt", Error),
-            Self::PossibleLoss { .. } => (Loss, "possible_loss", Warning),
+            Self::LossReported { status: LossStatus::None, .. } => (Loss, "nothing_lost", Info),
+            Self::LossReported { status: LossStatus::Possible, .. } => (Loss, "possible_loss", Warning),
+            Self::LossReported { status: LossStatus::Discarded, .. } => (Loss, "records_lost", Error),
         }
     }
 
     /// `None` if it is the recording node or the applying broker group.
-    fn subject(&self) -> Option<Subject> {
+    fn subject(&self, id: EventId) -> Option<Subject> {
         Some(match self {
             Self::Started(_)
             | Self::Stopped
@@ -102,7 +105,10 @@ impl Event {
             Self::GroupAltered { group, .. } => Subject::ConsumerGroup(group.clone()),
             Self::DefaultsAltered(_) | Self::QuotasAltered { .. } | Self::ClusterAltered(_) => Subject::Cluster,
             Self::CatalogHole { start, end } => Subject::CatalogEntries { start: *start, end: *end },
-            Self::PossibleLoss { report } => Subject::LossReport(report.clone()),
+            Self::LossReported { term, .. } => {
+                let EventId::Applied { group, .. } = id else { return None };
+                Subject::LossReport(LossId { group, term: *term }.to_string())
+            }
         })
     }
 
@@ -176,9 +182,11 @@ impl Event {
             }
             Self::SplitCompleted { parent, child } => format!("broker group {child} split from broker group {parent}"),
             Self::Rebuilt => format!("{source} was rebuilt after the loss of its quorum"),
-            Self::PossibleLoss { report } => {
-                format!("{source} may have lost acknowledged records: see loss report {report}")
-            }
+            Self::LossReported { term, status } => match status {
+                LossStatus::None => format!("{source} lost no acknowledged record of term {term}"),
+                LossStatus::Possible => format!("{source} may have lost acknowledged records of term {term}"),
+                LossStatus::Discarded => format!("{source} lost records of term {term}, which a node has saved"),
+            },
         }
     }
 }

@@ -7,6 +7,7 @@ mod describe;
 mod record;
 
 pub use self::record::{Category, Description, EventId, EventRecord, Severity, Subject, ValueChange};
+use crate::loss::LossStatus;
 use crate::split::SplitReason;
 use crate::topology::MoveReason;
 use crate::{BrokerGroupId, LogIndex, NodeId, Term};
@@ -49,7 +50,7 @@ pub enum Event {
     SplitStarted { parent: BrokerGroupId, partitions: usize, reason: SplitReason },
     SplitCompleted { parent: BrokerGroupId, child: BrokerGroupId },
     Rebuilt,
-    PossibleLoss { report: String },
+    LossReported { term: Term, status: LossStatus },
 }
 
 /// An event, and the log entry that has caused it.

@@ -3,7 +3,7 @@
 //! | rows | side |
 //! |---|---|
 //! | those of a partition, with its timers, lite topics and records in doubt | that of the partition |
-//! | coordinators, light message queues, the totals of check-back | the parent |
+//! | coordinators, light message queues, the totals of check-back, gaps | the parent |
 //! | the run, the bucket epoch, the rebuilds, deleted topics, the expiry of decided ids | both |
 //!
 //! The cost grows with the partitions and the timers. It does not grow with the batches.
@@ -18,6 +18,7 @@ use duolog_types::split::SplitIntent;
 use duolog_types::{LogIndex, TopicPartition};
 
 use super::context::Context;
+use super::loss;
 use crate::command::{Command, DeferredCommand, PartitionCommand, Response, TierCommand};
 use crate::event::StateEvent;
 use crate::keys::TimerKind;
@@ -75,6 +76,7 @@ pub(super) fn in_child(
         }
     }
     context.tables.delete(TableId::Meta, keys::LAST_SPLIT.to_vec());
+    loss::clear(context)?;
     let CheckBackCounts { in_doubt, parked, .. } = reader::check_back_counts(&context.tables)?;
     let counts = CheckBackCounts { in_doubt, parked, ..CheckBackCounts::default() };
     context.put(TableId::PreparedIds, keys::check_back::COUNTS.to_vec(), &counts);
@@ -210,6 +212,7 @@ fn changed_partitions(command: &Command) -> Vec<TopicPartition> {
         | Command::Transactions(_)
         | Command::RaiseLevel(_)
         | Command::Rebuild(_)
+        | Command::Loss(_)
         | Command::Split(_)
         | Command::BecomeChild(_) => Vec::new(),
     }

@@ -10,6 +10,7 @@
 mod catalog;
 mod groups;
 mod links;
+mod loss;
 mod records;
 mod script;
 mod split;
@@ -20,8 +21,8 @@ use std::{fs, slice};
 
 use bytes::{Buf, BufMut, Bytes};
 use duolog_state::command::{
-    CatalogCommand, DeferredCommand, GroupCommand, LightAction, LinkCommand, PartitionCommand, SplitCommand,
-    TierCommand, TransactionAction, TransactionCommand,
+    CatalogCommand, DeferredCommand, GroupCommand, LightAction, LinkCommand, LossCommand, PartitionCommand,
+    SplitCommand, TierCommand, TransactionAction, TransactionCommand,
 };
 use duolog_state::conformance::SampleLog;
 use duolog_state::{AppliedEntry, Command, EntryKind, Machine, MemoryTables, TableId, TableReader, keys, state_hash};
@@ -71,6 +72,7 @@ fn script_has_every_command() {
         ("Transactions(", variants::<TransactionCommand>()),
         ("Link(", variants::<LinkCommand>()),
         ("Split(", variants::<SplitCommand>()),
+        ("Loss(", variants::<LossCommand>()),
         ("Tier(", variants::<TierCommand>()),
         ("), action: ", variants::<TransactionAction>()),
         ("}, action: ", variants::<LightAction>()),
@@ -138,6 +140,7 @@ fn script(level: FeatureLevel) -> Vec<AppliedEntry> {
         catalog::configs,
         links::mirror,
         split::split,
+        loss::gap,
     ] {
         part(&mut script);
     }

@@ -77,8 +77,13 @@ impl Script {
         self.push(EntryKind::Batches, builder.finish());
     }
 
+    pub fn next_term(&mut self) {
+        self.header.run_term.0 += 1;
+        self.push(EntryKind::Blank, Bytes::new());
+    }
+
     fn push(&mut self, kind: EntryKind, body: Bytes) {
-        let entry = AppliedEntry { index: LogIndex(self.entries.len() as u64), term: TERM, kind, body };
+        let entry = AppliedEntry { index: LogIndex(self.entries.len() as u64), term: self.header.run_term, kind, body };
         self.machine.apply(std::slice::from_ref(&entry)).unwrap();
         self.entries.push(entry);
     }
