@@ -17,11 +17,13 @@ use std::time::Instant;
 
 use duolog_bucket::Objects;
 use duolog_raft::group::RaftGroup;
+use duolog_raft::group::seal::SealHold;
 use duolog_raft::local::clock::ClusterClock;
 use duolog_raft::local::disk_space::{DiskMonitor, DiskSpace};
 use duolog_raft::local::fitness::Fitness;
 use duolog_raft::local::identity::Identity;
 use duolog_raft::local::power_loss_guard::PowerLossGuard;
+use duolog_raft::storage::discarded::DiscardedEntries;
 use duolog_raft::storage::fork::Forks;
 use duolog_raft::transport::codec::{self, proto};
 use duolog_raft::transport::dialer::{Address, Dialer};
@@ -47,6 +49,9 @@ pub(crate) struct Shared {
     pub(crate) guard: Arc<PowerLossGuard>,
     pub(crate) forks: Arc<Forks>,
     pub(crate) options: ClusterOptions,
+    pub(crate) discarded: Arc<DiscardedEntries>,
+    /// A node that is stopping keeps them until it exits.
+    pub(crate) seal_holds: Mutex<Vec<SealHold>>,
     pub(crate) drain: Drain,
     pub(crate) fitness: Fitness,
     /// A permit for each object of a backup that is in memory.

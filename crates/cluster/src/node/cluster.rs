@@ -19,6 +19,7 @@ use duolog_raft::local::disk_space::DiskSpace;
 use duolog_raft::local::fitness::Fitness;
 use duolog_raft::local::identity::Identity;
 use duolog_raft::local::power_loss_guard::PowerLossGuard;
+use duolog_raft::storage::discarded::DiscardedEntries;
 use duolog_raft::transport::append_lane::BUSY_BYTES;
 use duolog_raft::transport::connector::Incoming;
 use duolog_raft::transport::hooks::Hooks;
@@ -29,7 +30,7 @@ use duolog_scheduler::Scheduler;
 use duolog_types::split::SplitReason;
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, LogIndex, NodeId, Term, TopicPartition};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
@@ -251,6 +252,12 @@ impl Cluster {
         &self.shared.clock
     }
 
+    /// The entries that the replicas of this node have dropped.
+    #[must_use]
+    pub fn discarded(&self) -> &DiscardedEntries {
+        &self.shared.discarded
+    }
+
     /// The power-loss guard.
     #[must_use]
     pub fn guard(&self) -> &PowerLossGuard {
@@ -442,6 +449,9 @@ impl Cluster {
     pub fn transfer_leaderships(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.shared.drain.stop();
+            // There may be no successor, and the other nodes may be stopping too.
+            let holds = join_all(self.groups().map(|group| async move { group.seal().await })).await;
+            self.shared.seal_holds.lock().extend(holds);
             leader_balancer::transfer_all_leaderships(&self.shared).await;
         })
     }
@@ -473,8 +483,6 @@ impl Cluster {
     /// A flush failed.
     pub fn close(&self) -> io::Result<()> {
         let Some(runtime) = self.control.lock().as_ref().map(|runtime| runtime.handle().clone()) else { return Ok(()) };
-        self.shared.drain.stop();
-        runtime.block_on(stop_notice::send(&self.shared));
         runtime.block_on(self.stop_here())
     }
 
@@ -485,8 +493,8 @@ impl Cluster {
     #[doc(hidden)]
     pub fn stop_here(&self) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
-            self.shared.drain.stop();
-            leader_balancer::transfer_all_leaderships(&self.shared).await;
+            self.transfer_leaderships().await;
+            stop_notice::send(&self.shared).await;
             rollback::finish(&self.shared).await;
             *self.shared.is_closed.write().await = true;
             for group in self.shared.groups() {

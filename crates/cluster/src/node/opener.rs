@@ -13,6 +13,7 @@ use duolog_raft::local::disk_space::DiskMonitor;
 use duolog_raft::local::identity::Identity;
 use duolog_raft::local::power_loss_guard::PowerLossGuard;
 use duolog_raft::storage::cleaning::Cleaner;
+use duolog_raft::storage::discarded::DiscardedEntries;
 use duolog_raft::storage::fork::{Fork, Forks};
 use duolog_raft::storage::transfers::Throttle;
 use duolog_raft::transport::dialer::Dialer;
@@ -38,6 +39,7 @@ pub(super) struct Opener {
     pub(super) prepare: PrepareReplica,
     pub(super) identity: Arc<Identity>,
     pub(super) guard: Arc<PowerLossGuard>,
+    pub(super) discarded: Arc<DiscardedEntries>,
     pub(super) forks: Arc<Forks>,
     pub(super) disk_monitor: Arc<DiskMonitor>,
     pub(super) clock: Arc<ClusterClock>,
@@ -83,6 +85,7 @@ impl Opener {
             append_hook,
             factory,
             identity: self.identity.clone(),
+            discarded: self.discarded.clone(),
             guard: self.guard.clone(),
             clock: self.clock.clone(),
             scheduler: self.scheduler.clone(),

@@ -192,6 +192,7 @@ impl Replicas {
     }
 
     async fn delete(self: &Arc<Self>, id: BrokerGroupId, replica: ReplicaId) {
+        self.shared.group(id).expect("only this task removes the replica").save_tail().await;
         let unlist = || {
             self.blocking(move |this| {
                 this.list.delete(id, replica)?;

@@ -25,6 +25,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::backup;
 use crate::control::Shared;
 use crate::control::membership::{admission, rollback};
+use crate::control::peers::stop_notice;
 use crate::node::{checks, lanes};
 use crate::options::StartError;
 
@@ -232,7 +233,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         request: Request<proto::StopNotice>,
     ) -> Result<Response<proto::StopNoticeReply>, Status> {
         let caller = self.verify(&request)?;
-        self.0.peers.stopping.lock().insert(caller.node_id);
+        stop_notice::receive(&self.0, caller.node_id).await;
         Ok(Response::new(proto::StopNoticeReply {}))
     }
 

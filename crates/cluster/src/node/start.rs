@@ -14,6 +14,7 @@ use duolog_raft::local::disk_space::DiskMonitor;
 use duolog_raft::local::fitness::Fitness;
 use duolog_raft::local::identity::{IdentityError, NodeFile};
 use duolog_raft::local::power_loss_guard::PowerLossGuard;
+use duolog_raft::storage::discarded::DiscardedEntries;
 use duolog_raft::storage::fork::{FORK_FILE, Forks};
 use duolog_raft::storage::transfers::Throttle;
 use duolog_raft::transport::connector::Incoming;
@@ -119,6 +120,9 @@ pub(crate) async fn start(
     tasks.spawn("disk-space-watcher", None, disk_monitor.clone().run());
     let saved_time = clock_monitor::saved_time(&options.data_dir);
     let clock = Arc::new(ClusterClock::new(options.node_id, saved_time, hooks.injected_bugs));
+    let disk = disk_monitor.clone();
+    let discarded = Arc::new(DiscardedEntries::open(&options.data_dir, move || disk.room_bytes()));
+    tasks.spawn_optional("discarded-expiry", None, discarded.clone().expire(clock.clone()));
     let opener = Opener {
         prepare,
         throttle: Arc::new(Throttle::new(scheduler.clone())),
@@ -127,6 +131,7 @@ pub(crate) async fn start(
         clock: clock.clone(),
         identity: identity.clone(),
         guard: guard.clone(),
+        discarded: discarded.clone(),
         forks: forks.clone(),
         disk_monitor: disk_monitor.clone(),
         hooks: hooks.clone(),
@@ -148,6 +153,8 @@ pub(crate) async fn start(
         identity,
         guard,
         forks,
+        discarded,
+        seal_holds: Mutex::default(),
         call_registry: CallRegistry::default(),
         drain,
         fitness,

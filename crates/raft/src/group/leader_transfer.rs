@@ -55,7 +55,7 @@ impl RaftGroup {
         let _handing_over = TransferGuard::begin(&self.transferring_leadership);
         // Let in-flight proposals reach the log. In an idle group they first wait for the core.
         self.wake_core().await;
-        tokio::time::sleep(DRAIN_MIN).await;
+        let (_sealed, ()) = tokio::join!(self.seal(), tokio::time::sleep(DRAIN_MIN));
         // On a busy machine, the shard thread may not have run meanwhile. After one request to the Raft core, the sequencer has
         // ended its turn on that thread. After a second one, the core has appended the proposals of that turn.
         for _ in 0..2 {

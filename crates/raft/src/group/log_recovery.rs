@@ -46,12 +46,20 @@ pub(crate) async fn open_log(
     };
     let opened = match blocking(open).await? {
         Err(LogError::SegmentMissing(gap)) => {
+            let term = vote_term(gap.vote.as_deref())?;
             let resume = wait_for_resume(gap, options).await?;
+            options.tail_saver().note_missing_files(term.unwrap_or(0)).await?;
             CommitLog::resume(disk.clone(), &log_dir, options.log.clone(), observer, resume)
         }
         opened => opened,
     };
-    opened.map_err(io::Error::other)
+    let (log, recovered) = opened.map_err(io::Error::other)?;
+    options.tail_saver().register(vote_term(log.vote().as_deref())?, options.guard.power_losses()).await?;
+    Ok((log, recovered))
+}
+
+fn vote_term(vote: Option<&[u8]>) -> io::Result<Option<u64>> {
+    Ok(vote.map(decode_vote).transpose()?.map(|vote| vote.leader_id.term))
 }
 
 async fn wait_for_resume(gap: Arc<ChainGap>, options: &GroupOptions) -> io::Result<Resume> {
@@ -91,8 +99,7 @@ async fn query_resume(gap: &ChainGap, options: &GroupOptions, node: NodeId, memb
     // The remaining entries may be discarded once the peer has applied every committed one among them: it is past their end, or it
     // has applied an entry of a term that this replica has never seen.
     let end = gap.entries.map_or(gap.first_index.0, |(_, (_, last))| last.0 + 1);
-    let own_vote = gap.vote.as_deref().map(decode_vote).transpose().map_err(|error| error.to_string())?;
-    let own_term = own_vote.map(|vote| vote.leader_id.term);
+    let own_term = vote_term(gap.vote.as_deref()).map_err(|error| error.to_string())?;
     if applied.index + 1 >= end || own_term.is_some_and(|term| applied.term > term) {
         return Ok(Resume::Discard((Term(applied.term), LogIndex(applied.index))));
     }

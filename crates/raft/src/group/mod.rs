@@ -13,6 +13,7 @@ pub(crate) mod progress;
 pub mod proposals;
 pub(crate) mod purge;
 pub(crate) mod repair_source;
+pub mod seal;
 pub mod shards;
 pub(crate) mod state_recovery;
 pub(crate) mod suspension;
@@ -44,6 +45,7 @@ use crate::local::clock::ClusterClock;
 use crate::local::power_loss_guard::PowerLossGuard;
 use crate::storage::cleaning::{Cleaner, CleanerStatus};
 use crate::storage::copy::{BatchSources, LiveBatches};
+use crate::storage::discarded::TailSaver;
 use crate::storage::log_store::LogProgress;
 use crate::storage::scrub::{Scrub, ScrubCounts};
 use crate::storage::scrub_schedule::ScrubSchedule;
@@ -127,6 +129,8 @@ pub struct RaftGroup {
     pub(crate) transferring_leadership: watch::Sender<bool>,
     /// Proposals wait until this time, or until it is reset. The cut of a backup sets it.
     held_until: watch::Sender<Option<tokio::time::Instant>>,
+    seal: watch::Sender<seal::Seal>,
+    tail_saver: TailSaver,
     /// Serializes leadership transfers.
     pub(crate) transfer: tokio::sync::Mutex<()>,
     injected_bugs: InjectedBugs,

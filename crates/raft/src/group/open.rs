@@ -10,7 +10,7 @@ use std::time::Duration;
 use duolog_commit_log::{CommitLog, Disk, LogOptions};
 use duolog_scheduler::Scheduler;
 use duolog_types::topology::ReplicaId;
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_types::{BrokerGroupId, LogIndex, NodeId};
 use openraft::{Config, EntryPayload, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -32,6 +32,7 @@ use crate::local::identity::Identity;
 use crate::local::power_loss_guard::PowerLossGuard;
 use crate::storage::cleaning::Cleaner;
 use crate::storage::copy::BatchSources;
+use crate::storage::discarded::{DiscardedEntries, TailSaver};
 use crate::storage::fork::{Fork, Forks};
 use crate::storage::log_store::{AppendListener, LogStore, ProgressObserver, flushed};
 use crate::storage::scrub::{Scrub, ScrubOptions};
@@ -84,6 +85,8 @@ pub struct GroupOptions {
     pub identity: Arc<Identity>,
     /// The node's power-loss guard.
     pub guard: Arc<PowerLossGuard>,
+    /// Where it saves the entries that it drops.
+    pub discarded: Arc<DiscardedEntries>,
     /// The cluster clock.
     pub clock: Arc<ClusterClock>,
     /// The network, and what tests replace.
@@ -104,6 +107,12 @@ pub struct GroupOptions {
     pub scheduler: Arc<Scheduler>,
     /// The thread of the Raft core.
     pub shard: Arc<Shard>,
+}
+
+impl GroupOptions {
+    pub(super) fn tail_saver(&self) -> TailSaver {
+        TailSaver { store: self.discarded.clone(), owner: (self.id, self.replica), clock: self.clock.clone() }
+    }
 }
 
 impl RaftGroup {
@@ -181,12 +190,14 @@ impl RaftGroup {
         let config = raft_config(&options.cluster_name, options.times, &options.hooks).map_err(io::Error::other)?;
         let known = leadership.clone();
         let is_follower = move || matches!(*known.borrow(), Leadership { leader: Some(_), is_self: false, .. });
+        let tail_saver = options.tail_saver();
         let log_store = LogStore::new(
             log.clone(),
             observer.clone(),
             options.append_hook,
             options.guard.clone(),
             scrub.clone(),
+            tail_saver.clone(),
             Arc::new(is_follower),
         );
         let state_machine = StateMachine::new(
@@ -260,6 +271,8 @@ impl RaftGroup {
             scrub,
             scrub_schedule,
             transferring_leadership: watch::channel(false).0,
+            seal: Default::default(),
+            tail_saver,
             held_until: watch::Sender::new(None),
             transfer: tokio::sync::Mutex::default(),
             injected_bugs: options.hooks.injected_bugs,
@@ -297,6 +310,14 @@ impl RaftGroup {
             log.close().map_err(io::Error::other)
         };
         blocking(close).await
+    }
+
+    /// Saves the unapplied entries of a replica that its group has removed. Without this, its loss reports stay at "possible".
+    pub async fn save_tail(&self) {
+        let applied = self.applied().borrow().map(|mark| LogIndex(mark.index));
+        if let Err(error) = self.tail_saver.retire(&self.log, applied).await {
+            tracing::warn!(broker_group = %self.id, %error, "failed to save the last entries of a replica that has moved away");
+        }
     }
 
     /// Stops a replica that its group has removed. Returns when its log and its state are closed, so that nothing touches its

@@ -109,7 +109,7 @@ impl RaftGroup {
     }
 
     /// The Raft core responds after the proposals in its queue.
-    async fn last_entry_after_queue(&self) -> Option<(Term, LogIndex)> {
+    pub(super) async fn last_entry_after_queue(&self) -> Option<(Term, LogIndex)> {
         let last = self.raft.with_raft_state(|state| state.log_ids.last().copied()).await.ok()??;
         Some((Term(term_of(&last)), LogIndex(last.index)))
     }

@@ -174,7 +174,7 @@ impl Rebuild<'_> {
             self.log.purge(LogIndex(0), term);
         }
         let keep = next.checked_sub(1).map(LogIndex).max(self.log.purged().map(|(_, index)| index));
-        self.log.truncate_after(keep).map_err(io::Error::other)?;
+        self.options.tail_saver().truncate_after(self.log, keep).await?;
         self.log.purge(LogIndex(last.index), Term(last.term));
         flushed(self.log).await
     }

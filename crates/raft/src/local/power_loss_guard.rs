@@ -39,6 +39,8 @@ struct GuardFile {
     io_error: bool,
     /// Broker groups in which the node does not vote yet.
     guarded: BTreeSet<u32>,
+    /// See [`PowerLossGuard::power_losses`].
+    power_losses: u64,
 }
 
 /// The guard of a node. Every change is on disk before the call returns.
@@ -65,6 +67,7 @@ impl PowerLossGuard {
         file.exposed |= is_marked;
         let same_boot = boot_id.is_some() && file.boot_id == boot_id;
         if file.exposed && !file.clean && (!same_boot || file.io_error) {
+            file.power_losses += 1;
             file.guarded.extend(groups.iter().map(|group| group.0));
             tracing::warn!(
                 recorded_boot = file.boot_id.as_deref(),
@@ -99,6 +102,11 @@ impl PowerLossGuard {
     #[must_use]
     pub fn is_guarded(&self, group: BrokerGroupId) -> bool {
         self.file.lock().guarded.contains(&group.0)
+    }
+
+    /// The starts at which acknowledged entries may have been missing. A release does not change it.
+    pub(crate) fn power_losses(&self) -> u64 {
+        self.file.lock().power_losses
     }
 
     /// Broker groups that are guarded.

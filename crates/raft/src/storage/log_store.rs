@@ -20,6 +20,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::local::power_loss_guard::PowerLossGuard;
 use crate::storage::cleaning::SMALL_BATCH_BYTES;
+use crate::storage::discarded::TailSaver;
 use crate::storage::scrub::Scrub;
 use crate::transport::codec::{from_log_entry, to_log_entry};
 use crate::types::type_config::{RaftEntry, RaftLogId, RaftVote, TypeConfig, raft_log_id, term_of};
@@ -110,6 +111,7 @@ pub(crate) struct LogStore {
     append_hook: Arc<dyn AppendListener>,
     guard: Arc<PowerLossGuard>,
     scrub: Arc<Scrub>,
+    pub(super) tail_saver: TailSaver,
     /// Whether another node is known to lead.
     pub(super) is_follower: Arc<dyn Fn() -> bool + Send + Sync>,
 }
@@ -121,9 +123,10 @@ impl LogStore {
         append_hook: Arc<dyn AppendListener>,
         guard: Arc<PowerLossGuard>,
         scrub: Arc<Scrub>,
+        tail_saver: TailSaver,
         is_follower: Arc<dyn Fn() -> bool + Send + Sync>,
     ) -> Self {
-        Self { log, observer, append_hook, guard, scrub, is_follower }
+        Self { log, observer, append_hook, guard, scrub, tail_saver, is_follower }
     }
 
     /// A follower's large `sync/sync` batches need no page cache (ADR 0058).
@@ -315,12 +318,6 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 }
 
-/// Durably truncates the entries after `keep`.
-pub(crate) async fn truncate_durably(log: &CommitLog, keep: Option<LogIndex>) -> io::Result<()> {
-    log.truncate_after(keep).map_err(io::Error::other)?;
-    flushed(log).await
-}
-
 /// Resolves once all earlier writes to the log are on disk.
 pub async fn flushed(log: &CommitLog) -> io::Result<()> {
     let (sender, receiver) = oneshot::channel();
@@ -391,7 +388,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last_log_id: Option<RaftLogId>) -> Result<(), io::Error> {
         let index = last_log_id.map(|id| LogIndex(id.index));
         self.append_hook.truncated_after(index);
-        self.log.truncate_after(index).map_err(io_error)
+        self.tail_saver.truncate_after(&self.log, index).await
     }
 
     /// Records only the mark. Retention deletes the segments, and consumers can still read below the mark.
@@ -406,9 +403,12 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use duolog_commit_log::{Disk, DiskHook, HookedDisk, LogOptions, SimDisk};
-    use duolog_types::BrokerGroupId;
+    use duolog_types::topology::ReplicaId;
+    use duolog_types::{BrokerGroupId, NodeId};
 
     use super::*;
+    use crate::local::clock::ClusterClock;
+    use crate::storage::discarded::DiscardedEntries;
     use crate::types::type_config::entry_bytes;
 
     const EIO: i32 = 5;
@@ -441,7 +441,20 @@ mod tests {
         log.append(entries.collect(), None).unwrap();
         log.flush_and_wait().unwrap();
         let guard = PowerLossGuard::open(dir.path(), &dir.path().join("boot_id"), &[BrokerGroupId(0)]).unwrap();
-        LogStore::new(log, observer, Arc::new(NoopListener), Arc::new(guard), Arc::new(Scrub::new()), Arc::new(|| true))
+        let tail_saver = TailSaver {
+            store: Arc::new(DiscardedEntries::open(dir.path(), || 0)),
+            owner: (BrokerGroupId(0), ReplicaId(0)),
+            clock: Arc::new(ClusterClock::new(NodeId(0), Default::default(), Default::default())),
+        };
+        LogStore::new(
+            log,
+            observer,
+            Arc::new(NoopListener),
+            Arc::new(guard),
+            Arc::new(Scrub::new()),
+            tail_saver,
+            Arc::new(|| true),
+        )
     }
 
     #[tokio::test]

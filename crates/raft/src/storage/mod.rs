@@ -2,6 +2,7 @@
 
 pub mod cleaning;
 pub mod copy;
+pub mod discarded;
 pub mod fork;
 pub mod kept_files;
 pub mod log_store;

@@ -19,7 +19,8 @@ use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, Term, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::storage::log_store::truncate_durably;
+use crate::storage::discarded::TailSaver;
+use crate::storage::log_store::flushed;
 use crate::storage::snapshot::{Scratch, SnapshotPoint, SnapshotSource};
 use crate::storage::state_machine::{APPLY_BYTES_MAX, APPLY_ENTRIES_MAX};
 use crate::transport::codec;
@@ -367,9 +368,14 @@ impl StateDir {
     }
 
     /// Replaces the current state with a received snapshot.
-    pub(crate) async fn install(self: &Arc<Self>, meta: &SnapshotMeta, scratch: Scratch) -> io::Result<()> {
+    pub(crate) async fn install(
+        self: &Arc<Self>,
+        meta: &SnapshotMeta,
+        scratch: Scratch,
+        tail_saver: &TailSaver,
+    ) -> io::Result<()> {
         let last = meta.last_log_id.as_ref().ok_or_else(|| io::Error::other("a snapshot without a log id"))?;
-        self.discard_unapplied(last).await?;
+        self.discard_unapplied(last, tail_saver).await?;
         let mark = Mark { term: term_of(last), index: last.index };
         let received = Received { dir: scratch.0.clone(), last: Some(mark) };
         let cell = self.clone();
@@ -387,7 +393,7 @@ impl StateDir {
 
     /// Durably truncates the unapplied entries before the switch, unless the log matches the snapshot. Otherwise they
     /// could be read as committed.
-    async fn discard_unapplied(&self, last: &RaftLogId) -> io::Result<()> {
+    async fn discard_unapplied(&self, last: &RaftLogId, tail_saver: &TailSaver) -> io::Result<()> {
         let known = self.log.term_of(LogIndex(last.index)).map_err(io::Error::other)?;
         if known == Some(Term(term_of(last))) {
             return Ok(());
@@ -397,7 +403,8 @@ impl StateDir {
         if self.log.last().map(|(_, index)| index) <= keep {
             return Ok(());
         }
-        truncate_durably(&self.log, keep).await
+        tail_saver.truncate_after(&self.log, keep).await?;
+        flushed(&self.log).await
     }
 
     /// Blocks: databases are opened and closed.

@@ -250,7 +250,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotHandle) -> Result<(), io::Error> {
         match snapshot {
-            SnapshotHandle::Received(dir) => self.cell.install(meta, dir).await,
+            SnapshotHandle::Received(dir) => self.cell.install(meta, dir, &self.store.tail_saver).await,
             SnapshotHandle::Own => Err(io::Error::other("a snapshot of this replica itself is never installed")),
         }
     }

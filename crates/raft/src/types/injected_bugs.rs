@@ -130,6 +130,8 @@ injected_bugs! {
     share_locks,
     /// A fetch session misses the wakeups between two of its fetches.
     lost_wakeups,
+    /// A witness reports that it has discarded nothing.
+    false_witness,
     /// A new leader does not compare `__consumer_offsets` with the rows.
     stale_feed,
     /// Deleted and expired offsets get no tombstones in `__consumer_offsets`.

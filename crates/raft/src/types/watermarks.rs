@@ -61,7 +61,7 @@ impl Watermarks {
 }
 
 /// A position in a log: term and index of its last entry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct Mark {
     /// The entry's term.
     pub term: u64,

@@ -15,7 +15,8 @@ use crate::options::ClusterOptions;
 
 const DIR: &str = "set-aside";
 /// What belongs to one incarnation. The data directory may also hold a bucket and the file system's own entries.
-const ENTRIES: [&str; 5] = ["groups", "replicas.json", "guard.json", "guard.io-error", "drain.json"];
+const ENTRIES: [&str; 6] =
+    ["groups", duolog_raft::storage::discarded::DIR, "replicas.json", "guard.json", "guard.io-error", "drain.json"];
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) fn exists(data_dir: &Path) -> bool {

@@ -13,7 +13,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 pub use self::changes::InitializeError;
 use crate::group::RaftGroup;
 use crate::transport::codec::proto;
-use crate::types::type_config::{Member, StoredMembership};
+use crate::types::type_config::{Member, RaftMembership, StoredMembership};
 
 /// A member of a broker group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +26,16 @@ pub struct MemberView {
     pub member: Member,
     /// Whether it votes.
     pub voter: bool,
+}
+
+/// The voters of a membership entry's body, as in [`RaftGroup::voting_replicas`]. Empty if it cannot be decoded.
+#[must_use]
+pub fn decode_voters(body: &[u8]) -> Vec<BTreeSet<ReplicaId>> {
+    serde_json::from_slice(body).map(|membership| voters_of(&membership)).unwrap_or_default()
+}
+
+fn voters_of(membership: &RaftMembership) -> Vec<BTreeSet<ReplicaId>> {
+    membership.get_joint_config().iter().map(|set| set.iter().copied().map(ReplicaId).collect()).collect()
 }
 
 impl RaftGroup {
@@ -57,7 +67,7 @@ impl RaftGroup {
     /// The voter sets. A joint configuration has two, the new one last, and needs a quorum of each.
     #[must_use]
     pub fn voting_replicas(&self) -> Vec<BTreeSet<ReplicaId>> {
-        self.membership().get_joint_config().iter().map(|set| set.iter().copied().map(ReplicaId).collect()).collect()
+        voters_of(self.membership().membership())
     }
 
     /// The nodes of [`RaftGroup::voting_replicas`].
