@@ -66,6 +66,9 @@ impl OpenReplica {
             let _runtime = runtime.enter();
             leader_tasks::start(&broker.0, term, receivers);
         });
+        if !replica.id().is_system() {
+            replica.group().spawn("seal", replica.group().clone().maintain_seal());
+        }
         replica.group().spawn("sequencer", sequencer::run(replica.clone(), sequencer_events, start_tasks, settings));
         let tasks = replica.group().tasks();
         let id = Some(replica.id());

@@ -1,6 +1,7 @@
 //! The append hook. It validates a leader's own entries on append, using only the log and the same rule as apply.
 //! Acknowledgements at `appended` and `received` rely on the entries that it accepts.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -50,7 +51,7 @@ impl AppendListener for AppendHook {
                 }
             }
             EntryKind::Batches => self.batches(term, index, body),
-            EntryKind::Command => self.command(term, body),
+            EntryKind::Command => self.command(term, index, body),
             EntryKind::Blank | EntryKind::Membership => {}
         }
     }
@@ -114,8 +115,8 @@ impl AppendHook {
         let _ = self.0.sequencer_events.send(event);
     }
 
-    /// Batches that follow a topic's deletion in the log are skipped.
-    fn command(&self, term: Term, body: &Bytes) {
+    /// Batches that follow a topic's deletion in the log are skipped. Those that follow a stricter config obey it.
+    fn command(&self, term: Term, index: LogIndex, body: &Bytes) {
         let mut leader = self.0.leader().lock();
         let Some(log) = leader.as_mut().filter(|log| log.term() == term) else { return };
         let commands = match Command::decode(body) {
@@ -123,10 +124,19 @@ impl AppendHook {
             Ok(Command::PartitionsBatch(commands)) => commands,
             _ => return,
         };
+        let mut modes = BTreeMap::new();
         for command in commands {
-            if let PartitionCommand::DeleteTopic { topic_id, .. } = command {
-                log.delete_topic(topic_id);
+            match command {
+                PartitionCommand::DeleteTopic { topic_id, .. } => log.delete_topic(topic_id),
+                PartitionCommand::UpsertTopic { topic_id, config, .. } => {
+                    _ = modes.insert(topic_id, config.weakest_durability())
+                }
+                _ => {}
             }
+        }
+        if !modes.is_empty() {
+            // The send fails only when the node stops.
+            let _ = self.0.sequencer_events.send(SequencerEvent::Configured(term, index, modes));
         }
     }
 }

@@ -11,10 +11,11 @@
 
 mod backlog;
 pub(super) mod inbox;
+mod logged_modes;
 mod round_policy;
 mod window;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,9 +25,10 @@ use duolog_leader::sequencer::{
     TableState, WaiterId,
 };
 use duolog_record::entry::EntryHeader;
+use duolog_state::rows::TopicRow;
 use duolog_state::run::RunBarrier;
-use duolog_state::{Command, EntryKind, Response};
-use duolog_types::{AckPoint, FlushPolicy, LogIndex, Term, TopicPartition, TransactionError};
+use duolog_state::{Command, EntryKind, Response, reader};
+use duolog_types::{AckPoint, Durability, FlushPolicy, LogIndex, Term, TopicId, TopicPartition, TransactionError};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -37,6 +39,7 @@ use crate::config::Settings;
 use crate::error::{BrokerError, ItemResult, NotLeaderCause};
 use crate::replica::leader_log::{AckPoints, LeaderLog, position};
 use crate::replica::sequencer::inbox::QueuedItem;
+use crate::replica::sequencer::logged_modes::LoggedModes;
 use crate::replica::sequencer::round_policy::RoundPolicy;
 use crate::replica::sequencer::window::{RateSample, Room, Window};
 use crate::replica::term::StartTasks;
@@ -54,6 +57,8 @@ pub(crate) enum SequencerEvent {
     Appended(EntryHeader, LogIndex),
     /// An entry was appended to this leader's log and skipped.
     Skipped(EntryHeader),
+    /// Configs with these weakest modes were appended to this leader's log.
+    Configured(Term, LogIndex, BTreeMap<TopicId, Durability>),
     /// Partitions were deleted here, or moved by a split.
     PartitionsDeleted(BTreeSet<TopicPartition>),
     /// See [`Replica::fence`].
@@ -93,6 +98,9 @@ struct Task {
     rounds: RoundPolicy,
     linger_max: Duration,
     window: Window,
+    modes: LoggedModes,
+    /// Whether a batch with a delayed flush waits for its commit.
+    needs_flush: bool,
 }
 
 /// Runs until the broker group stops. `events` is bounded by what is in flight.
@@ -121,6 +129,8 @@ pub(crate) async fn run(
         lease_check_at: None,
         rounds: RoundPolicy::default(),
         linger_max: settings.produce_linger_max,
+        modes: LoggedModes::default(),
+        needs_flush: false,
         window: Window::new(settings.in_flight_bytes_max, Instant::now()),
     };
     let mut timer = std::pin::pin!(sleep_until(Instant::now()));
@@ -132,6 +142,7 @@ pub(crate) async fn run(
         // The outcome of a proposal follows its apply, and wakes this task.
         if let Some(mark) = *applied.borrow() {
             task.sequencer.applied(LogIndex(mark.index));
+            task.modes.applied(LogIndex(mark.index));
         }
         // During a leadership transfer, items wait. They are then rejected with a definite failure.
         let is_paused = *transferring_leadership.borrow_and_update();
@@ -260,6 +271,7 @@ impl Task {
             self.execute(output).await;
             self.replica.end_term();
             self.reopen_at = None;
+            self.modes = LoggedModes::default();
         }
         self.leading = leading;
         if let Some(term) = leading {
@@ -319,6 +331,12 @@ impl Task {
         let output = match event {
             SequencerEvent::Appended(header, index) => self.sequencer.proposal_appended(header, index),
             SequencerEvent::Skipped(header) => self.sequencer.proposal_rejected(header),
+            SequencerEvent::Configured(term, index, modes) => {
+                if self.leading == Some(term) {
+                    self.modes.appended(index, modes);
+                }
+                return;
+            }
             SequencerEvent::Fence(term, partitions, reply) => {
                 if let Some(log) = self.replica.leader().lock().as_mut().filter(|log| log.term() == term) {
                     self.sequencer.fence(&partitions);
@@ -329,6 +347,7 @@ impl Task {
             }
             SequencerEvent::PartitionsDeleted(partitions) => {
                 self.sequencer.partitions_deleted(&partitions);
+                partitions.iter().for_each(|partition| self.modes.evict(partition.topic));
                 return;
             }
         };
@@ -385,6 +404,13 @@ impl Task {
         for reply in output.replies {
             self.reply(reply);
         }
+        if std::mem::take(&mut self.needs_flush)
+            && let Some(term) = self.leading
+        {
+            let group = self.replica.group();
+            // Its flush covers the earlier entries.
+            drop(group.propose_as(term, group.proposal(&Command::PartitionsBatch(Vec::new()))).await);
+        }
     }
 
     async fn propose_barrier(&mut self, barrier: RunBarrier) {
@@ -420,6 +446,21 @@ impl Task {
         }
     }
 
+    /// `point` if a gap would report the loss of an appended batch, and else the commit (ADR 0101).
+    fn reportable_point(&mut self, term: Term, topic: TopicId, point: AckPoint) -> AckPoint {
+        let read = || match reader::hosted_topic(&*self.replica.unchecked_tables(), topic) {
+            Ok(Some(TopicRow::Live { config, .. })) => config.weakest_durability(),
+            Ok(Some(TopicRow::Deleted { .. }) | None) | Err(_) => Durability::SYNC_SYNC,
+        };
+        if point == AckPoint::Committed
+            || self.replica.group().is_unsealed(term) && self.modes.permits(topic, point, read)
+        {
+            return point;
+        }
+        self.needs_flush = true;
+        AckPoint::Committed
+    }
+
     fn reply(&mut self, reply: Reply) {
         let Some(waiting) = self.waiting.remove(&reply.waiter) else { return };
         self.in_flight[position(waiting.ack_point)] -= 1;
@@ -432,6 +473,7 @@ impl Task {
         };
         match reply.outcome {
             ItemOutcome::WaitFor { term, index, ack_point, produced } => {
+                let ack_point = self.reportable_point(term, waiting.partition.topic, ack_point);
                 let lease = match ack_point {
                     AckPoint::Appended | AckPoint::Flushed => Some(AckLease { broker_group: self.replica.id(), term }),
                     AckPoint::Received | AckPoint::Committed => None,
