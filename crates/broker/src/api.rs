@@ -65,6 +65,15 @@ pub mod lite {
     };
 }
 
+pub mod loss {
+    //! Loss reports, and the records that nodes have saved.
+
+    pub use crate::loss::LossReports;
+    pub use crate::loss::report::{LossReport, PartitionLoss, TopicLoss};
+    pub use crate::loss::witness::{DiscardedBatch, DiscardedPage};
+    pub use duolog_state::rows::{Discarded, GapCause};
+}
+
 pub mod messages {
     //! The types of single messages, for the RocketMQ front ends.
     //!

@@ -10,7 +10,7 @@ use crate::node::Services;
 use crate::partition::{producer_expiry, retention};
 use crate::replica::term::{LeaderTerm, Receivers};
 use crate::tiering::upload::{self, local_retention};
-use crate::{deferred, group, transaction};
+use crate::{deferred, group, loss, transaction};
 
 /// Starts the tasks on the current runtime.
 pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Receivers) {
@@ -20,6 +20,7 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
     }
     term.spawn("reconciler", |term| reconciler::reconcile(controller.clone(), term));
     term.spawn("split", |term| split::run(controller.clone(), term));
+    term.spawn_optional("loss-inquiry", |term| loss::inquiry::run(services.partitions.clone(), term));
 
     let config = settings.groups.clone();
     term.spawn("group-coordinator", |term| {

@@ -27,6 +27,7 @@ use crate::delivery::PopService;
 use crate::delivery::locks::LockService;
 use crate::error::BrokerError;
 use crate::group::GroupCoordinator;
+use crate::loss::LossService;
 use crate::metadata::authorizer::Authorizer;
 use crate::metadata::cache::MetadataCache;
 use crate::mirror::MirrorService;
@@ -59,6 +60,7 @@ struct Services {
     locks: LockService,
     bucket: BucketService,
     mirrors: MirrorService,
+    losses: LossService,
     lag_sources: Mutex<Arc<crate::node::reports::lag::LagSources>>,
     history: Arc<Mutex<History>>,
     dependency_problems: Mutex<Vec<admin::health::Problem>>,
@@ -188,6 +190,12 @@ impl Broker {
     #[must_use]
     pub fn mirrors(&self) -> &MirrorService {
         &self.0.mirrors
+    }
+
+    /// Loss reports.
+    #[must_use]
+    pub fn losses(&self) -> &LossService {
+        &self.0.losses
     }
 
     /// The cluster clock.

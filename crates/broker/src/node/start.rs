@@ -22,6 +22,7 @@ use crate::delivery::pop::trace::{self, Traces};
 use crate::delivery::share::progress::{DescribeShares, ResetShares};
 use crate::delivery::{FindLightCommits, FindStarts, LiteSubscriptions, PopService};
 use crate::group::GroupCoordinator;
+use crate::loss::{self, LossService};
 use crate::metadata::authorizer::Authorizer;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::route_refresh::GetRouteAges;
@@ -172,6 +173,7 @@ impl Broker {
             local: Arc::default(),
         };
         let services = Services {
+            losses: LossService { partitions: partitions.clone() },
             mirrors: MirrorService::new(&controller, &partitions, &groups),
             authorizer: Authorizer { settings: settings.clone(), metadata: metadata.clone() },
             settings,
@@ -245,6 +247,7 @@ impl Broker {
         leader_query::register::<transaction::rebuilds::FindLastAbort>(&partitions);
         calls.register::<WaitReconciled>(&Arc::new(self.controller().clone()));
         self.groups().register_calls(&partitions);
+        loss::register_calls(&partitions);
         super::admin::register_calls(self);
         self.replication().serve_calls();
     }

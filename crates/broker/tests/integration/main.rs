@@ -16,6 +16,7 @@ mod gaps;
 mod groups;
 mod growth;
 mod leader_terms;
+mod losses;
 mod offset_copies;
 mod offsets;
 mod pop;

@@ -26,7 +26,7 @@ pub struct TestNode {
     pub disk: Arc<TestDisk>,
     /// `None` only during the drop.
     runtime: Option<Executor>,
-    _dir: TempDir,
+    dir: TempDir,
     bucket_dir: Arc<TempDir>,
     _ports: Option<Arc<PortBlock>>,
 }
@@ -87,6 +87,11 @@ impl TestNode {
         })
     }
 
+    #[must_use]
+    pub fn data_dir(&self) -> &Path {
+        self.dir.path()
+    }
+
     /// The directory of the default bucket, which the nodes of a cluster share.
     #[must_use]
     pub fn bucket_dir(&self) -> &Path {
@@ -106,7 +111,7 @@ impl TestNode {
         options.bucket = Some(directory_bucket(bucket_dir.path()));
         configure(&mut settings, &mut options);
         let (broker, runtime) = start_broker(settings, options);
-        Self { broker, disk, runtime: Some(runtime), _dir: dir, bucket_dir, _ports: ports }
+        Self { broker, disk, runtime: Some(runtime), dir, bucket_dir, _ports: ports }
     }
 
     pub(crate) fn wait_until_serving(&self) {

@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use duolog_cluster::{Proposal, ProposalResult, ProposeError, Tasks, outcome};
 use duolog_state::{Command, Response, StateEvent};
+use duolog_types::loss::LossStatus;
 use duolog_types::{Term, TopicPartition};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
@@ -63,6 +64,10 @@ pub(crate) struct LeaderTerm {
     pub(crate) local_retention: LocalRetention,
     /// The light queues that the last retention check found.
     pub(crate) light_queue_count: AtomicU64,
+    /// The status of each loss report that needs an operator.
+    pub(crate) open_losses: parking_lot::Mutex<Vec<LossStatus>>,
+    /// It keeps an older count of them from replacing a newer one.
+    pub(crate) counting_losses: tokio::sync::Mutex<()>,
     /// Until when reads wait for the lease, by [`Replica::now_ms`]. The first read without a lease sets it.
     renewal_deadline_ms: AtomicU64,
     tasks: Tasks,
@@ -99,6 +104,8 @@ impl LeaderTerm {
             uploads: Uploads::default(),
             local_retention: LocalRetention::default(),
             light_queue_count: AtomicU64::new(0),
+            open_losses: parking_lot::Mutex::default(),
+            counting_losses: tokio::sync::Mutex::default(),
             renewal_deadline_ms: AtomicU64::new(NO_DEADLINE),
         };
         let receivers = Receivers {
