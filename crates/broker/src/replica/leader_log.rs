@@ -200,7 +200,8 @@ fn next_of(point: AckPoint, marks: &Watermarks) -> u64 {
     match point {
         AckPoint::Appended => marks.appended_next,
         AckPoint::Flushed => marks.flushed_next,
-        AckPoint::Received => marks.received_next,
+        // Followers may write first. The leader must be able to testify to every early acknowledgement (ADR 0101).
+        AckPoint::Received => marks.received_next.min(marks.appended_next).max(marks.committed_next),
         AckPoint::Committed => marks.committed_next,
     }
 }
@@ -471,6 +472,7 @@ mod tests {
         for (mode, enough, not_enough) in [
             (ss, marks(1, 1, 1, 1), marks(1, 1, 1, 0)),
             (sa, marks(1, 0, 1, 0), marks(1, 1, 0, 0)),
+            (sa, marks(0, 0, 1, 1), marks(0, 0, 1, 0)),
             (as_, marks(1, 1, 0, 0), marks(1, 0, 1, 0)),
             (aa, marks(1, 0, 0, 0), marks(0, 0, 0, 0)),
         ] {
