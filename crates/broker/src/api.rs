@@ -28,7 +28,7 @@ pub use crate::partition::read::fetch::{EpochEnd, Fetch, FetchPartition, FetchRe
 pub use crate::partition::read::fetch_set::FetchSet;
 pub use crate::partition::read::list_offsets::{FoundOffset, OffsetQuery};
 pub use crate::partition::read::reader::EpochCheck;
-pub use crate::partition::read::unread::UnreadBatches;
+pub use crate::partition::read::unread::{UnreadBatches, VerifiedPiece};
 pub use crate::partition::unconfirmed::Unconfirmed;
 pub use crate::replica::AckLease;
 pub use crate::transaction::TransactionalProducer;

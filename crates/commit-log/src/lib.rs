@@ -29,7 +29,7 @@ mod write;
 
 #[cfg(feature = "test-util")]
 pub use disk::SimDisk;
-pub use disk::{Disk, DiskFile, DiskHook, DiskUsage, HookedDisk, RealDisk};
+pub use disk::{Disk, DiskFile, DiskHook, DiskUsage, HookedDisk, PinnedPages, RealDisk};
 pub use entry::{BODY_BYTES_MAX, Caching, LogEntry, LogId, VOTE_BYTES_MAX};
 pub use error::LogError;
 pub use files::pack::{PackRange, PackScan, PackSize, PackWriter, WrittenPack};

@@ -207,7 +207,8 @@ impl WriteBuffer {
         self.pieces.push_back(mem::take(&mut self.tail).into());
     }
 
-    fn consume(&mut self, mut written: usize) {
+    /// Removes leading bytes that the socket has taken.
+    pub fn consume(&mut self, mut written: usize) {
         self.client().count_sent(written);
         self.needs_flush = true;
         self.bytes -= written;

@@ -11,4 +11,4 @@ mod socket;
 pub use eviction::oldest_of_busiest;
 pub use network::{CONNECT_TIMEOUT, Net, Network, connect_tcp, connect_tcp_within};
 pub use resolver::Resolver;
-pub use socket::{ServerSocket, SimulatedServerSocket, SimulatedSocket, Socket};
+pub use socket::{ServerSocket, SimulatedServerSocket, SimulatedSocket, Socket, SocketWriter};

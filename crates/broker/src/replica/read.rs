@@ -1,7 +1,7 @@
 //! Verified reads of stored batches. Corrupt and missing batches are reported and never served.
 
 use bytes::Bytes;
-use duolog_commit_log::BatchRead;
+use duolog_commit_log::{BatchRead, PinnedPages};
 use duolog_record::RecordBatch;
 use duolog_record::entry::NO_OFFSET;
 use duolog_record::patch::{body_after_header, patched_header};
@@ -76,6 +76,17 @@ pub(crate) fn read_all(replica: &Replica, batches: &[BatchRef]) -> impl Iterator
             None => stored.into_bytes(),
         })
     })
+}
+
+/// The verified batches, and the pages that hold the same bytes. `None` if [`read_all`] must read them, which reports failures.
+pub(crate) fn read_pinned(replica: &Replica, batches: &[BatchRef]) -> Option<(Vec<Bytes>, PinnedPages)> {
+    if batches.iter().any(|batch| batch.delivered_as.is_some()) {
+        return None;
+    }
+    let locations: Vec<_> = batches.iter().map(|batch| batch.stored.location).collect();
+    let (copies, pages) = replica.group().log().read_pinned(&locations)?;
+    let is_intact = batches.iter().zip(&copies).all(|(batch, copy)| batch.stored.verify(copy.clone()).is_ok());
+    is_intact.then_some((copies, pages))
 }
 
 fn verify(replica: &Replica, batch: &StoredBatch, read: BatchRead) -> ItemResult<RecordBatch> {

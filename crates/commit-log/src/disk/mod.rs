@@ -2,6 +2,7 @@
 
 pub(crate) mod direct;
 mod hooked;
+mod pinned;
 mod real;
 mod removal;
 #[cfg(feature = "test-util")]
@@ -9,6 +10,7 @@ mod sim;
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
+use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -17,6 +19,7 @@ use duolog_types::blocking::may_block;
 use parking_lot::{Mutex, MutexGuard};
 
 pub use hooked::{DiskHook, HookedDisk};
+pub use pinned::PinnedPages;
 pub use real::RealDisk;
 #[cfg(feature = "test-util")]
 pub use sim::SimDisk;
@@ -121,6 +124,11 @@ pub trait DiskFile: Send + Sync {
     /// Whether the page cache seems to have this byte. Only a hint. It does not wait for the disk.
     fn is_cached(&self, _position_bytes: u64) -> bool {
         false
+    }
+
+    /// The descriptor for [`PinnedPages`]. `None` if all reads must go through this trait.
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        None
     }
 
     /// Announces that this flushed byte range will not be read soon, so that the page cache can drop it. Only a hint.

@@ -6,7 +6,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -161,6 +161,10 @@ impl DiskFile for RealFile {
 
     fn is_cached(&self, position_bytes: u64) -> bool {
         self.read_cached(&mut [0], position_bytes) == Ok(1)
+    }
+
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        Some(self.0.as_fd())
     }
 
     /// Linux keeps a folio that is partly outside the range. Both ends are rounded down, so that adjacent ranges leave none

@@ -3,9 +3,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use duolog_types::{BatchLocation, LogIndex, Term};
 
 use crate::cold::Content;
+use crate::disk::{DiskFile, PinnedPages};
 use crate::entry::{LogEntry, LogId};
 use crate::error::LogError;
 use crate::files::format::{RECORD_HEADER_BYTES, record_bytes};
@@ -259,15 +261,34 @@ impl CommitLog {
     /// hint, so a failure gives `false`. It may block.
     #[must_use]
     pub fn is_in_page_cache(&self, location: BatchLocation) -> bool {
-        let found = match self.locate(location.index) {
-            Ok(Some(Location::File(segment, row))) => Some((segment, row)),
-            Ok(None) => self.locate_archived(location.index).ok().flatten(),
-            Ok(Some(Location::Memory(_))) | Err(_) => None,
+        self.locate_batch(&location).is_some_and(|(file, position_bytes)| file.is_cached(position_bytes))
+    }
+
+    /// Reads batches that the page cache has in segments or archives, and pins their pages. The caller **must verify** the batches
+    /// before it sends the pages. `None` if [`Self::read_batches`] must read them.
+    #[must_use]
+    pub fn read_pinned(&self, locations: &[BatchLocation]) -> Option<(Vec<Bytes>, PinnedPages)> {
+        let locate =
+            |location: &BatchLocation| self.locate_batch(location).filter(|(file, _)| file.descriptor().is_some());
+        let starts = locations.iter().map(locate).collect::<Option<Vec<_>>>()?;
+        let mut pages =
+            PinnedPages::with_capacity(locations.iter().map(|location| location.size_bytes as usize).sum())?;
+        let mut batches = Vec::with_capacity(locations.len());
+        for (location, (file, position_bytes)) in locations.iter().zip(starts) {
+            batches.push(pages.read(&*file, position_bytes, location.size_bytes as usize)?);
+        }
+        Some((batches, pages))
+    }
+
+    /// The segment or archive that a batch would be read from, and its position there. `None` also after a failure.
+    fn locate_batch(&self, location: &BatchLocation) -> Option<(Arc<dyn DiskFile>, u64)> {
+        let (segment, row) = match self.locate(location.index).ok()? {
+            Some(Location::File(segment, row)) => (segment, row),
+            Some(Location::Memory(_)) => return None,
+            None => self.locate_archived(location.index).ok()??,
         };
-        found.is_some_and(|(segment, row)| {
-            let position_bytes = row.position_bytes + RECORD_HEADER_BYTES as u64 + u64::from(location.start);
-            segment.file(&*self.shared().disk).is_ok_and(|file| file.is_cached(position_bytes))
-        })
+        let start = RECORD_HEADER_BYTES + body_range(location, row.body_bytes).ok()?.start;
+        Some((segment.file(&*self.shared().disk).ok()?, row.position_bytes + start as u64))
     }
 
     /// Lets the page cache drop these flushed entries. They stay readable. This is only a hint, so it skips entries that it

@@ -1,7 +1,7 @@
 //! Responses as buffer lists for vectored writes, so that record payloads are never copied.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use duolog_broker::api::UnreadBatches;
+use duolog_broker::api::{UnreadBatches, VerifiedPiece};
 use kafka_protocol::messages::{ApiKey, ResponseHeader};
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
 
@@ -55,11 +55,11 @@ impl Continuation {
     }
 
     /// The error code is already written, so a failure closes the connection.
-    pub(crate) async fn read(self) -> Result<Vec<Bytes>, CloseReason> {
-        let read = self.batches.read().await;
-        let mut buffers = read.map_err(|error| CloseReason(format!("failed to complete a Fetch response: {error}")))?;
-        buffers.extend(self.buffers);
-        Ok(buffers)
+    pub(crate) async fn read(self, accepts_pages: bool) -> Result<VerifiedPiece, CloseReason> {
+        let read = self.batches.read(accepts_pages).await;
+        let mut piece = read.map_err(|error| CloseReason(format!("failed to complete a Fetch response: {error}")))?;
+        piece.buffers.extend(self.buffers);
+        Ok(piece)
     }
 }
 

@@ -35,11 +35,11 @@ use duolog_frontend::frame_reader::ReadError;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_rejection};
 use duolog_frontend::listener::Accepted;
 use duolog_frontend::pipeline::{advance_during, advance_until};
-use duolog_net::Socket;
+use duolog_net::{Socket, SocketWriter};
 use duolog_types::Protocol;
 use futures_util::poll;
 use kafka_protocol::messages::ApiKey;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::AsyncRead;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::unconstrained;
 use tokio::time::{Sleep, sleep, timeout};
@@ -186,7 +186,7 @@ async fn serve(
     client: &Client,
     authenticator: Authenticator,
     input: impl AsyncRead + Unpin,
-    output: impl AsyncWrite + Unpin,
+    output: impl SocketWriter,
     stop: &CancellationToken,
 ) -> Result<(), ConnectionError> {
     let mut responses = ResponseQueue::new(&server.config, &server.metrics, client, output);
@@ -211,7 +211,7 @@ async fn serve(
 }
 
 /// Reads and starts requests until the end of the stream or the idle timeout.
-async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+async fn read_requests<R: AsyncRead + Unpin, W: SocketWriter>(
     server: &ServerState,
     client: &Client,
     mut authenticator: Authenticator,
@@ -268,7 +268,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 }
 
 /// Waits for the first byte of a request. Returns `false` on end of stream or idle timeout.
-async fn next_request<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+async fn next_request<R: AsyncRead + Unpin, W: SocketWriter>(
     reader: &mut Reader<R>,
     responses: &mut ResponseQueue<'_, W>,
     mut idle: Pin<&mut Sleep>,

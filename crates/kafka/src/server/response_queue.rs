@@ -11,13 +11,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
+use duolog_broker::api::VerifiedPiece;
 use duolog_broker::resources::{Client, Reservation, Traced};
 use duolog_frontend::pipeline::Pipeline;
 use duolog_frontend::write_buffer::WriteBuffer;
+use duolog_net::SocketWriter;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
-use tokio::io::AsyncWrite;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::{JoinHandle, unconstrained, yield_now};
 use tokio_util::task::AbortOnDropHandle;
@@ -68,13 +68,17 @@ struct Writing {
     response_count: usize,
     _turn: Option<OwnedSemaphorePermit>,
     /// The read of the continuation that precedes `continuations`.
-    reading: Option<BoxFuture<'static, Result<Vec<Bytes>, CloseReason>>>,
+    reading: Option<BoxFuture<'static, Result<VerifiedPiece, CloseReason>>>,
     continuations: VecDeque<Continuation>,
 }
 
 impl Writing {
-    /// The next buffers of the last response. `None` at its end.
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Vec<Bytes>>, CloseReason>> {
+    /// The next piece of the last response. `None` at its end.
+    fn poll_next(
+        &mut self,
+        cx: &mut Context<'_>,
+        accepts_pages: bool,
+    ) -> Poll<Result<Option<VerifiedPiece>, CloseReason>> {
         let must_yield = self.continuations.len().is_multiple_of(CONTINUATIONS_PER_YIELD);
         if self.reading.is_none()
             && let Some(continuation) = self.continuations.pop_front()
@@ -83,13 +87,13 @@ impl Writing {
                 if must_yield {
                     yield_now().await;
                 }
-                continuation.read().await
+                continuation.read(accepts_pages).await
             }));
         }
         let Some(reading) = &mut self.reading else { return Poll::Ready(Ok(None)) };
-        let buffers = ready!(reading.as_mut().poll(cx));
+        let piece = ready!(reading.as_mut().poll(cx));
         self.reading = None;
-        Poll::Ready(buffers.map(Some))
+        Poll::Ready(piece.map(Some))
     }
 }
 
@@ -102,7 +106,7 @@ pub(super) enum WriteError {
     Socket(#[from] io::Error),
 }
 
-impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
+impl<'a, W: SocketWriter> ResponseQueue<'a, W> {
     pub(super) fn new(config: &'a KafkaConfig, metrics: &'a KafkaMetrics, client: &Client, output: W) -> Self {
         Self { config, metrics, output, buffer: WriteBuffer::new(client), writing: None, items: VecDeque::new() }
     }
@@ -140,8 +144,15 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
             while let Some(writing) = &mut self.writing {
                 let stall_max = Duration::from_millis(self.config.write_timeout_ms);
                 ready!(self.buffer.poll_write(cx, &mut self.output, stall_max))?;
-                match ready!(writing.poll_next(cx))? {
-                    Some(buffers) => self.buffer.extend(buffers),
+                let socket = self.output.plain_tcp();
+                match ready!(writing.poll_next(cx, socket.is_some()))? {
+                    Some(VerifiedPiece { buffers, pages }) => {
+                        // The buffer was empty, so it now starts with the bytes of the pages.
+                        self.buffer.extend(buffers);
+                        if let Some((pages, socket)) = pages.zip(socket) {
+                            self.buffer.consume(pages.send(socket));
+                        }
+                    }
                     None => self.writing = None,
                 }
             }
@@ -190,7 +201,7 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
     }
 }
 
-impl<W: AsyncWrite + Unpin> Pipeline for ResponseQueue<'_, W> {
+impl<W: SocketWriter> Pipeline for ResponseQueue<'_, W> {
     type Error = WriteError;
 
     fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), WriteError> {

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use duolog_commit_log::PinnedPages;
 use duolog_record::BATCH_HEADER_BYTES;
 use duolog_state::rows::AbortedTransaction;
 use duolog_state::{TableReader, reader};
@@ -17,7 +18,7 @@ use tokio::time::Instant;
 use crate::error::{BrokerError, ItemResult};
 use crate::monitoring::activity::Volume;
 use crate::partition::read::reader::{PartitionReader, ReadLimits};
-use crate::replica::read::{BatchRef, read_all};
+use crate::replica::read::{BatchRef, read_all, read_pinned};
 use crate::replica::{Replica, disk_read};
 
 /// Only a piece of one batch is larger.
@@ -26,6 +27,8 @@ const PIECE_BYTES_MAX: usize = 256 << 10;
 const TOTAL_BYTES_MIN: usize = 128 << 10;
 /// A read that starts with a smaller batch is not divided into pieces.
 const FIRST_BATCH_BYTES_MIN: usize = 12 << 10;
+/// Batches of a smaller average size are cheaper to copy than to pin.
+const PINNED_BATCH_BYTES_MIN: usize = 60 << 10;
 
 /// A piece of a fetch response: consecutive batches that are still in the log.
 #[derive(Debug, Clone)]
@@ -35,6 +38,15 @@ pub struct UnreadBatches {
     partition: TopicPartition,
     batches: Vec<BatchRef>,
     size_bytes: usize,
+}
+
+/// A piece that is ready to be written.
+#[derive(Debug)]
+pub struct VerifiedPiece {
+    /// Its bytes.
+    pub buffers: Vec<Bytes>,
+    /// The leading bytes of `buffers`, which a socket can take without a copy (ADR 0104).
+    pub pages: Option<PinnedPages>,
 }
 
 /// The located batches of a partition.
@@ -53,21 +65,32 @@ impl UnreadBatches {
         self.size_bytes
     }
 
-    /// Reads and verifies the batches.
+    /// Reads and verifies the batches. `accepts_pages` is whether the caller can send [`VerifiedPiece::pages`].
     ///
     /// # Errors
     /// `Storage` if one is corrupt, or was deleted since the fetch. The next fetches of the partition then leave nothing
     /// unread, so that they can return an error code.
-    pub async fn read(self) -> ItemResult<Vec<Bytes>> {
+    pub async fn read(self, accepts_pages: bool) -> ItemResult<VerifiedPiece> {
         let Some(replica) = self.replica.upgrade() else {
             return Err(BrokerError::storage_failed(format!("{} has left this node", self.partition)));
         };
         replica.group().scheduler().note_client_activity();
-        let (batches, _) = disk_read::warm(|| read_all(&replica, &self.batches).collect::<ItemResult<Vec<_>>>()).await;
-        if let Err(error) = &batches {
+        let (piece, _) = disk_read::warm(|| self.read_from(&replica, accepts_pages)).await;
+        if let Err(error) = &piece {
             replica.read_failures.record(self.partition, &error.to_string(), Instant::now());
         }
-        batches
+        piece
+    }
+
+    fn read_from(&self, replica: &Replica, accepts_pages: bool) -> ItemResult<VerifiedPiece> {
+        if accepts_pages
+            && self.size_bytes >= self.batches.len() * PINNED_BATCH_BYTES_MIN
+            && let Some((buffers, pages)) = read_pinned(replica, &self.batches)
+        {
+            return Ok(VerifiedPiece { buffers, pages: Some(pages) });
+        }
+        let buffers = read_all(replica, &self.batches).collect::<ItemResult<Vec<_>>>()?;
+        Ok(VerifiedPiece { buffers, pages: None })
     }
 }
 
