@@ -14,8 +14,8 @@ use crate::rows::BatchRow;
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, keys};
 
-/// The leading batches of `packed` that equal those of the rows from `first` on, and their end offset, which is at most `end`.
-/// Each is verified as by [`StoredBatch::verify`]. `None` if the rows must be read instead.
+/// Gives `accept` the leading batches of `packed` that equal those of the rows from `first` on. Returns their end offset, at most `end`.
+/// Each is verified as by [`StoredBatch::verify`]. After `None`, the caller MUST discard them and read the rows.
 ///
 /// `packed` are the partition's batches in a pack, from the location of `first` on. The range ends before a deferred, rewritten,
 /// lost or corrupt batch, and before a new leader epoch. As after a scan of rows, the log start may have passed it meanwhile.
@@ -28,13 +28,13 @@ pub fn verified_range(
     first: &Batch,
     end: Offset,
     packed: impl Iterator<Item = (BatchLocation, Bytes)>,
-) -> Result<Option<(Vec<Bytes>, Offset)>, StateError> {
+    mut accept: impl FnMut(Bytes),
+) -> Result<Option<Offset>, StateError> {
     let is_gapless =
         || partition_row(tables, partition).map(|row| row.is_some_and(|row| row.gaps_end <= first.base_offset));
     if first.row.origin.is_some() || !is_gapless()? {
         return Ok(None);
     }
-    let mut batches = Vec::new();
     let mut next = first.base_offset;
     let mut last = None;
     let leader_epoch = Some(first.row.term.leader_epoch());
@@ -42,7 +42,7 @@ pub fn verified_range(
         let expected = StoredBatch { location, base_offset: next, leader_epoch };
         let Some(batch) = expected.verify(bytes).ok().filter(|batch| batch.end_offset() <= end) else { break };
         (next, last) = (batch.end_offset(), Some(expected));
-        batches.push(batch.into_bytes());
+        accept(batch.into_bytes());
     }
     let Some(last) = last else { return Ok(None) };
     // A pack of a snapshot may be ahead of the tables. The last row also confirms the leader epoch, which never decreases.
@@ -50,5 +50,5 @@ pub fn verified_range(
     let row = get::<BatchRow>(tables, TableId::ConsumeQueue, &keys::batch(partition, base_offset))?;
     let has_row = row.is_some_and(|row| StoredBatch::of_row(partition, &Batch { base_offset, row }) == last);
     // Compaction may have run during the read.
-    Ok((has_row && is_gapless()?).then_some((batches, next)))
+    Ok((has_row && is_gapless()?).then_some(next))
 }

@@ -44,7 +44,10 @@ fn check_partition(tables: &dyn TableReader, log: &[AppliedEntry], packs: &[Pack
         for pack in packs {
             let later = pack.range(StoredBatch::of_row(tp, first).location..);
             let packed = later.take_while(|(at, _)| at.partition == tp).map(|(at, bytes)| (*at, bytes.clone()));
-            let Some((batches, next)) = reader::verified_range(tables, tp, first, end, packed).unwrap() else {
+            let mut batches = Vec::new();
+            let Some(next) =
+                reader::verified_range(tables, tp, first, end, packed, |batch| batches.push(batch)).unwrap()
+            else {
                 continue;
             };
             let rows = &rows[number..number + batches.len()];

@@ -458,8 +458,13 @@ impl PartitionReader {
             }
             total <= bytes_max
         });
-        let verified = reader::verified_range(tables, self.partition, first, end, fitting)?;
-        let Some((batches, end)) = verified else { return Ok(None) };
+        let mut batches = Vec::new();
+        let mut volume = Volume::default();
+        let verified = reader::verified_range(tables, self.partition, first, end, fitting, |batch| {
+            volume = volume.plus(Volume::of_batch(&batch));
+            batches.push(batch);
+        })?;
+        let Some(end) = verified else { return Ok(None) };
         let ended_by = if excess_offset == Some(end) {
             RangeEnd::ByteLimit
         } else if range.is_exhausted() {
@@ -467,7 +472,6 @@ impl PartitionReader {
         } else {
             RangeEnd::Other
         };
-        let volume = batches.iter().fold(Volume::default(), |sum, batch| sum.plus(Volume::of_batch(batch)));
         Ok(Some((Page::Packed { batches, volume, ended_by }, end)))
     }
 
