@@ -52,6 +52,7 @@ impl PartitionReader {
                 needed_end: wanted.end,
                 at_least_one: read.at_least_one && read.batches.is_empty(),
                 applied_only: false,
+                joins_batches: false,
                 access: if wanted.end > read.cursor { Access::Sequential } else { Access::Lookup },
             };
             let batches = self.read_batches(wanted.start..read.end, limits)?.records;

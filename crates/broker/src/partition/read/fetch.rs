@@ -112,7 +112,7 @@ enum Origin<'a> {
     Consumer {
         /// The other nodes in its rack.
         nearby: &'a [NodeId],
-        /// See [`Fetched::unread`].
+        /// See [`Fetched::unread`]. Such a caller only forwards the bytes, so it also accepts joined batches.
         accepts_unread: bool,
     },
     /// The topic's permission does not apply. It waits for the runs of all partitions, because it merges their records.
@@ -143,6 +143,8 @@ struct Visit {
 struct PartitionRead {
     response: ItemResult<Fetched>,
     volume: Volume,
+    /// The batches that it has read.
+    batch_count: usize,
     /// The available bytes within the limits. They exceed the volume if the next batch does not fit.
     ready_bytes: usize,
     /// Whether the response must be returned at once.
@@ -155,11 +157,18 @@ impl PartitionRead {
     fn with_records(fetched: Fetched, volume: Volume, is_truncated: bool, limits: ReadLimits) -> Self {
         let size_bytes = volume.bytes as usize;
         let ready_bytes = if is_truncated { size_bytes.max(limits.bytes_max) } else { size_bytes };
-        Self { response: Ok(fetched), volume, ready_bytes, is_final: false, miss: None }
+        Self { response: Ok(fetched), volume, batch_count: 0, ready_bytes, is_final: false, miss: None }
     }
 
     fn without_records(response: ItemResult<Fetched>) -> Self {
-        Self { is_final: is_final(&response), response, volume: Volume::default(), ready_bytes: 0, miss: None }
+        Self {
+            is_final: is_final(&response),
+            response,
+            volume: Volume::default(),
+            batch_count: 0,
+            ready_bytes: 0,
+            miss: None,
+        }
     }
 }
 
@@ -403,10 +412,10 @@ impl Pass<'_> {
             return Ok(redirect);
         }
         let mut read = read?;
-        if let Ok(fetched) = &read.response {
+        if read.response.is_ok() {
             // A response that memory has cut short cannot reach `bytes_min`.
             read.is_final |= is_reduced && read.ready_bytes >= limits.bytes_max;
-            if kept_worker && fetched.records.len() > FIRST_ROWS {
+            if kept_worker && read.batch_count > FIRST_ROWS {
                 // Many small batches are slow to read. After a miss, another thread already runs the other tasks.
                 // A yield would then cost two thread switches per partition.
                 tokio::task::yield_now().await;
@@ -427,6 +436,7 @@ impl Pass<'_> {
             // The first batch of the response is always returned, so that a consumer never gets stuck.
             at_least_one: held_bytes == 0,
             applied_only: offsets.is_follower,
+            joins_batches: matches!(self.origin, Origin::Consumer { accepts_unread: true, .. }),
             access: if self.origin == Origin::Operator { Access::Lookup } else { Access::Sequential },
         };
         if request.fetch_offset >= offsets.readable_end(self.fetch.isolation) {
@@ -514,10 +524,10 @@ fn read_partition(
     // The log start never decreases, and it moves in the same write that deletes rows. If it has not passed the fetch offset by now,
     // no row was deleted under the read. Otherwise the read may have skipped records, or failed on a deleted file.
     // For a few batches, their headers answer this faster than the tables.
-    if !read.as_ref().is_ok_and(|read| read.records.len() <= FIRST_ROWS && is_complete(offset, &read.records)) {
+    if !read.as_ref().is_ok_and(|read| read.count() <= FIRST_ROWS && is_complete(offset, &read.records)) {
         fetched.log_start_offset = check_range()?;
     }
-    let Batches { mut records, volume, is_truncated } = match read {
+    let Batches { mut records, joined_count, volume, is_truncated } = match read {
         Ok(batches) => batches,
         Err(ReadError::Failed(error)) => return Err(error),
         // The response is full, so it has nothing to wait for.
@@ -537,7 +547,9 @@ fn read_partition(
     {
         *only = marker.into_bytes();
     }
-    Ok(PartitionRead::with_records(Fetched { records, ..fetched }, volume, is_truncated, limits))
+    let batch_count = records.len() + joined_count;
+    let read = PartitionRead::with_records(Fetched { records, ..fetched }, volume, is_truncated, limits);
+    Ok(PartitionRead { batch_count, ..read })
 }
 
 /// Removes the empty batches that another batch follows, so that a mirror reads like a compacted topic. The last batch

@@ -3,6 +3,7 @@
 pub(crate) mod boundary;
 pub(crate) mod fetch;
 pub(crate) mod fetch_set;
+mod joiner;
 pub(crate) mod list_offsets;
 pub(crate) mod memory;
 pub(crate) mod pull;

@@ -23,6 +23,7 @@ use crate::error::{BrokerError, ItemResult};
 use crate::metadata::image::{PartitionLocation, Topic, TopicRef};
 use crate::monitoring::activity::Volume;
 use crate::partition::PartitionService;
+use crate::partition::read::joiner::Joiner;
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::purgatory::{Changes, Membership, Registration};
 use crate::replica::read::{self, BatchRef};
@@ -89,6 +90,8 @@ pub(crate) struct ReadLimits {
     pub(crate) at_least_one: bool,
     /// Whether to read without the leader's tail.
     pub(crate) applied_only: bool,
+    /// Whether a buffer may hold several batches. See [`Joiner`].
+    pub(crate) joins_batches: bool,
     pub(crate) access: Access,
 }
 
@@ -103,10 +106,18 @@ pub(super) struct BatchFacts {
 #[derive(Debug, Default)]
 pub(crate) struct Batches {
     pub(crate) records: Vec<Bytes>,
+    /// The batches that do not start a buffer of `records`.
+    pub(super) joined_count: usize,
     /// Counted during the read, because the headers leave the CPU cache before a large response is complete.
     pub(super) volume: Volume,
     /// Whether the limits ended the read.
     pub(super) is_truncated: bool,
+}
+
+impl Batches {
+    pub(super) fn count(&self) -> usize {
+        self.records.len() + self.joined_count
+    }
 }
 
 /// Consecutive batches of a read.
@@ -114,7 +125,7 @@ enum Page {
     /// Still to be read. They may exceed the byte limit.
     Located(Vec<BatchRef>),
     /// A verified range of a pack, within the limits.
-    Packed { batches: Vec<Bytes>, volume: Volume, ended_by: RangeEnd },
+    Packed { buffers: Vec<Bytes>, joined_count: usize, volume: Volume, ended_by: RangeEnd },
     /// These offsets are only in the bucket.
     Tiered(Range<Offset>),
 }
@@ -281,6 +292,7 @@ impl PartitionReader {
             needed_end: offsets.end,
             at_least_one: true,
             applied_only: false,
+            joins_batches: false,
             access: Access::Lookup,
         };
         let mut bytes = 0;
@@ -315,22 +327,23 @@ impl PartitionReader {
         let mut next = offsets.start;
         let mut total = 0_usize;
         let mut tries_pack = facts.is_none();
-        while next < offsets.end.min(limits.needed_end) && read.records.len() < limits.batches_max {
+        while next < offsets.end.min(limits.needed_end) && read.count() < limits.batches_max {
             let bytes_max = limits.bytes_max.saturating_sub(total);
-            let batches_max = limits.batches_max - read.records.len();
+            let batches_max = limits.batches_max - read.count();
             let left = ReadLimits { bytes_max, batches_max, ..limits };
             // The more rows a page has, the fewer seeks and reads it takes.
-            let rows = match total.checked_div(read.records.len()) {
+            let rows = match total.checked_div(read.count()) {
                 Some(batch_bytes) => bytes_max / batch_bytes.max(1) + 1,
                 None => FIRST_ROWS,
             };
             let (batches, end) = match self.next_batches(next..offsets.end, left, rows, tries_pack) {
                 Ok((Page::Located(batches), end)) => (batches, end),
-                Ok((Page::Packed { batches, volume, ended_by }, end)) => {
+                Ok((Page::Packed { buffers, joined_count, volume, ended_by }, end)) => {
                     self.replica.group().scheduler().note_catch_up();
                     total += volume.bytes as usize;
                     read.volume = read.volume.plus(volume);
-                    read.records.extend(batches);
+                    read.records.extend(buffers);
+                    read.joined_count += joined_count;
                     if ended_by == RangeEnd::ByteLimit {
                         return Ok(Batches { is_truncated: end < offsets.end, ..read });
                     }
@@ -438,7 +451,7 @@ impl PartitionReader {
         tables: &dyn TableReader,
         first: &reader::Batch,
         end: Offset,
-        ReadLimits { bytes_max, batches_max, .. }: ReadLimits,
+        ReadLimits { bytes_max, batches_max, joins_batches, .. }: ReadLimits,
     ) -> ItemResult<Option<(Page, Offset)>> {
         let first_bytes = first.row.size_bytes as usize;
         if first_bytes >= RANGE_BATCH_BYTES || first_bytes > bytes_max {
@@ -458,11 +471,11 @@ impl PartitionReader {
             }
             total <= bytes_max
         });
-        let mut batches = Vec::new();
+        let mut joiner = Joiner::new(joins_batches);
         let mut volume = Volume::default();
         let verified = reader::verified_range(tables, self.partition, first, end, fitting, |batch| {
             volume = volume.plus(Volume::of_batch(&batch));
-            batches.push(batch);
+            joiner.push(batch);
         })?;
         let Some(end) = verified else { return Ok(None) };
         let ended_by = if excess_offset == Some(end) {
@@ -472,7 +485,8 @@ impl PartitionReader {
         } else {
             RangeEnd::Other
         };
-        Ok(Some((Page::Packed { batches, volume, ended_by }, end)))
+        let (buffers, joined_count) = joiner.finish();
+        Ok(Some((Page::Packed { buffers, joined_count, volume, ended_by }, end)))
     }
 
     /// The first offset of a batch that may match, or the offset reached after `pages_max` pages of the consume queue.

@@ -132,6 +132,7 @@ impl PartitionReader {
             needed_end: offsets.end,
             at_least_one: true,
             applied_only: false,
+            joins_batches: false,
             access: Access::Lookup,
         };
         let start = offsets.start.max(self.log_start()?);
@@ -185,8 +186,15 @@ fn read_page(
     let replica = &reader.replica;
     let partition = reader.partition;
     let needed_end = Offset(offsets.start.0.saturating_add_unsigned(records_max as u64));
-    let limits =
-        ReadLimits { bytes_max: READ_BYTES, batches_max, needed_end, at_least_one: true, applied_only: false, access };
+    let limits = ReadLimits {
+        bytes_max: READ_BYTES,
+        batches_max,
+        needed_end,
+        at_least_one: true,
+        applied_only: false,
+        joins_batches: false,
+        access,
+    };
     let mut page = Page { records: Vec::new(), end: offsets.start };
     let mut decoded_bytes = 0;
     let mut has_transactions = false;
