@@ -333,6 +333,36 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologNodeStillDrained", job="duolog", instance="a"}', value: 1 }
 
+  - name: DuologRecordsDiscarded
+    interval: 1m
+    input_series:
+      - series: 'duolog_broker_group_open_loss_reports{job="duolog", instance="a", broker_group="1", status="possible"}'
+        values: 0x7 1 1 0x50
+      - series: 'duolog_broker_group_open_loss_reports{job="duolog", instance="a", broker_group="1", status="discarded"}'
+        values: 0x9 1x50
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="DuologRecordsDiscarded", job="duolog", broker_group="1"}', value: 1 }
+
+  - name: DuologLossPossible
+    interval: 1m
+    input_series:
+      - series: 'duolog_broker_group_open_loss_reports{job="duolog", instance="a", broker_group="1", status="possible"}'
+        values: 0x9 1x50
+      - series: 'duolog_broker_group_open_loss_reports{job="duolog", instance="a", broker_group="2", status="possible"}'
+        values: 0x9 1x4 0x45
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 14m
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="DuologLossPossible", job="duolog", broker_group="1"}', value: 1 }
+
   - name: DuologExposureOverdue
     interval: 1m
     input_series:

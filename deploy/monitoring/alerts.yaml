@@ -334,6 +334,21 @@ groups:
           summary: "{{ $labels.instance }} has been drained for a day."
           runbook_url: docs/operations/runbook.md#maintenance-and-upgrades
 
+      - alert: DuologRecordsDiscarded
+        expr: max by (job, namespace, broker_group) (duolog_broker_group_open_loss_reports{status="discarded"}) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Broker group {{ $labels.broker_group }} has lost records. A node keeps them for up to seven days."
+          runbook_url: docs/operations/losses.md#get-the-records-back
+
+      - alert: DuologLossPossible
+        expr: max by (job, namespace, broker_group) (duolog_broker_group_open_loss_reports{status="possible"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Broker group {{ $labels.broker_group }} may have lost acknowledged records."
+          runbook_url: docs/operations/losses.md#read-a-report
+
       - alert: DuologExposureOverdue
         expr: max by (job, namespace, topic) (duolog_topic_exposure_age_seconds{loss="power"}) > 1
         for: 1m

@@ -151,6 +151,12 @@ fn own_problems(broker: &Broker) -> Vec<Problem> {
     let node = broker.node_id();
     let mut problems = broker.0.dependency_problems.lock().clone();
     problems.extend(dns_problem(node, &broker.replication().dns_failures()));
+    // A past loss impairs no replica, so it is only a warning.
+    for term in broker.0.replicas.terms().filter(|term| !term.open_losses.lock().is_empty()) {
+        let group = term.replica.id();
+        let message = format!("broker group {group} may have lost acknowledged records: see `duolog loss list`");
+        problems.push(Problem { status: HealthStatus::Healthy, message });
+    }
     // A restart is the remedy, so this must not block one.
     problems.extend(broker.replication().tasks().stopped().into_iter().map(|reason| Problem {
         status: HealthStatus::Healthy,

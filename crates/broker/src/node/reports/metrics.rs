@@ -10,6 +10,7 @@ use duolog_cluster::{CleanerStatus, DiskState, UnfitReason};
 use duolog_scheduler::Work;
 use duolog_state::rows::CheckBackCounts;
 use duolog_state::{StateError, reader};
+use duolog_types::loss::LossStatus;
 use duolog_types::{BrokerGroupId, Durability, FeatureLevel, LatencyCounts, Offset, TopicPartition};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
@@ -440,6 +441,14 @@ impl Broker {
             let known = replicas.all().filter_map(|replica| Some((of_group(replica.id()), value(&replica)?)));
             family(encoder, name, Gauge, help, known)?;
         }
+        let losses = replicas.terms().flat_map(|term| {
+            [LossStatus::Possible, LossStatus::Discarded].map(|status| {
+                let count = term.open_losses.lock().iter().filter(|open| **open == status).count();
+                ([of_group(term.replica.id()), vec![("status", status.as_str().to_owned())]].concat(), count as u64)
+            })
+        });
+        let help = "Leader only: loss reports that are not dismissed.";
+        family(encoder, "broker_group_open_loss_reports", Gauge, help, losses)?;
         let rejections = replicas.all().flat_map(|replica| {
             let labels = |cause: &str| [of_group(replica.id()), vec![("cause", cause.to_owned())]].concat();
             replica.counters.not_leader.by_label().map(|(cause, count)| (labels(cause), count))
