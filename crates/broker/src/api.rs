@@ -69,6 +69,8 @@ pub mod loss {
     //! Loss reports, and the records that nodes have saved.
 
     pub use crate::loss::LossReports;
+    pub use crate::loss::records::{LossCursor, LostKind, LostPage, LostRecord};
+    pub use crate::loss::replay::ReplayCounts;
     pub use crate::loss::report::{LossReport, PartitionLoss, TopicLoss};
     pub use crate::loss::witness::{DiscardedBatch, DiscardedPage};
     pub use duolog_state::rows::{Discarded, GapCause};

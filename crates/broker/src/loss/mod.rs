@@ -6,6 +6,8 @@
 
 mod evidence;
 pub(crate) mod inquiry;
+pub(crate) mod records;
+pub(crate) mod replay;
 pub(crate) mod report;
 pub(crate) mod witness;
 
@@ -22,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use self::report::LossReport;
 use self::witness::{DiscardedPage, ReadDiscarded, Testify, Witness};
 use crate::clock::deadline;
+use crate::controller::Controller;
 use crate::error::ItemResult;
 use crate::partition::PartitionService;
 use crate::partition::leader_query::{self, Leader, LeaderQuery, ask};
@@ -32,6 +35,7 @@ const LEADER_WAIT: Duration = Duration::from_secs(3);
 
 /// The loss reports of the cluster. Any node serves them. The caller authorizes its client first.
 pub struct LossService {
+    pub(crate) controller: Controller,
     pub(crate) partitions: PartitionService,
 }
 

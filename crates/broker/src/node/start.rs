@@ -173,7 +173,7 @@ impl Broker {
             local: Arc::default(),
         };
         let services = Services {
-            losses: LossService { partitions: partitions.clone() },
+            losses: LossService { controller: controller.clone(), partitions: partitions.clone() },
             mirrors: MirrorService::new(&controller, &partitions, &groups),
             authorizer: Authorizer { settings: settings.clone(), metadata: metadata.clone() },
             settings,

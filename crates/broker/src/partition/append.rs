@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_cluster::{Call, CallOptions, CallResult, Traffic};
 use duolog_record::ValidationRules;
-use duolog_types::{Offset, TopicPartition};
+use duolog_record::entry::{Deferred, DeferredReason};
+use duolog_types::{Offset, TimestampMs, TopicPartition};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::clock::deadline;
@@ -23,8 +24,18 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// # Errors
 /// Those of one attempt at the leader. The batch may be stored nevertheless.
 pub(crate) async fn append(service: &PartitionService, partition: TopicPartition, batch: Bytes) -> ItemResult<Offset> {
+    append_delayed(service, partition, batch, None).await
+}
+
+/// As [`append`]. With a delivery time, the batch MUST have one record, and gets no offset yet.
+pub(crate) async fn append_delayed(
+    service: &PartitionService,
+    partition: TopicPartition,
+    batch: Bytes,
+    deliver_at: Option<TimestampMs>,
+) -> ItemResult<Offset> {
     let group = service.metadata.locate_by_id(partition)?.group;
-    service.replicas.cluster.calls().call_leader_once(group, AppendBatch { partition, batch }).await
+    service.replicas.cluster.calls().call_leader_once(group, AppendBatch { partition, batch, deliver_at }).await
 }
 
 #[derive(Serialize, Deserialize)]
@@ -33,6 +44,7 @@ pub(crate) struct AppendBatch {
     /// Serde would encode a `Vec<u8>` byte by byte.
     #[serde(serialize_with = "write_bytes", deserialize_with = "read_bytes")]
     batch: Bytes,
+    deliver_at: Option<TimestampMs>,
 }
 
 pub(crate) fn write_bytes<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
@@ -53,7 +65,7 @@ impl Call for AppendBatch {
     }
 
     async fn serve(self, service: &PartitionService) -> CallResult<Self> {
-        append_locally(service, self.partition, self.batch).await
+        store(service, self).await
     }
 }
 
@@ -63,6 +75,13 @@ pub(crate) async fn append_locally(
     partition: TopicPartition,
     batch: Bytes,
 ) -> ItemResult<Offset> {
+    store(service, AppendBatch { partition, batch, deliver_at: None }).await
+}
+
+async fn store(
+    service: &PartitionService,
+    AppendBatch { partition, batch, deliver_at }: AppendBatch,
+) -> ItemResult<Offset> {
     // An unsettled location has the strictest durability.
     let location = PartitionLocation { is_settled: false, ..service.metadata.locate_by_id(partition)? };
     let location = location.check_write(Writer::Broker)?;
@@ -70,7 +89,8 @@ pub(crate) async fn append_locally(
     let batch = validate_batch(service, &replica, batch, &ValidationRules::default())?;
     // A light message queue belongs to no topic, so its consumers would get the messages twice.
     let light_flags = light_flags::of_message(&location, &batch, false)?;
-    let part = Part { batch, deferred: None, split_position: None, batch_steps: None, light_flags };
+    let deferred = deliver_at.map(|time| Deferred { reason: DeferredReason::Delayed, time });
+    let part = Part { batch, deferred, split_position: deferred.map(|_| 0), batch_steps: None, light_flags };
     let response = submit_batch(&location, &replica, part, Acks::All { timeout: ATTEMPT_TIMEOUT }, None)?;
     Ok(wait(&replica, response, deadline(ATTEMPT_TIMEOUT)).await?.base_offset)
 }
