@@ -28,6 +28,11 @@
 //! | `GET`, `POST /cluster/upgrade` | [`Upgrade`] | [`FeatureLevels`]; 409 if a node is too old, 503 if one is down |
 //! | `POST /cluster/recovery` | [`RecoverCluster`] | [`Recovery`]; 409 if a lost node responds, or a silent one is not named |
 //! | `GET /durability` | ?[`TopicFilter`] | [`DurabilityReport`] |
+//! | `GET /losses` | | [`LossList`] |
+//! | `GET /losses/{id}` | | [`LossReport`] |
+//! | `GET /losses/{id}/records` | ?[`LostRecordQuery`] | [`LostRecords`] |
+//! | `POST /losses/{id}/replay` | [`ReplayLoss`] | [`ReplayedLoss`] |
+//! | `POST /losses/{id}/dismiss` | | |
 //! | `GET /nodes/{node}/diagnostics` | | [`Diagnostics`] |
 //! | `GET /nodes/{node}/config` | | [`NodeSettings`] |
 //! | `GET`, `PATCH /nodes/{node}/log-level` | [`AlterLogLevel`] | [`NodeLogLevel`] |
@@ -109,6 +114,7 @@ mod expiry;
 mod groups;
 mod link_verify;
 mod links;
+mod losses;
 mod node_settings;
 mod nodes;
 mod records;
@@ -130,6 +136,7 @@ pub use expiry::*;
 pub use groups::*;
 pub use link_verify::*;
 pub use links::*;
+pub use losses::*;
 pub use node_settings::*;
 pub use nodes::*;
 pub use records::*;

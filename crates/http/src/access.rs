@@ -80,6 +80,11 @@ impl Caller {
         self.may(Action::on_topic(AclOperation::Describe, topic))
     }
 
+    /// Whether ACLs apply to the client. They do not apply to a super user.
+    pub(super) fn is_restricted(&self) -> bool {
+        self.broker.authorizer().is_restricted(&self.session)
+    }
+
     /// Keeps the connection open for a request that may take more than a minute.
     pub(super) fn keep_open(&self) -> LongRequestGuard {
         self.connection.long_requests.begin()

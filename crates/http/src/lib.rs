@@ -37,6 +37,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use crate::api::backups::describe_backup;
+pub use crate::api::losses::describe_lost_page;
 use crate::error::ApiError;
 pub use crate::log_level::LogLevelSwitch;
 use crate::routes::Routes;

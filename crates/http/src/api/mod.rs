@@ -10,6 +10,7 @@ mod durability;
 mod events;
 mod expiry;
 mod links;
+pub(super) mod losses;
 mod node_settings;
 mod nodes;
 mod quotas;
@@ -39,6 +40,7 @@ pub(super) fn add(routes: &mut Routes) {
     links::add(routes);
     diagnostics::add(routes);
     durability::add(routes);
+    losses::add(routes);
     expiry::add(routes);
     usage::add(routes);
     data::add(routes);

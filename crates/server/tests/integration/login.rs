@@ -122,8 +122,17 @@ fn every_route_needs_credentials_and_its_permission() {
     }
     let unrefused: Vec<_> =
         guarded.iter().filter(|(request, _)| status(ANN, request) != 403).map(|route| &route.0).collect();
-    // Listings omit rows instead.
-    let expected = ["GET /api/v1/addresses", "GET /api/v1/groups", "GET /api/v1/session", "GET /api/v1/topics"];
+    // Listings omit rows instead. The permissions for lost records depend on the topics of the report.
+    let expected = [
+        "GET /api/v1/addresses",
+        "GET /api/v1/groups",
+        "GET /api/v1/losses",
+        "GET /api/v1/losses/99",
+        "GET /api/v1/losses/99/records",
+        "POST /api/v1/losses/99/replay",
+        "GET /api/v1/session",
+        "GET /api/v1/topics",
+    ];
     assert_eq!(unrefused, expected);
     allow_describe(&mut kafka(&cluster, ADMIN), 4, "kafka-cluster");
     for (request, permission) in guarded.iter().filter(|(request, _)| !expected.contains(&request.as_str())) {

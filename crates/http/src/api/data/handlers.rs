@@ -12,7 +12,7 @@ use duolog_types::AclOperation::{Delete, Describe, Read, Write};
 use duolog_types::Offset;
 
 use super::configs::{self, Owner};
-use super::{Context, clients, groups, lite_topics, messages, now, produce, read, resend, reset, topics};
+use super::{Context, clients, groups, lite_topics, lost_records, messages, now, produce, read, resend, reset, topics};
 use crate::error::ApiResult;
 use crate::extract::{Json, Name, Path, Query, RawBody};
 use crate::routes::Permission::{self, Cluster, DeadLetters, Group, InHandler, Topic};
@@ -56,6 +56,7 @@ pub(in crate::api) fn add(routes: &mut Routes) {
     );
     routes.api(InHandler("READ on the group and its topics; DESCRIBE for a preview"), route!(reset_offsets));
     routes.api(DeadLetters, route!(read_dead_letters));
+    lost_records::add(routes);
 }
 
 /// Lists the topics.

@@ -11,6 +11,7 @@ mod group_state;
 mod groups;
 mod handlers;
 mod lite_topics;
+mod lost_records;
 mod messages;
 mod partitions;
 mod produce;
