@@ -38,6 +38,7 @@ pub use log::CommitLog;
 pub use log::repair::Repair;
 pub use recovery::inspect::{FileReport, Finding, inspect};
 pub use recovery::missing::{Hole, Resume, find_holes, has_segments};
+pub use recovery::salvage::salvage;
 pub use report::{ChainGap, Recovered, SegmentInfo, SegmentRole, TornTail};
 pub use write::options::{LogDriver, LogObserver, LogOptions};
 pub use write::shared::FlushCallback;

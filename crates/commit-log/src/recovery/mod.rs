@@ -22,6 +22,7 @@
 pub(crate) mod chain;
 pub(crate) mod inspect;
 pub(crate) mod missing;
+pub(crate) mod salvage;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::common::*;
 use duolog_commit_log::*;
-use duolog_types::LogIndex;
+use duolog_types::{LogIndex, Term};
 
 fn findings(disk: &SimDisk) -> Vec<(usize, Finding)> {
     let before: Vec<_> = disk.paths().into_iter().map(|path| (disk.file(&path), path)).collect();
@@ -84,4 +84,29 @@ fn torn_tail_is_not_corruption() {
     disk.set_file(&path, &bytes);
     let found = findings(&disk);
     assert!(matches!(found[..], [(_, Finding::TornTail { bytes: 96..=104 })]), "{found:?}");
+}
+
+#[test]
+fn salvage_reads_later_terms_and_indexes_and_reports_corruption() {
+    let disk = log();
+    let (log, _) = open(&disk);
+    log.truncate_after(Some(LogIndex(149))).unwrap();
+    append_and_wait(&log, 150..153, 2);
+    log.close().unwrap();
+    let after = |index: u64| {
+        let mut found = Vec::new();
+        let problems = salvage::<LogError>(&disk.process(), Path::new(DIR), (Term(1), LogIndex(index)), |entry| {
+            found.push((entry.term.0, entry.index.0));
+            Ok(())
+        });
+        (found, problems.unwrap().len())
+    };
+    let from = |first: u64| Vec::from_iter((first..153).map(|index| (1 + u64::from(index >= 150), index)));
+    assert_eq!(after(9), (from(10), 0));
+    // The other log has kept entries that this one has replaced.
+    assert_eq!(after(200), (from(150), 0));
+
+    flip(&disk, &segment_files(&disk)[1], 0);
+    let (found, problems) = after(9);
+    assert!(problems > 0 && found.starts_with(&[(1, 10)]) && found.ends_with(&from(150)), "{found:?}");
 }
