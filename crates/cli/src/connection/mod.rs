@@ -136,6 +136,11 @@ impl ConnectionArgs {
     }
 }
 
+/// A client of only the HTTP addresses in `settings`, which must have one. It uses no profile, and discovers no other node.
+pub(crate) fn direct_api(settings: &Settings, limit: Duration) -> anyhow::Result<Api> {
+    Ok(Api::new(settings.seeds()?.into_iter().map(|seed| seed.address).collect(), settings.security()?, limit))
+}
+
 /// Saves the addresses in the profile, for when the nodes in its settings are down.
 fn remember(name: &str, used: &Profile, nodes: &Nodes) {
     let sorted = |addresses: &[Address]| {

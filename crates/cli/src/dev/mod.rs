@@ -1,5 +1,6 @@
 //! `duolog dev`: a cluster on this machine, for development and tests.
 
+mod lose_records;
 mod report;
 mod start;
 
@@ -12,6 +13,7 @@ use duolog_local_cluster::{ClusterStatus, NodeState, READY_LIMIT, user_dir, wait
 
 use crate::terminal::arguments::OutputArgs;
 use crate::terminal::exit::Exit;
+use crate::terminal::run::block_on;
 
 /// The options.
 #[derive(Debug, Args)]
@@ -59,6 +61,13 @@ enum Action {
         #[command(flatten)]
         cluster: ClusterArgs,
     },
+    /// Crashes the cluster so that an async/async topic loses acknowledged records. Prints the id of the loss report.
+    #[command(after_help = "Examples:
+  report=$(duolog dev lose-records)
+
+It writes to the topics demo-async and demo-sync while the followers of their leader are frozen. It then kills all nodes, and
+restarts the leader last. Other asynchronous topics can lose records too.")]
+    LoseRecords(ClusterArgs),
     /// Stops the cluster. Its data is kept, unless it is temporary.
     #[command(after_help = "Examples:
   duolog dev stop
@@ -96,6 +105,7 @@ impl DevCommand {
             Some(Action::Restart { node, no_wait, cluster }) => {
                 cluster.output.print(&restart(&cluster.dir()?, node, no_wait)?, &format!("restarted node {node}"))?;
             }
+            Some(Action::LoseRecords(cluster)) => block_on(lose_records::run(&cluster))?,
             Some(Action::Stop(cluster)) => {
                 let dir = cluster.dir()?;
                 let status = control::call(&dir, &Request::Stop)?;
