@@ -1,7 +1,7 @@
 //! The commands of `duolog` that talk to a running cluster.
 //!
 //! - `produce`, `consume`, `bench`: over the Kafka protocol, as any other client, with `duolog-kafka-client`;
-//! - `topic`, `group`, `message`, `transaction`, `user`, `acl`, `quota`, `durability`, `cluster`, `backup`, `link`, `debug`, `verify`: over the admin API;
+//! - `topic`, `group`, `message`, `transaction`, `user`, `acl`, `quota`, `durability`, `loss`, `cluster`, `backup`, `link`, `debug`, `verify`: over the admin API;
 //! - `cert`, `profile`: on local files;
 //! - `dev`: on local processes.
 //!
@@ -20,6 +20,7 @@ mod connection;
 mod dev;
 mod group;
 mod link;
+mod loss;
 mod profile;
 mod records;
 mod terminal;
@@ -36,6 +37,7 @@ pub use connection::{Remote, check_ready};
 pub use dev::DevCommand;
 pub use group::ConsumerGroupCommand;
 pub use link::LinkCommand;
+pub use loss::{LossCommand, LostLog, PrintLost, ReadLostLog};
 pub use profile::ProfileCommand;
 pub use records::bench::BenchCommand;
 pub use records::consume::ConsumeCommand;

@@ -13,7 +13,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use duolog_cli::{
     AclCommand, BenchCommand, CertCommand, ClusterCommand, ConsumeCommand, ConsumerGroupCommand, DebugCommand,
-    DevCommand, DurabilityCommand, Exit, LinkCommand, MessageCommand, Out, OutputClosed, ProduceCommand,
+    DevCommand, DurabilityCommand, Exit, LinkCommand, LossCommand, MessageCommand, Out, OutputClosed, ProduceCommand,
     ProfileCommand, QuotaCommand, TopicCommand, TransactionCommand, UserCommand,
 };
 use duolog_types::{VERSION, quick_build_notice};
@@ -78,6 +78,9 @@ Environment variables override the keys in the file: see docs/reference/config.m
     Cluster(ClusterCommand),
     /// Shows each topic's durability guarantee and the data currently at risk.
     Durability(DurabilityCommand),
+    /// Reports of lost records: list, show, export, replay, dismiss.
+    #[command(subcommand)]
+    Loss(LossCommand),
     /// Single messages: query by id, key or value, trace, resend.
     #[command(subcommand)]
     Message(MessageCommand),
@@ -178,6 +181,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Verify(command) => command.run(),
         Command::Cluster(command) => command.run(),
         Command::Durability(command) => command.run(),
+        Command::Loss(command) => command.run(commands::loss::read_log),
         Command::Message(command) => command.run(),
         Command::Transaction(command) => command.run(),
         Command::User(command) => command.run(),

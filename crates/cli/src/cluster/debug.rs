@@ -27,7 +27,7 @@ use crate::terminal::output::{count, printable, size};
 use crate::terminal::run;
 
 /// The files about the whole cluster, and their endpoints.
-const OVERVIEWS: [(&str, &str); 10] = [
+const OVERVIEWS: [(&str, &str); 11] = [
     ("cluster.json", "/cluster"),
     ("events.json", "/cluster/events?limit=10000"),
     ("balancer.json", "/balancer"),
@@ -35,6 +35,7 @@ const OVERVIEWS: [(&str, &str); 10] = [
     ("links.json", "/links"),
     ("activity.json", "/cluster/activity"),
     ("durability.json", "/durability"),
+    ("losses.json", "/losses"),
     ("topics.json", "/topics"),
     ("topic-defaults.json", "/topic-defaults"),
     ("groups.json", "/groups"),
@@ -134,6 +135,8 @@ impl Bundle {
         self.details("topic-configs.json", &topics, "/topics/{}/configs").await;
         self.details("topic-partitions.json", &topics, "/topics/{}").await;
         self.details("group-details.json", &groups, "/groups/{}").await;
+        let losses: Vec<&str> = column(&overviews["/losses"]["reports"], "id").filter_map(Value::as_str).collect();
+        self.details("loss-details.json", &losses, "/losses/{}").await;
     }
 
     /// Stores a response and returns it, or null. It is not decoded, so that the nodes may run another version.

@@ -24,7 +24,8 @@ Exit codes:
   1  degraded: all groups are available, but a node is unreachable, not in sync, guarded or unfit; another failure may cause an outage
   2  unavailable: a broker group has no leader, no quorum, or is read-only because disks are full; or no node is reachable
 A node that cannot use the bucket of its tiered records, or whose reads keep failing, also degrades the cluster.
-Any other problem of the bucket, of the backup schedule or of a link is a warning. It does not change the exit code.
+Any other problem of the bucket, of the backup schedule or of a link is a warning, and so is a loss report.
+A warning does not change the exit code.
 While a broker group has a reachable majority but no leader, the command waits up to 5 s for the election.
 A failed login or a missing permission is an error: the command prints no verdict, and its exit code is 1.")]
 pub struct HealthCommand {

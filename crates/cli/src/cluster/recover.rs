@@ -20,7 +20,9 @@ const NEXT_STEPS: &str = "Next:
   1. A rebuilt group tolerates no failure until it has new replicas: see `duolog cluster balancer status`.
   2. Start the consumers, and then restart the producers. A consumer group whose first commit is lost follows auto.offset.reset.
   3. Check `duolog cluster health`, the retention of the topics, and `duolog cluster expiry status`.
-  4. Run `duolog cluster expiry resume`. Until then nothing is deleted by age or size, so the disks fill up.";
+  4. Run `duolog cluster expiry resume`. Until then nothing is deleted by age or size, so the disks fill up.
+  5. `duolog loss list` has a report for each rebuilt data group, with the offsets that may be lost.
+     If the disk of a lost node is readable, `duolog loss export REPORT --data-dir DIR` prints the records.";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

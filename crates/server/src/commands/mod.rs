@@ -3,5 +3,6 @@
 pub(crate) mod backup;
 pub(crate) mod chaos;
 pub(crate) mod config;
+pub(crate) mod loss;
 pub(crate) mod ready;
 pub(crate) mod verify;

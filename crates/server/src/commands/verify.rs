@@ -162,11 +162,16 @@ fn log_file(report: FileReport) -> LogFile {
     }
 }
 
-/// Reads every row; the blocks of the files have checksums of their own.
-fn state_of(dir: &Path) -> anyhow::Result<(State, RocksReader)> {
+/// Opens the directory `state` of a replica, and writes nothing.
+pub(super) fn open_state(dir: &Path) -> anyhow::Result<RocksReader> {
     let current = dir.join("CURRENT");
     let name = fs::read_to_string(&current).with_context(|| current.display().to_string())?;
-    let tables = RocksReader::open_read_only(&dir.join(name.trim()), &StoreBudget::new(CACHE_BYTES, CACHE_BYTES))?;
+    Ok(RocksReader::open_read_only(&dir.join(name.trim()), &StoreBudget::new(CACHE_BYTES, CACHE_BYTES))?)
+}
+
+/// Reads every row; the blocks of the files have checksums of their own.
+fn state_of(dir: &Path) -> anyhow::Result<(State, RocksReader)> {
+    let tables = open_state(dir)?;
     let (applied, hash) = tables.snapshot().state_hash()?;
     Ok((State { applied_index: applied.map(|applied| applied.index.0), hash: format!("{hash:016x}") }, tables))
 }

@@ -91,6 +91,7 @@ fn bundle_has_every_reachable_node_and_no_secret() {
         assert!(node["host"]["kernel"].is_string() && node["host"]["memory_total_bytes"].is_u64(), "{node}");
     }
     assert!(files["topic-configs.json"].contains("86400123"));
+    assert!(files["losses.json"].contains("unknown_broker_groups"));
 
     let files = bundle(&cluster, ["ann", "classified-too"]);
     assert!(is_missing(&files, "cluster.json") && files.keys().all(|name| !name.starts_with("node-")), "{files:?}");

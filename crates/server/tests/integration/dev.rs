@@ -11,16 +11,16 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::common::{command, duolog, wait_for, wait_for_some};
 
 /// The directory of a cluster, which is stopped on drop.
-struct Dev(PathBuf);
+pub struct Dev(pub PathBuf);
 
 impl Dev {
-    fn run(&self, arguments: &str) -> Output {
+    pub fn run(&self, arguments: &str) -> Output {
         let mut command = command();
         command.arg("dev").args(arguments.split(' ')).args(["--output", "json", "--data-dir"]).arg(&self.0);
         command.output().unwrap()
     }
 
-    fn succeeds(&self, arguments: &str) -> ClusterStatus {
+    pub fn succeeds(&self, arguments: &str) -> ClusterStatus {
         let output = self.run(arguments);
         assert!(output.status.success(), "{arguments}: {output:?}");
         serde_json::from_slice(&output.stdout).unwrap()

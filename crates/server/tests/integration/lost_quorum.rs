@@ -1,6 +1,10 @@
 //! `duolog cluster recover` after the permanent loss of a majority, with real processes. Node 0 always survives.
 
 use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use duolog_admin_api::{LossList, LostRecord};
 
 use crate::backup::fails_to_start;
 use crate::common::{Cluster, Layout, duolog, wait_for};
@@ -12,6 +16,30 @@ const LAYOUT: Layout = Layout { nodes: 3, broker_groups: 2, tables: "" };
 fn run(cluster: &Cluster, arguments: &[&str]) -> (bool, String) {
     let output = duolog(&[arguments, &["-b", &cluster.node(0).http_address()]].concat());
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+/// The time of the last change of everything below `dir`.
+fn changes(dir: &Path) -> Vec<(PathBuf, SystemTime)> {
+    let children = fs::read_dir(dir).into_iter().flatten().flat_map(|child| changes(&child.unwrap().path()));
+    children.chain([(dir.to_owned(), dir.metadata().unwrap().modified().unwrap())]).collect()
+}
+
+/// The directory of node 2 has the only copy of the record "lost".
+fn check_export(cluster: &Cluster) {
+    let losses: LossList = serde_json::from_str(&run(cluster, &["loss", "list", "--output", "json"]).1).unwrap();
+    let id = losses.reports[0].id.as_str();
+    let export =
+        |node: u64| run(cluster, &["loss", "export", id, "--data-dir", cluster.node(node).data().to_str().unwrap()]);
+    let before = changes(&cluster.node(2).data());
+    let (has_succeeded, text) = export(2);
+    assert!(has_succeeded && text.ends_with("exported 1 record\n"), "{text}");
+    let record: LostRecord = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+    assert_eq!(
+        (record.topic.as_str(), record.offset, record.value_base64.as_deref()),
+        ("t", Some(1), Some("bG9zdA=="))
+    );
+    assert_eq!(changes(&cluster.node(2).data()), before);
+    assert!(export(0).1.contains("is in use"));
 }
 
 #[test]
@@ -47,6 +75,7 @@ fn two_lost_disks_of_three_are_rebuilt_from_a_survivor_that_lags() {
     succeeds(&cluster, &["health"], "only 2 of 3 replicas");
 
     fails_to_start(cluster.node_mut(2), "node 2 was declared lost");
+    check_export(&cluster);
     // The directory remembers the fence.
     [0, 1].into_iter().for_each(|id| cluster.node_mut(id).kill());
     fails_to_start(cluster.node_mut(2), "node 2 was declared lost");

@@ -28,6 +28,7 @@ mod identity;
 mod kafka_transactions;
 mod links;
 mod login;
+mod losses;
 mod lost_quorum;
 mod membership;
 mod metrics;
