@@ -10,7 +10,7 @@ test("a weaker mode exposes acknowledged records @short", async ({ page, cluster
     await page.goto(cluster.url("durability/clicks"));
     await expect(button(page, "sync/sync is in use")).toBeVisible();
     await expect(page.getByRole("region", { name: "Time to acknowledge" })).toContainText(/Median[\d.]+ ms/);
-    await expect(page.getByText("Every acknowledged record is on the disks of a quorum")).toBeVisible();
+    await expect(page.getByText("The records that the topic still has are on the disks of a quorum")).toBeVisible();
 
     await button(page, "Switch to async/async").click();
     await expect(row(dialog(page), "All machines lose power")).toContainText("may be lost");

@@ -4,9 +4,11 @@ import { intervalFor, useLive } from "../api/live";
 import type { Exposure, TopicDurability } from "../api/schema";
 import { count, latency, rate } from "../ui/format";
 import { Card, Page } from "../ui/layout";
-import { href } from "../ui/route";
+import { href, route } from "../ui/route";
 import { Empty, known, Loaded, NONE, UNKNOWN } from "../ui/status";
 import { type Column, Filter, numberColumn, Table } from "../ui/Table";
+import { LossBanner, LossReports, useLosses } from "./losses";
+import { LossPage } from "./LossPage";
 import { FAILURES, ModeName, TopicOutcome } from "./modes";
 import { TopicPanel } from "./TopicPanel";
 
@@ -58,6 +60,12 @@ function busiest(topics: TopicDurability[]): string | undefined {
 }
 
 export function DurabilityPage({ topic }: { topic?: string }) {
+  const report = route.value.query.get("report");
+  return report ? <LossPage id={report} /> : <Topics topic={topic} />;
+}
+
+function Topics({ topic }: { topic?: string }) {
+  const losses = useLosses();
   const live = useLive(load, [], (report) => intervalFor(report.topics.length, 3000));
   const [query, setQuery] = useState("");
   // The default is chosen once, so that the page does not jump between topics.
@@ -68,7 +76,11 @@ export function DurabilityPage({ topic }: { topic?: string }) {
   const selected = topic || fallback.current;
 
   return (
-    <Page title="Durability" summary="What an acknowledgement survives, and what could be lost right now.">
+    <Page
+      title="Durability"
+      summary="What an acknowledgement survives, what could be lost right now, and what was lost."
+    >
+      <LossBanner losses={losses.data} />
       {selected && <TopicPanel key={selected} name={selected} topics={live.data?.topics ?? []} />}
       <Loaded live={live}>
         {({ topics }) => (
@@ -94,6 +106,7 @@ export function DurabilityPage({ topic }: { topic?: string }) {
           </Card>
         )}
       </Loaded>
+      <LossReports live={losses} />
     </Page>
   );
 }

@@ -125,7 +125,7 @@ const amount = (exposure: Exposure) =>
 function Verdict({ topic, history }: { topic: TopicDurability; history: History<TopicDurability> }) {
   const peak = Math.max(...history.map(({ value }) => value?.exposure?.power_loss.records ?? 0));
   const { exposure } = topic;
-  let text = `Every acknowledged record is on ${topic.replicas > 1 ? "the disks of a quorum" : "the disk"}.`;
+  let text = `The records that the topic still has are on ${topic.replicas > 1 ? "the disks of a quorum" : "the disk"}.`;
   let tone: Tone = "ok";
   if (!exposure) {
     tone = "neutral";

@@ -3,6 +3,7 @@ import { api, call } from "../api/client";
 import { type Live, useLive } from "../api/live";
 import type { Balance, Cluster, HealthStatus } from "../api/schema";
 import { LastBackup, useBucket } from "../backups/BackupsPage";
+import { isOpen, LossBanner, useLosses } from "../durability/losses";
 import { byteRate, bytes, duration, plural, sentence } from "../ui/format";
 import { Page } from "../ui/layout";
 import { href } from "../ui/route";
@@ -78,7 +79,10 @@ function Moves({ balance }: { balance: Balance }) {
 
 function Verdict({ health }: { health: Cluster["health"] }) {
   const { label, tone, meaning } = HEALTH[health.status];
-  const warnings = health.problems.filter((problem) => problem.status === "healthy");
+  const losses = useLosses().data;
+  // The banner replaces the warnings that point to the command line.
+  const isInBanner = (message: string) => message.includes("duolog loss list") && losses?.reports.some(isOpen);
+  const warnings = health.problems.filter((problem) => problem.status === "healthy" && !isInBanner(problem.message));
   const causes = health.problems.filter((problem) => problem.status !== "healthy");
   return (
     <>
@@ -90,6 +94,7 @@ function Verdict({ health }: { health: Cluster["health"] }) {
           <p>{sentence(problem.message)}</p>
         ))}
       </Notice>
+      <LossBanner losses={losses} />
       <Warnings of={warnings.map((problem) => problem.message)} />
     </>
   );

@@ -97,6 +97,13 @@ export class Cluster {
     await this.dev("kill", `${node}`);
   }
 
+  /** Loses the records 101 to 150 of the topic demo-async, and returns the id of the report. */
+  async loseRecords(): Promise<string> {
+    const { stdout } = await promisify(execFile)(BINARY, ["dev", "lose-records", "--data-dir", "."], { cwd: this.dir });
+    await this.startAll();
+    return stdout.trim();
+  }
+
   private async dev(...options: string[]) {
     const command = ["dev", ...options, "--data-dir", ".", "--output", "json"];
     const { stdout } = await promisify(execFile)(BINARY, command, { cwd: this.dir });

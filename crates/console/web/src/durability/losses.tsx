@@ -1,0 +1,91 @@
+// The list of loss reports, and the banner for those that need an operator.
+
+import { api, call } from "../api/client";
+import { type Live, useLive } from "../api/live";
+import type { LossList, LossReport } from "../api/schema";
+import { count, dateTime, plural, ranges } from "../ui/format";
+import { Card } from "../ui/layout";
+import { href } from "../ui/route";
+import { Badge, Empty, known, Loaded, NONE, Notice } from "../ui/status";
+import { type Column, Table } from "../ui/Table";
+
+/** The number of topics that a line names, and of reports in the banner. */
+const SHOWN = 3;
+const STATUS = {
+  none: { label: "Nothing lost", tone: "ok" },
+  possible: { label: "Possible loss", tone: "warn" },
+  discarded: { label: "Discarded and saved", tone: "bad" },
+} as const;
+
+export const useLosses = () => useLive(() => call(api.GET("/api/v1/losses")), [], 5000);
+export const isOpen = (report: LossReport) => report.status !== "none" && !report.dismissed;
+const linkTo = (report: LossReport) => href(["durability"], { report: report.id });
+const savedIn = (report: LossReport) => report.topics.reduce((sum, topic) => sum + topic.records + topic.deferred, 0);
+
+export function LossBadge({ report }: { report: LossReport }) {
+  const { label, tone } = STATUS[report.status];
+  return report.dismissed ? <Badge>{label}, dismissed</Badge> : <Badge tone={tone}>{label}</Badge>;
+}
+
+export function causeOf({ cause, broker_group: group, leader }: LossReport): string {
+  if (cause === "fail_over") return `Broker group ${group} lost its leader, node ${leader}`;
+  return `Broker group ${group} ${cause === "rebuild" ? "was rebuilt without a quorum" : "had several fail-overs"}`;
+}
+
+function topicsOf({ topics, hidden_topics: hidden }: LossReport): string {
+  const names = topics.slice(0, SHOWN).map((topic) => topic.name);
+  if (topics.length > SHOWN) names.push(`${count(topics.length - SHOWN)} more`);
+  if (hidden > 0) names.push(plural(hidden, "hidden topic"));
+  return names.join(", ");
+}
+
+export function LossBanner({ losses }: { losses?: LossList }) {
+  const open = losses?.reports.filter(isOpen) ?? [];
+  if (!open.length) return null;
+  return (
+    <Notice tone="warn">
+      {open.slice(0, SHOWN).map((report) => (
+        <p>
+          <strong>{report.status === "discarded" ? "Records were lost." : "Records may be lost."}</strong>{" "}
+          {causeOf(report)}
+          {report.until_ms != null && `, at ${dateTime(report.until_ms)}`}.{" "}
+          {topicsOf(report) && `Topics: ${topicsOf(report)}.`} <a href={linkTo(report)}>Loss report {report.id}</a>
+        </p>
+      ))}
+      {open.length > SHOWN && <p>The durability page lists {plural(open.length - SHOWN, "more report")}.</p>}
+    </Notice>
+  );
+}
+
+const COLUMNS: Column<LossReport>[] = [
+  { title: "Report", cell: (row) => <a href={linkTo(row)}>{row.id}</a> },
+  { title: "Time", sort: (row) => row.until_ms, cell: (row) => known(row.until_ms, dateTime) },
+  { title: "Status", sort: (row) => row.status, cell: (row) => <LossBadge report={row} /> },
+  { title: "Cause", cell: causeOf },
+  { title: "Topics", kind: "fill", cell: (row) => topicsOf(row) || NONE },
+  { title: "Saved records", kind: "number", sort: savedIn, cell: (row) => (savedIn(row) ? count(savedIn(row)) : NONE) },
+];
+
+export function LossReports({ live }: { live: Live<LossList> }) {
+  return (
+    <Loaded live={live}>
+      {({ reports, unknown_broker_groups: silent }) => (
+        <>
+          {silent.length > 0 && (
+            <Notice tone="warn">Loss reports may be missing. Broker groups without a leader: {ranges(silent)}.</Notice>
+          )}
+          <Card title="Loss reports" hint="What past failures have cost">
+            <Table
+              label="Loss reports"
+              columns={COLUMNS}
+              rows={reports}
+              rowKey={(row) => row.id}
+              pageRows={10}
+              empty={<Empty title={silent.length ? "Not known at the moment" : "No loss is reported"} />}
+            />
+          </Card>
+        </>
+      )}
+    </Loaded>
+  );
+}
