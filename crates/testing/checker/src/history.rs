@@ -11,6 +11,7 @@ use duolog_types::fnv1a;
 use serde::{Deserialize, Serialize};
 
 pub mod check_back;
+pub mod losses;
 pub mod messages;
 pub mod remoting;
 pub mod shares;
@@ -381,6 +382,16 @@ pub enum Event {
         time_ms: u64,
         node: u32,
     },
+    /// A simulated disk has lost power, has failed, is full or is corrupt. Unlike [`Event::FaultBegan`], it permits no loss.
+    DiskFault {
+        time_ms: u64,
+        node: u32,
+    },
+    /// A node has got an empty or an older disk.
+    DiskReplaced {
+        time_ms: u64,
+        node: u32,
+    },
     /// All nodes of a temporary cluster were found healthy.
     Healthy {
         time_ms: u64,
@@ -471,6 +482,8 @@ pub enum Event {
         applied_index: u64,
         hash: String,
     },
+    /// The loss reports, at the end of a run.
+    Losses(losses::Losses),
     /// The use of the bucket, at the end of a run.
     Bucket(BucketCounts),
     /// A step of an upgrade failed, or was not refused when it had to be.

@@ -10,6 +10,7 @@ pub mod committed_offsets;
 mod deployment;
 pub mod enough;
 pub mod fixture;
+pub mod loss_reports;
 pub mod messages;
 pub mod nodes;
 pub mod records;
@@ -81,6 +82,10 @@ pub struct Findings {
     pub restored: Vec<restored::RestoredCounts>,
     /// That of the node with the highest peak; `None` unless the run has measured it.
     pub memory: Option<nodes::memory::PeakMemory>,
+    /// `None` unless the run has read the loss reports.
+    pub losses: Option<loss_reports::LossCounts>,
+    /// The input of [`loss_reports`].
+    lost: Vec<loss_reports::LostRecord>,
     pub kills: u64,
     pub pauses: u64,
     /// Rounds by [`Fault::as_str`](crate::history::Fault::as_str).
@@ -142,6 +147,7 @@ pub fn check(history: &History) -> Findings {
     deployment::check(&view, &mut findings);
     enough::check(&view, &mut findings);
     messages::check(&view, &mut findings);
+    loss_reports::check(&view, &mut findings);
     transactions::check(history, &mut findings);
     shares::check(&history.events, &mut findings);
     check_back::check(&history.events, &mut findings);

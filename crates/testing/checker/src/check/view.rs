@@ -21,6 +21,7 @@ pub struct View<'a> {
 /// A positive delivery report.
 #[derive(Debug, Clone, Copy)]
 pub struct Ack {
+    pub sent_ms: Option<u64>,
     pub time_ms: u64,
     pub partition_key: PartitionKey,
     pub offset: Option<i64>,
@@ -92,8 +93,8 @@ impl<'a> View<'a> {
 
     fn take(&mut self, event: &Event) {
         match *event {
-            Event::Acked { time_ms, partition_key, offset, value, by, .. } => {
-                self.acks.push(Ack { time_ms, partition_key, offset, value, by });
+            Event::Acked { sent_ms, time_ms, partition_key, offset, value, by } => {
+                self.acks.push(Ack { sent_ms, time_ms, partition_key, offset, value, by });
             }
             Event::FaultBegan { time_ms, round, node, fault, .. } => {
                 self.faults.push(FaultAt { time_ms, round, node, fault, observed_ms: None, end_ms: None });

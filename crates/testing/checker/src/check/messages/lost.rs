@@ -6,10 +6,11 @@
 
 use super::view::MessageView;
 use crate::check::Findings;
+use crate::check::loss_reports::LostRecord;
 use crate::check::records::lost::excuses;
 use crate::check::view::FaultAt;
 use crate::history::Value;
-use crate::history::messages::Form;
+use crate::history::messages::{Form, Outcome};
 use crate::text;
 
 const PROPERTY: &str = "message_lost";
@@ -43,13 +44,23 @@ pub fn check(view: &MessageView, faults: &[FaultAt], findings: &mut Findings) {
 
 fn check_kept(view: &MessageView, faults: &[FaultAt], findings: &mut Findings, value: Value) {
     let sends = &view.sends[&value];
-    let Some(acked_ms) = sends.acked_ms() else { return };
+    let Some(ack) = sends.attempts.iter().find(|attempt| *attempt.outcome == Outcome::Ok) else { return };
+    let acked_ms = ack.time_ms;
     let spots = view.spots.get(&value).map_or(&[][..], Vec::as_slice);
     let topic = usize::from(sends.topic);
     let may_be_lost =
         view.topics[topic].may_lose() && faults.iter().any(|fault| excuses(fault, acked_ms, fault.time_ms));
     if spots.is_empty() {
         findings.messages[topic].lost += 1;
+        findings.lost.push(LostRecord {
+            topic: view.topics[topic].name.clone(),
+            partition: None,
+            offset: ack.offset,
+            value,
+            by: None,
+            sent_ms: ack.start_ms,
+            acked_ms,
+        });
         if may_be_lost && !view.given().any(|(_, _, given, _)| given == value) {
             findings.messages[topic].lost_allowed += 1;
         } else {

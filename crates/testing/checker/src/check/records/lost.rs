@@ -13,6 +13,7 @@
 //!                         fault
 //! ```
 
+use crate::check::loss_reports::LostRecord;
 use crate::check::view::{Ack, FaultAt};
 use crate::check::{Findings, View};
 use crate::history::{Fault, Sync};
@@ -71,6 +72,15 @@ pub fn check(view: &View, findings: &mut Findings) {
         if view.is_in_final(ack.partition_key, ack.value) {
             continue;
         }
+        findings.lost.push(LostRecord {
+            topic: view.topic(ack.partition_key).name.clone(),
+            partition: Some(ack.partition_key.partition),
+            offset: ack.offset,
+            value: ack.value,
+            by: ack.by,
+            sent_ms: ack.sent_ms.unwrap_or(0),
+            acked_ms: ack.time_ms,
+        });
         let is_unread_acks_1 = view.has_acks_1(ack.partition_key) && !view.was_seen(ack.partition_key, ack.value);
         if is_unread_acks_1 || excused(view, ack) {
             counts.lost_allowed += 1;
