@@ -130,6 +130,8 @@ pub enum InjectedBug {
     ForgottenIds,
     /// A fetch session misses the wakeups between two of its fetches.
     LostWakeup,
+    /// A witness reports that it has discarded nothing, so a loss report says "none".
+    FalseWitness,
     /// A new leader does not compare `__consumer_offsets` with the rows.
     StaleFeed,
     /// Deleted and expired offsets get no tombstones in `__consumer_offsets`.
@@ -182,7 +184,9 @@ impl InjectedBug {
             | Self::KnownSurvivors
             | Self::UnfencedProducers
             | Self::LateShareStarts => Some(Theme::LostQuorum),
-            Self::SuspicionEndsLease | Self::UnconfirmedAck | Self::SharedOwner => Some(Theme::Modes),
+            Self::SuspicionEndsLease | Self::UnconfirmedAck | Self::SharedOwner | Self::FalseWitness => {
+                Some(Theme::Modes)
+            }
             _ => None,
         }
     }
@@ -286,6 +290,7 @@ impl InjectedBug {
             unchecked_objects: bug == Some(Self::UncheckedObjects),
             share_locks: bug == Some(Self::EarlyUnlock),
             lost_wakeups: bug == Some(Self::LostWakeup),
+            false_witness: bug == Some(Self::FalseWitness),
             stale_feed: bug == Some(Self::StaleFeed),
             lost_tombstones: bug == Some(Self::LostTombstones),
             repeated_feed: bug == Some(Self::RepeatedFeed),

@@ -263,6 +263,7 @@ fn counts(outcome: &Outcome) -> Vec<(&'static str, u64)> {
     let Findings { topics, messages: of_messages, transactions, kills, .. } = &outcome.findings;
     let (shares, check_back) =
         (outcome.findings.shares.unwrap_or_default(), outcome.findings.check_back.unwrap_or_default());
+    let losses = outcome.findings.losses.unwrap_or_default();
     let of = |count: fn(&MessageCounts) -> u64| of_messages.iter().map(count).sum::<u64>();
     let events =
         |is_selected: fn(&Event) -> bool| outcome.history.events.iter().filter(|event| is_selected(event)).count();
@@ -271,6 +272,8 @@ fn counts(outcome: &Outcome) -> Vec<(&'static str, u64)> {
         ("rounds with kills", *kills),
         ("records acknowledged", topics.iter().map(|counts| counts.acked).sum()),
         ("records lost as allowed", topics.iter().map(|counts| counts.lost_allowed).sum()),
+        ("lost records in a loss report", losses.reported),
+        ("lost records exported", losses.exported),
         ("assignments", events(|event| matches!(event, Event::Assigned { .. })) as u64),
         ("offset commits", events(|event| matches!(event, Event::CommitAcked { .. })) as u64),
         ("commits with unknown outcome", events(|event| matches!(event, Event::CommitUnknown { .. })) as u64),

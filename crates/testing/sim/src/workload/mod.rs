@@ -72,6 +72,8 @@ pub struct Clients {
     pub phase: Rc<Cell<Phase>>,
     /// Whether the faults have ended. The load goes on for a while.
     pub is_healed: Rc<Cell<bool>>,
+    /// When the last effect of the random faults was found to be over.
+    pub calm_since_ms: Rc<Cell<Option<u64>>>,
     /// Whether the operator of the backups is running.
     is_backing_up: Rc<Cell<bool>>,
     pub theme: Theme,
@@ -121,6 +123,7 @@ impl Clients {
             theme,
             profile,
             is_healed: Rc::default(),
+            calm_since_ms: Rc::default(),
             is_backing_up: Rc::default(),
             deleted: Rc::default(),
             owners: Rc::default(),

@@ -263,6 +263,7 @@ impl World {
         self.heal();
         self.for_time(Duration::from_secs(2))?;
         self.check_progress()?;
+        self.clients.calm_since_ms.set(self.endings.is_empty().then(|| self.now_ms()));
         self.finish_drain()?;
         self.finish_changes()?;
         self.finish_splits()?;

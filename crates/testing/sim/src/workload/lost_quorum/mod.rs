@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use duolog_broker::Broker;
 use duolog_broker::api::{GroupId, ItemResult, TopicRef};
+use duolog_checker::history::losses::Report;
 use duolog_checker::history::{PartitionKey, Value};
 use duolog_state::rows::TopicRow;
 use duolog_state::{MemoryTables, reader};
@@ -23,6 +24,7 @@ use crate::cluster::{PAUSE, SimCluster, new_topic};
 use crate::node::SimNode;
 use crate::workload::extra::eventually;
 use crate::workload::replicas;
+use crate::workload::verification::losses;
 use crate::workload::{Clients, Phase, RECOVERY, batch, partition_keys};
 
 /// The topic of the transactions. The other topics have a plain producer per partition.
@@ -151,8 +153,10 @@ async fn produce_and_commit(clients: &Clients, key: PartitionKey, before: &RefCe
 /// Checks the rebuilt cluster. Returns the number of acknowledged records that it has lost.
 pub async fn check(clients: &Clients, before: &Before, mut workers: Vec<Worker>) -> Result<u64, String> {
     let (cluster, mut lost_count) = (&clients.cluster, 0);
+    let reports = losses::read(clients).await?;
     for key in plain_keys(cluster) {
-        lost_count += check_partition(clients, before, key).await.map_err(|problem| format!("{key:?} {problem}"))?;
+        lost_count +=
+            check_partition(clients, before, &reports, key).await.map_err(|problem| format!("{key:?} {problem}"))?;
     }
     if next_producer_id(&cluster.nodes[cluster.after(0)]) < before.next_producer_id {
         return Err("the catalog would allocate a producer id again".to_owned());
@@ -191,7 +195,12 @@ pub async fn check(clients: &Clients, before: &Before, mut workers: Vec<Worker>)
     Ok(lost_count)
 }
 
-async fn check_partition(clients: &Clients, before: &Before, key: PartitionKey) -> Result<u64, String> {
+async fn check_partition(
+    clients: &Clients,
+    before: &Before,
+    reports: &[Report],
+    key: PartitionKey,
+) -> Result<u64, String> {
     let (cluster, topic) = (&clients.cluster, clients.cluster.topic_name(key));
     let (partition, group, epoch) = locate(cluster, key);
     let mut node = cluster.holders(group).next().ok_or("has no replica")?.id as usize;
@@ -208,6 +217,11 @@ async fn check_partition(clients: &Clients, before: &Before, key: PartitionKey) 
         acknowledged.iter().filter(|(at, value)| found.get(**at as usize) != Some(&(**at, **value))).collect();
     if let Some((offset, value)) = lost.first().filter(|(offset, _)| !is_rebuilt || **offset < surviving_end.0) {
         return Err(format!("lacks {value:?} at offset {offset}"));
+    }
+    let is_reported =
+        |offset: i64| reports.iter().any(|report| report.find(topic, Some(key.partition), Some(offset)).is_some());
+    if let Some((offset, value)) = lost.iter().find(|(offset, _)| !is_reported(**offset)) {
+        return Err(format!("has lost {value:?} at offset {offset}, which is in no loss report"));
     }
     if is_rebuilt && Some(epoch) <= before.epoch {
         return Err(format!("has {epoch:?}, but a node had {:?} before the rebuild", before.epoch));

@@ -285,11 +285,12 @@ pub async fn record_ack(
     produced: impl Future<Output = Result<Offset, Failure>>,
 ) -> Result<(), Failure> {
     let Clients { cluster, recorder, .. } = &clients;
+    let sent_ms = Some(recorder.now_ms());
     let Offset(base) = produced.await?;
     let (by, time_ms) = (Some(cluster.nodes[node].id), recorder.now_ms());
     for (value, number) in values.into_iter().zip(0..) {
         let offset = Some(base + number);
-        recorder.record(Event::Acked { sent_ms: None, time_ms, partition_key, offset, value, by });
+        recorder.record(Event::Acked { sent_ms, time_ms, partition_key, offset, value, by });
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use crate::node::MembershipStatus;
 use crate::workload::extra::eventually;
 use crate::workload::records::single_attempts;
 use crate::workload::replicas;
-use crate::workload::verification::log_files;
+use crate::workload::verification::{log_files, losses};
 use crate::workload::{Clients, Phase, RECOVERY, batch, groups, messages};
 
 /// The interval between polls of the replica states.
@@ -57,6 +57,7 @@ pub async fn final_read(clients: &Clients) {
     // This comes first, because a reader reports the corruption that it meets.
     log_files::check(clients).await;
     replicas::read_from_each(clients).await;
+    losses::record(clients).await;
     record_states(clients).await;
     check_memory(clients).await;
 }

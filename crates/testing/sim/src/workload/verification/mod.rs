@@ -2,4 +2,5 @@
 
 pub mod final_read;
 pub mod log_files;
+pub mod losses;
 pub mod restored;

@@ -76,6 +76,7 @@ impl World {
         }
         let path = paths.swap_remove(self.random.below(paths.len() as u64) as usize);
         self.node(node).cold_files.lock().is_corrupt = true;
+        self.record_disk_fault(node);
         // After a split, an archive may also be a segment of the parent. Only `flip_bit` corrupts segments.
         let is_same_segment = |other: &PathBuf| {
             other.extension().is_some_and(|name| name == "segment") && disk.file(other) == disk.file(&path)

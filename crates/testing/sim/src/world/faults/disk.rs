@@ -45,6 +45,7 @@ impl World {
         self.reach.set_full((free_bytes < DISK_FREE_BYTES_MIN / 2).then_some(node));
         let time = self.random.ms(500..4_000);
         self.count("fault: full disk");
+        self.record_disk_fault(node);
         self.log_fault(&format!("the disk of node {node} has {free_bytes} bytes free for {time:?}"));
         self.end_after(time, Ending::Full(node));
     }
@@ -127,6 +128,7 @@ impl World {
         let time = self.random.ms(500..5_000);
         self.log_fault(&format!("bit {bit} of byte {position_bytes} of {} flips for {time:?}", path.display()));
         self.count("fault: flipped bit");
+        self.record_disk_fault(node);
         disk.flip_bit(&path, position_bytes, bit);
         let flipped = disk.file(&path)[position_bytes as usize];
         self.clients.cluster.nodes[node as usize].expect_corruption();

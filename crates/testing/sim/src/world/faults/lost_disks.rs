@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use duolog_checker::history::Fault;
+use duolog_checker::history::{Event, Fault};
 
 use super::{Ending, World};
 use crate::node::{Crash, MembershipStatus, NODES, node_id};
@@ -75,6 +75,7 @@ impl World {
             self.log_fault(&format!("node {node} gets its former disk back"));
             self.kill(node);
             self.node(node).use_former_disk();
+            self.clients.recorder.record(Event::DiskReplaced { time_ms: self.now_ms(), node });
         }
     }
 
@@ -95,6 +96,7 @@ impl World {
     fn lose_disk(&mut self, lost: LostDisk) {
         let node = lost.node;
         self.record_begin(node, Fault::Kill);
+        self.clients.recorder.record(Event::DiskReplaced { time_ms: self.now_ms(), node });
         self.take_down(node, Crash::Kill);
         // Its config must name a member, because it has forgotten them.
         let staying = self.staying();

@@ -204,6 +204,10 @@ impl World {
         });
     }
 
+    fn record_disk_fault(&self, node: u32) {
+        self.clients.recorder.record(Event::DiskFault { time_ms: self.now_ms(), node });
+    }
+
     fn record_end(&self, node: u32) {
         self.log_fault(&format!("node {node} recovered"));
         self.clients.recorder.record(Event::FaultEnded { time_ms: self.now_ms(), node });

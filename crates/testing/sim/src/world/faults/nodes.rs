@@ -53,6 +53,9 @@ impl World {
         self.log_fault(&format!("{how:?} of node {node}"));
         self.record_begin(node, Fault::Kill);
         self.count(if how == Crash::Kill { "fault: kill" } else { "fault: power loss" });
+        if how == Crash::PowerLoss || self.node(node).is_disk_failing() {
+            self.record_disk_fault(node);
+        }
         if how == Crash::PowerLoss {
             self.power_lost_at = Some(self.sim.elapsed());
             self.links.power_off(node);
