@@ -28,7 +28,7 @@ use crate::load::Load;
 use crate::observe::Leaders;
 use crate::report::{ReportNotes, progress};
 use crate::run::clients::{self, Workloads};
-use crate::run::{Outcome, STEP_LIMIT_BASE, origin, store};
+use crate::run::{Outcome, STEP_LIMIT_BASE, losses, origin, store};
 use crate::watchdog::Watchdog;
 use crate::workload::messages::{self, Messages};
 use crate::workload::topics::{self, ConfigNames};
@@ -188,6 +188,11 @@ impl Target<'_> {
         clients.end_load();
         clients.finish(shared, &watchdog)?;
         clients::read_back(shared, &watchdog, remarks);
+        if self.admin_api.is_some() {
+            watchdog.begin("the loss reports");
+            let members = nodes.iter().map(|node| node.id).collect();
+            losses::Source::Deployment(deployment).record(shared, members, workloads.config_names);
+        }
         watchdog.begin("the comparison of the replicas");
         if let Some(Err(error)) = self.admin_api.map(|admin_api| admin_api.compare_replicas(recorder)) {
             remarks.notes.push(format!("not all replicas were compared: {error:#}"));

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use duolog_checker::check::availability::LongestWaits;
 use duolog_checker::check::check_back::CheckBackCounts;
+use duolog_checker::check::loss_reports::LossCounts;
 use duolog_checker::check::messages::MessageCounts;
 use duolog_checker::check::nodes::memory::PeakMemory;
 use duolog_checker::check::restored::RestoredCounts;
@@ -57,6 +58,7 @@ struct Summary<'a> {
     messages: BTreeMap<&'a str, &'a MessageCounts>,
     default_clients: &'a BTreeMap<DefaultClient, LongestWaits>,
     kafka_transactions: &'a TransactionCounts,
+    loss_reports: Option<LossCounts>,
     share_group: Option<ShareCounts>,
     check_back: Option<CheckBackCounts>,
     bucket: Option<BucketCounts>,
@@ -105,6 +107,7 @@ pub fn json(history: &History, findings: &Findings, remarks: &ReportNotes) -> St
         messages: history.message_topics.iter().map(|topic| topic.name.as_str()).zip(&findings.messages).collect(),
         default_clients: &findings.default_clients,
         kafka_transactions: &findings.transactions,
+        loss_reports: findings.losses,
         share_group: findings.shares,
         check_back: findings.check_back,
         bucket: findings.bucket,
@@ -214,7 +217,7 @@ fn default_clients(findings: &Findings) -> String {
     text
 }
 
-/// The titles and counts of the workloads that have no table, and of the memory.
+/// The titles and counts of the workloads that have no table, of the loss reports, and of the memory.
 fn workloads(findings: &Findings) -> impl Iterator<Item = (&'static str, String)> {
     let shares = findings.shares.map(|ShareCounts { accepted, redelivered, dead_letters }| {
         format!("{accepted} records accepted, {redelivered} delivered again, {dead_letters} dead letters")
@@ -225,7 +228,11 @@ fn workloads(findings: &Findings) -> impl Iterator<Item = (&'static str, String)
     let memory = findings.memory.map(|PeakMemory { resident_bytes, limit_bytes }| {
         format!("at most {} MiB per node, with a limit of {} MiB", resident_bytes.div_ceil(1 << 20), limit_bytes >> 20)
     });
+    let losses = findings.losses.map(|LossCounts { lost, reported, exported }| {
+        format!("{lost} acknowledged records lost, {reported} reported, {exported} exported")
+    });
     let all = [
+        ("Loss reports", losses),
         ("Kafka transactions", transactions(findings)),
         ("Share group", shares),
         ("Check-back", check_back),
@@ -329,6 +336,18 @@ mod tests {
         for key in ["acked", "consumed", "lost_allowed", "lost_violation", "longest_wait_ms"] {
             assert!(!last["modes"]["sync/async"][key].is_null(), "{key} is missing in {last}");
         }
+    }
+
+    #[test]
+    fn every_format_has_the_counts_of_the_loss_reports() {
+        let history = fixture::clean();
+        let mut findings = check(&history);
+        findings.losses = Some(LossCounts { lost: 9, reported: 8, exported: 7 });
+        let notes = ReportNotes::default();
+        for text in [table(&history, &findings, &notes), html::page(&history, &findings, &notes)] {
+            assert!(text.contains("9 acknowledged records lost, 8 reported, 7 exported"), "{text}");
+        }
+        assert!(json(&history, &findings, &notes).contains(r#""loss_reports":{"lost":9,"reported":8,"exported":7}"#));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! One chaos run: startup, load and faults, recovery, final read and verdict.
 
 pub mod clients;
+pub(crate) mod losses;
 pub(crate) mod origin;
 
 use std::fs::{self, File};
@@ -162,6 +163,9 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     if let Some(counts) = bucket {
         shared.recorder.record(Event::Bucket(BucketCounts { read_bytes: cluster.tiered_read_bytes(), ..counts }));
     }
+    watchdog.begin("the loss reports");
+    let member_ids = cluster.members().iter().map(|node| node.id).collect();
+    losses::Source::Temporary(&cluster).record(&shared, member_ids, settings.workloads.config_names);
     watchdog.begin("the comparison of the replicas");
     if let Err(why) = observe::compare_replicas(&shared, &cluster.members(), REPLICAS_LIMIT) {
         remarks.notes.push(format!("replicas were not compared: {why}"));
