@@ -1,4 +1,4 @@
-//! The waits of Kafka producers after kill -9 of their leader. The clusters run at the same time, and take turns in the kills.
+//! The waits of Kafka producers after kill -9 or a transfer of their leader. The clusters run at the same time, and take turns in the faults.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -10,6 +10,7 @@ use super::phases::Phases;
 use super::probes::{Probes, Programs};
 use super::{METADATA_REST, Run, TOPIC, await_return, create_topic, frequent_sends};
 use crate::duolog::{Duolog, Setup};
+use crate::figures::Figures;
 use crate::report::Report;
 use crate::side::send_signal;
 
@@ -25,10 +26,52 @@ struct Subject {
 }
 
 pub fn measure(run: &Run, report: &mut Report) -> Result<()> {
+    measure_fault(run, report, |cluster| create_topic(cluster, TOPIC), kill)
+}
+
+pub fn wide_kill(run: &Run, report: &mut Report) -> Result<()> {
+    measure_fault(run, report, create_wide_topics, kill)
+}
+
+pub fn wide_transfer(run: &Run, report: &mut Report) -> Result<()> {
+    measure_fault(run, report, create_wide_topics, transfer)
+}
+
+/// The producers' topic is `async/async`, and so are 10,000 empty partitions.
+fn create_wide_topics(cluster: &Duolog) -> Result<u32> {
+    for (name, partitions) in [(TOPIC, "1"), ("wide", "10000")] {
+        cluster.topic_command(&["create", name, "--partitions", partitions, "--durability", "async/async"])?;
+    }
+    cluster.leader(TOPIC)
+}
+
+fn kill(subject: &mut Subject) -> Result<Figures> {
+    let pid = subject.cluster.pid(subject.cluster.leader(TOPIC)?)?;
+    subject.phases.await_next();
+    send_signal(pid, Signal::KILL)?;
+    subject.probes.measure()
+}
+
+fn transfer(subject: &mut Subject) -> Result<Figures> {
+    let Subject { cluster, probes, phases, .. } = subject;
+    let drain = ["cluster", "drain", "--id", &cluster.leader(TOPIC)?.to_string(), "--bootstrap", &cluster.bootstrap()];
+    phases.await_next();
+    let figures = probes.measure_during(|| cluster.command(&drain).map(drop))?;
+    cluster.command(&[&drain[..], &["--undo"]].concat())?;
+    Ok(figures)
+}
+
+/// `create_topics` returns the leader of [`TOPIC`].
+fn measure_fault(
+    run: &Run,
+    report: &mut Report,
+    create_topics: fn(&Duolog) -> Result<u32>,
+    fault: fn(&mut Subject) -> Result<Figures>,
+) -> Result<()> {
     let (programs, mut subjects) = (Programs::install(&run.lab.dir)?, Vec::new());
     for (name, cluster) in run.clusters(Setup::default()) {
         cluster.start()?;
-        let leader = create_topic(&cluster, TOPIC)?;
+        let leader = create_topics(&cluster)?;
         let probes = start_producers(&programs, &cluster)?;
         subjects.push(Subject { name, cluster, leader, probes, phases: Phases::new(SCAN_INTERVAL, run.lab.kills) });
     }
@@ -39,10 +82,7 @@ pub fn measure(run: &Run, report: &mut Report) -> Result<()> {
         }
         sleep(METADATA_REST);
         for subject in &mut subjects {
-            let pid = subject.cluster.pid(subject.cluster.leader(TOPIC)?)?;
-            subject.phases.await_next();
-            send_signal(pid, Signal::KILL)?;
-            report.add(run.case, subject.name, subject.probes.measure()?)?;
+            report.add(run.case, subject.name, fault(subject)?)?;
         }
         subjects.iter().try_for_each(|subject| subject.cluster.restart_exited())?;
     }

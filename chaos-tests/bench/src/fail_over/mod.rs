@@ -40,6 +40,8 @@ pub const OF_KAFKA: Cases = Cases(&[
     ("fail-over-cut", 108, cut::measure),
     ("fail-over-hung-disk", 120, outage::hung_disk),
     ("fail-over-dns", 132, outage::kill_without_dns),
+    ("fail-over-wide-kill", 144, kill::wide_kill),
+    ("fail-over-wide-transfer", 156, kill::wide_transfer),
 ]);
 pub const OF_ROCKETMQ: Cases = Cases(&[("fail-over-classic", 72, classic::measure), ("haproxy-hop", 84, hop::measure)]);
 

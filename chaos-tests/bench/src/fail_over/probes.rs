@@ -132,8 +132,14 @@ impl Probes {
     /// Waits until all clients have recovered from a fault that has just begun. Returns the longest wait of each as `NAME_ms`.
     /// Among clients of one name, that is the worst, and `NAME_best_ms` is the best.
     pub fn measure(&mut self) -> Result<Figures> {
+        self.measure_during(|| Ok(()))
+    }
+
+    /// Like [`Probes::measure`], for a fault that takes time to inject.
+    pub fn measure_during(&mut self, inject: impl FnOnce() -> Result<()>) -> Result<Figures> {
         let begin = Instant::now();
-        self.await_success(begin + REPORT_DELAY_MAX)?;
+        inject()?;
+        self.await_success(Instant::now() + REPORT_DELAY_MAX)?;
         Ok(self.waits_since(begin))
     }
 
