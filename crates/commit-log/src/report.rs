@@ -35,6 +35,8 @@ pub struct TornTail {
     pub bytes_cut: u64,
     /// Why the tail is not a valid record.
     pub reason: &'static str,
+    /// Whether it is more than an interrupted write. A killed process alone leaves no such tail.
+    pub has_written_records: bool,
 }
 
 /// The role of a log file.

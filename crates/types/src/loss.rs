@@ -65,7 +65,7 @@ impl LossStatus {
 /// Which of the entries that a replica once had are certain to be in its log or saved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Coverage {
-    /// Any may be missing: the disk was replaced, a save has failed, or saved entries have expired.
+    /// Any may be missing: the disk was replaced or is corrupt, a save has failed, or saved entries have expired.
     Partial,
     /// Those that it had flushed. The machine has lost power since.
     Flushed,

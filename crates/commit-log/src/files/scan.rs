@@ -39,6 +39,8 @@ pub(crate) struct Scan {
     pub(crate) invalid: Option<Invalid>,
     /// Length of the file up to its last byte that is not zero.
     pub(crate) used_bytes: u64,
+    /// Whether the bytes after the valid prefix reach the end of a record. An interrupted write stops before it.
+    pub(crate) has_corrupt_record: bool,
     /// Greatest flushed position that any record claims, those after the invalid one included.
     pub(crate) flushed: Position,
 }
@@ -76,6 +78,7 @@ pub(crate) fn scan(
         last_crc: first.crc,
         invalid: None,
         used_bytes: 0,
+        has_corrupt_record: false,
         flushed: first.flushed.position,
     };
     while limit_bytes.is_none_or(|limit| scan.end_bytes < limit) {
@@ -125,7 +128,7 @@ fn scan_after_prefix(window: &mut Window<'_>, segment: &SegmentHeader, scan: &mu
         for candidate in candidates {
             // Client data may imitate the header of a long record. Read only records with a plausible, higher flushed
             // position.
-            let claims = window.claims(candidate)?;
+            let claims = window.header(candidate)?.map(|header| header.flushed.position);
             let own = Position { sequence: segment.sequence, bytes: candidate };
             if !claims.is_some_and(|flushed| flushed > scan.flushed && flushed <= own) {
                 continue;
@@ -141,6 +144,8 @@ fn scan_after_prefix(window: &mut Window<'_>, segment: &SegmentHeader, scan: &mu
     if scan.used_bytes == scan.end_bytes {
         scan.invalid = None;
     }
+    let body_bytes = window.header(scan.end_bytes)?.map_or(0, |header| header.body_bytes);
+    scan.has_corrupt_record = scan.used_bytes >= scan.end_bytes + record_bytes(body_bytes as usize);
     Ok(())
 }
 
@@ -269,14 +274,14 @@ impl<'a> Window<'a> {
         Ok(&self.buffer[from..from + usize::try_from(length).expect("within the buffer")])
     }
 
-    /// The flushed position in the header at `at`, if the bytes decode as one.
-    fn claims(&mut self, at: u64) -> Result<Option<Position>, LogError> {
+    /// The unverified header at `at`, if the bytes decode as one.
+    fn header(&mut self, at: u64) -> Result<Option<RecordHeader>, LogError> {
         let header_bytes = RECORD_HEADER_BYTES as u64;
         if at + header_bytes > self.len {
             return Ok(None);
         }
         let bytes = self.bytes(at, header_bytes)?.try_into().expect("the header's length");
-        Ok(RecordHeader::decode(bytes).ok().map(|header| header.flushed.position))
+        Ok(RecordHeader::decode(bytes).ok())
     }
 
     /// The record at `at`, if its own CRC holds. Use salt 0 for a segment header, which contains the salt.

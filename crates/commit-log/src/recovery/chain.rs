@@ -172,12 +172,15 @@ fn read_content(
 
 pub(crate) fn torn_tail(live: &[SegmentFile], prefix: &Prefix) -> Result<Option<TornTail>, LogError> {
     let mut bytes_cut = 0;
+    let mut has_written_records = false;
     if let Some(segment) = live[..prefix.count].last()
         && let Content::Scanned(scan) = &segment.content
     {
         bytes_cut += scan.used_bytes - scan.end_bytes;
+        has_written_records = scan.has_corrupt_record;
     }
     for segment in &live[prefix.count..] {
+        has_written_records |= !matches!(segment.content, Content::Unread);
         bytes_cut += match &segment.content {
             Content::Scanned(scan) => scan.used_bytes,
             Content::Indexed(summary) => summary.end_bytes,
@@ -190,7 +193,8 @@ pub(crate) fn torn_tail(live: &[SegmentFile], prefix: &Prefix) -> Result<Option<
         true => prefix.end.bytes,
         false => segment.file.len().map_err(|e| LogError::io("measure", &segment.path, e))?,
     };
-    Ok((bytes_cut > 0).then(|| TornTail { segment: segment.path.clone(), position_bytes, bytes_cut, reason }))
+    let segment = segment.path.clone();
+    Ok((bytes_cut > 0).then_some(TornTail { segment, position_bytes, bytes_cut, reason, has_written_records }))
 }
 
 /// A sidecar is written only after the next segment and its name are durable.

@@ -52,6 +52,7 @@ fn file_truncated_at_any_byte_opens_with_complete_entries() {
         let (log, recovered) = opened.unwrap_or_else(|error| panic!("cut at {cut}: {error}"));
         let next = recovered.last.unwrap().1.0 + 1;
         assert!(next >= 10, "cut at {cut}");
+        assert!(!recovered.torn.is_some_and(|tail| tail.has_written_records), "cut at {cut}");
         for i in 0..next {
             let expected = if i < 10 { format!("body {i} of 1") } else { format!("late {i}") };
             assert_eq!(log.read_any(LogIndex(i)).unwrap().unwrap().body, expected, "cut at {cut}");
@@ -98,6 +99,16 @@ fn a_flipped_byte_is_corruption_below_the_flushed_position_and_a_torn_tail_above
         }
     }
     assert!(corrupt > 100 && torn > 50, "{corrupt} {torn}");
+}
+
+#[test]
+fn corrupt_last_record_is_not_taken_for_an_interrupted_write() {
+    let (original, path, mut bytes, _) = killed_log();
+    let body = bytes.windows(7).position(|part| part == b"late 14").unwrap();
+    bytes[body] ^= 0x40;
+    let disk = original.fork();
+    disk.set_file(&path, &[&bytes[..], &[0; 64]].concat());
+    assert!(open(&disk).1.torn.unwrap().has_written_records);
 }
 
 #[test]

@@ -54,7 +54,8 @@ pub(crate) async fn open_log(
         opened => opened,
     };
     let (log, recovered) = opened.map_err(io::Error::other)?;
-    options.tail_saver().register(vote_term(log.vote().as_deref())?, options.guard.power_losses()).await?;
+    let term = vote_term(log.vote().as_deref())?;
+    options.tail_saver().register(term, options.guard.power_losses(), &recovered).await?;
     Ok((log, recovered))
 }
 

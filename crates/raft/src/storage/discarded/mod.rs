@@ -2,11 +2,12 @@
 //!
 //! ```text
 //!  lost/index.json   the files, and the coverage of each replica
+//!  lost/stale.json   an index that could not be replaced; only its files count
 //!  lost/NUMBER       entries of one replica and term, in big endian:  log index u64 | length u32 | body
 //! ```
 //!
 //! Invariant: the index on disk never claims more than is true. A replica that it does not list proves nothing, so an index that
-//! cannot be replaced is deleted. That works on a full disk.
+//! cannot be replaced is set aside. That works on a full disk, and without a file descriptor.
 //!
 //! A saved entry may be committed nevertheless. Only a gap in the replicated state says which ones are lost.
 
@@ -27,6 +28,7 @@ use duolog_types::loss::Coverage;
 use duolog_types::topology::ReplicaId;
 use duolog_types::{BrokerGroupId, LogIndex, TimestampMs};
 use parking_lot::Mutex;
+use rustix::io::Errno;
 
 use self::index::{Index, SavedFile};
 pub(crate) use self::tail::TailSaver;
@@ -38,6 +40,7 @@ use crate::util::files;
 /// The directory's name in the data directory.
 pub const DIR: &str = "lost";
 const INDEX_FILE: &str = "index.json";
+const STALE_INDEX_FILE: &str = "stale.json";
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A replica on this node, now or earlier.
@@ -65,10 +68,13 @@ impl DiscardedEntries {
     /// Reads the index, and writes nothing. A corrupt index counts as an empty one.
     pub fn open(data_dir: &Path, room_bytes: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
         let dir = data_dir.join(DIR);
-        let index = files::read_json(&dir.join(INDEX_FILE)).unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to read the index of discarded entries; this node cannot clear earlier loss reports");
-            None
-        });
+        let read = |name| {
+            files::read_json::<Index>(&dir.join(name)).unwrap_or_else(|error| {
+                tracing::warn!(%error, "failed to read the index of discarded entries; this node cannot clear earlier loss reports");
+                None
+            })
+        };
+        let index = read(INDEX_FILE).or_else(|| read(STALE_INDEX_FILE).map(Index::without_witnesses));
         Self { dir, room_bytes: Box::new(room_bytes), index: Mutex::new(index.unwrap_or_default()) }
     }
 
@@ -132,13 +138,11 @@ impl DiscardedEntries {
         if *index == before {
             return Ok(());
         }
-        let path = self.dir.join(INDEX_FILE);
+        let mut path = self.dir.join(INDEX_FILE);
         if let Err(error) = files::create_dir_all(&self.dir).and_then(|()| files::write_json(&path, &*index)) {
             tracing::warn!(path = %path.display(), %error, "failed to write the index of discarded entries");
-            if path.exists() {
-                fs::remove_file(&path)?;
-                files::sync_dir(&self.dir)?;
-            }
+            self.set_aside(&path)?;
+            path = self.dir.join(STALE_INDEX_FILE);
         }
         let named: BTreeSet<_> = index.files().map(|file| self.path(file)).chain([path]).collect();
         for file in fs::read_dir(&self.dir).into_iter().flatten().flatten().filter(|file| !named.contains(&file.path()))
@@ -147,6 +151,20 @@ impl DiscardedEntries {
             let _ = fs::remove_file(file.path());
         }
         Ok(())
+    }
+
+    fn set_aside(&self, index: &Path) -> io::Result<()> {
+        if !index.exists() {
+            return Ok(());
+        }
+        fs::rename(index, self.dir.join(STALE_INDEX_FILE)).or_else(|_| fs::remove_file(index))?;
+        files::sync_dir(&self.dir).or_else(|error| match Errno::from_io_error(&error) {
+            Some(Errno::MFILE | Errno::NFILE) => {
+                rustix::fs::sync();
+                Ok(())
+            }
+            _ => Err(error),
+        })
     }
 
     fn write_file(&self, saved: &SavedFile, bytes: &[u8]) -> io::Result<()> {

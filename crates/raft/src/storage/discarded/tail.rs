@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use duolog_commit_log::CommitLog;
+use duolog_commit_log::{CommitLog, Recovered};
 use duolog_record::entry::EntryView;
 use duolog_state::EntryKind;
 use duolog_types::{Durability, LogIndex};
@@ -28,8 +28,9 @@ pub(crate) struct TailSaver {
 
 impl TailSaver {
     /// Notes that the replica is opened. `term` is that of its vote.
-    pub(crate) async fn register(&self, term: Option<u64>, power_losses: u64) -> io::Result<()> {
-        self.change(move |index, owner| index.register(owner, term.map(end_of), power_losses)).await
+    pub(crate) async fn register(&self, term: Option<u64>, power_losses: u64, recovered: &Recovered) -> io::Result<()> {
+        let is_truncated = recovered.torn.as_ref().is_some_and(|torn| torn.has_written_records);
+        self.change(move |index, owner| index.register(owner, term.map(end_of), power_losses, is_truncated)).await
     }
 
     /// Notes that the log lacks files. `term` is that of its vote.

@@ -11,7 +11,7 @@ fn owner() -> Owner {
 fn open(dir: &TempDir, room_bytes: u64, term: Option<u64>, power_losses: u64) -> DiscardedEntries {
     let store = DiscardedEntries::open(dir.path(), move || room_bytes);
     let newest = term.map(|term| Mark { term, index: u64::MAX });
-    store.change(|index| index.register(owner(), newest, power_losses)).unwrap();
+    store.change(|index| index.register(owner(), newest, power_losses, false)).unwrap();
     store
 }
 
@@ -44,6 +44,30 @@ fn power_loss_limits_only_the_terms_before_it() {
     save(&open(&dir, u64::MAX, Some(3), 1));
     let store = open(&dir, u64::MAX, Some(5), 1);
     assert_eq!([read(&store, 3, 4), read(&store, 4, 9)], [(3, Coverage::Flushed), (0, Coverage::Written)]);
+}
+
+#[test]
+fn truncated_recovery_without_a_power_loss_proves_nothing() {
+    for (power_losses, coverage) in [(0, Coverage::Partial), (1, Coverage::Flushed)] {
+        let dir = TempDir::new().unwrap();
+        let store = open(&dir, u64::MAX, None, 0);
+        let newest = Some(Mark { term: 3, index: u64::MAX });
+        store.change(|index| index.register(owner(), newest, power_losses, true)).unwrap();
+        assert_eq!([read(&store, 3, 4), read(&store, 4, 9)], [(0, coverage), (0, Coverage::Written)]);
+    }
+}
+
+#[test]
+fn saved_entries_outlive_a_failed_write_of_the_index() {
+    let dir = TempDir::new().unwrap();
+    let store = open(&dir, u64::MAX, None, 0);
+    save(&store);
+    let obstacle = store.dir.join("index.tmp");
+    fs::create_dir(&obstacle).unwrap();
+    save(&store);
+    fs::remove_dir(obstacle).unwrap();
+    assert_eq!(read(&open(&dir, u64::MAX, Some(3), 0), 3, 4), (3, Coverage::Partial));
+    assert!(!store.dir.join(STALE_INDEX_FILE).exists());
 }
 
 #[test]
