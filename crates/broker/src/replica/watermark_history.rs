@@ -76,11 +76,14 @@ impl Drop for AckWait<'_> {
 /// What a batch was waiting for at a sample; `None` if not for the log.
 fn stage_at(index: Option<LogIndex>, marks: &Watermarks, previous: &Watermarks) -> Option<Stage> {
     let is_stalled = marks.committed_next == previous.committed_next && marks.committed_next < marks.appended_next;
+    let is_flush_stalled = marks.flushed_next == previous.flushed_next && marks.flushed_next < marks.appended_next;
     let awaited = match index {
         _ if marks.term == 0 => return None,
         Some(index) if index.0 < marks.appended_next.max(marks.received_next) => index.0,
         // The queue waits for the oldest entry, so that entry has the cause.
         _ if is_stalled => marks.committed_next,
+        // The followers commit without the leader's flush, but only that flush frees the window.
+        _ if is_flush_stalled => marks.flushed_next,
         _ => return Some(Stage::Queue),
     };
     if awaited >= marks.flushed_next {
@@ -96,13 +99,14 @@ mod tests {
     #[test]
     fn stage_follows_from_the_watermarks() {
         let marks = Watermarks { term: 1, appended_next: 8, flushed_next: 7, received_next: 6, committed_next: 6 };
-        let earlier = Watermarks { committed_next: 5, ..marks };
+        let earlier = Watermarks { committed_next: 5, flushed_next: 6, ..marks };
         for (index, previous, expected) in [
             (Some(5), earlier, None),
             (Some(6), earlier, Some(Stage::Follower)),
             (Some(7), earlier, Some(Stage::Flush)),
             (Some(8), earlier, Some(Stage::Queue)),
             (Some(8), marks, Some(Stage::Follower)),
+            (Some(8), Watermarks { flushed_next: 7, ..earlier }, Some(Stage::Flush)),
             (None, marks, Some(Stage::Follower)),
         ] {
             assert_eq!(stage_at(index.map(LogIndex), &marks, &previous), expected, "{index:?}");
