@@ -13,17 +13,17 @@ use duolog_broker::Broker;
 
 use super::{hangup, logging};
 
-/// How long a failed node waits for its disk, which may hang.
+/// How long a node that has not flushed its logs waits for its disk, which may hang.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Tries to add a fatal error to the event history.
-pub fn record_failure(broker: &Broker, error: &anyhow::Error) {
+/// Tries to add an exit without a flush to the event history, with its fatal error if there is one.
+pub fn record(broker: &Broker, error: Option<&anyhow::Error>) {
     let broker = broker.clone();
-    let reason = format!("{error:#}");
+    let reason = error.map(|error| format!("{error:#}"));
     let (running, ended) = mpsc::channel::<()>();
     // The channel also closes if the thread cannot start.
     let _ = thread::Builder::new().spawn(move || {
-        broker.record_exit(Some(reason));
+        broker.record_exit(reason);
         drop(running);
     });
     let _ = ended.recv_timeout(RECORD_TIMEOUT);

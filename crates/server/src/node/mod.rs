@@ -141,17 +141,21 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     runtime.spawn(dependencies.clone().report(broker.clone()));
     let ports = ClientPorts { kafka, rocketmq, remoting, certificates, dependencies, http_config };
     let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, &http_state, http));
-    let result = result.inspect_err(|error| exit::record_failure(broker, error));
+    let result = result.inspect_err(|error| exit::record(broker, Some(error)));
     let result = result.map_err(|error| restart_if_rolled_back(&config, error));
     // After a fatal error the node can no longer keep its guarantees, so it exits without flushing.
     match result.inspect_err(|error| tracing::error!(reason = %error, "fatal error, exiting"))? {
         Stop::Signal => {
-            broker.replication().close().context("failed to shut down cleanly")?;
+            let closed = broker.replication().close().context("failed to shut down cleanly");
+            closed.inspect_err(|error| exit::record(broker, Some(error)))?;
+            broker.record_exit(None);
             tracing::info!("stopped cleanly");
         }
-        Stop::Removed => tracing::info!("node {} was removed from the cluster, exiting", config.node_id),
+        Stop::Removed => {
+            tracing::info!("node {} was removed from the cluster, exiting", config.node_id);
+            exit::record(broker, None);
+        }
     }
-    broker.record_exit(None);
     Ok(())
 }
 
