@@ -4,7 +4,7 @@
 //! error then closes the connection, so that the client refreshes its metadata.
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
+use std::fmt;
 
 use bytes::Bytes;
 use duolog_broker::api::{Acks, ItemResult, ProducePartition, Produced, TopicRef, Unconfirmed};
@@ -145,7 +145,7 @@ impl Handler for ProduceRequest {
         if acks != ACKS_NONE && results.iter().any(lacks_leader) {
             Box::pin(follow_split(&server, header.version, &topics, &mut results)).await;
         }
-        note_rejections(header.version, &topics, &results);
+        note_rejections(&server, header.version, &topics, &results);
         let depends_on_lease = results.iter().flatten().any(Unconfirmed::depends_on_lease);
         if !depends_on_lease || acks == ACKS_NONE {
             return Encoded(reply(&server, context.listener(), header, acks, topics, results, throttle_ms));
@@ -168,11 +168,18 @@ impl Handler for ProduceRequest {
 }
 
 /// Notes the rejected partitions for the request log, with their topics.
-fn note_rejections(version: i16, topics: &RequestedTopics, results: &[ItemResult<Unconfirmed<Produced>>]) {
+fn note_rejections(
+    server: &ServerState,
+    version: i16,
+    topics: &RequestedTopics,
+    results: &[ItemResult<Unconfirmed<Produced>>],
+) {
     let mut results = results.iter();
     for (name, id, indexes) in topics {
-        let name = name.as_str();
-        let topic: &dyn Display = if version >= 13 { id } else { &name };
+        let topic = fmt::from_fn(|f| match version {
+            13.. => f.write_str(&server.broker.metadata().topic_name(topic_id(*id)).unwrap_or_else(|_| id.to_string())),
+            _ => f.write_str(name),
+        });
         for (_, decided) in indexes {
             if let Some(Outcome::Rejected(code, reason)) = decided {
                 rejections::note(*code, format_args!("topic {topic}: {reason}"));
