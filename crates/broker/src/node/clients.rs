@@ -158,12 +158,6 @@ pub fn list(broker: &Broker, selection: Selection) -> BoxFuture<'_, (Vec<Connect
     })
 }
 
-/// The clients that are connected to this node. Empty if it has no RocketMQ front end.
-pub(crate) async fn list_local(broker: &Broker, selection: Selection) -> Vec<ConnectedClient> {
-    let gathered = broker.calls().call_each(vec![broker.node_id()], List(selection)).await;
-    gathered.responses.into_values().flatten().collect()
-}
-
 /// Joins the connections of each client. They are ordered by node.
 fn merge(connections: Vec<ConnectedClient>) -> Vec<ConnectedClient> {
     let mut clients: BTreeMap<_, ConnectedClient> = BTreeMap::new();

@@ -3,6 +3,7 @@
 mod background;
 mod bucket;
 mod bulk_topics;
+mod classic_lag;
 mod cleaner;
 mod cold_reads;
 mod common;

@@ -47,7 +47,7 @@ pub(crate) type GroupOffsets = (GroupId, Positions);
 pub(crate) struct LagSources {
     /// The offsets of the data groups in which this node does not vote.
     pub(crate) remote: BTreeMap<BrokerGroupId, ListedOffsets>,
-    /// The topics of the classic RocketMQ consumers that are connected to this node, unless they broadcast.
+    /// The topics of the classic RocketMQ consumers, unless they broadcast.
     pub(crate) subscriptions: BTreeMap<GroupId, BTreeSet<TopicId>>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct ListedOffsets {
 }
 
 impl Broker {
-    /// Fetches what the next scrape needs from other nodes. A node that votes in every broker group calls none.
+    /// Fetches what the next scrape needs from other nodes.
     pub fn prepare_metrics(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let subscriptions = self.classic_subscriptions().await;
@@ -84,7 +84,8 @@ impl Broker {
     }
 
     async fn classic_subscriptions(&self) -> BTreeMap<GroupId, BTreeSet<TopicId>> {
-        let connected = clients::list_local(self, Selection::Consumers(None)).await;
+        // Behind a load balancer, a consumer need not be connected to the leader.
+        let (connected, _) = clients::list(self, Selection::Consumers(None)).await;
         let catalog = self.0.metadata.catalog();
         let mut subscriptions = BTreeMap::<GroupId, BTreeSet<TopicId>>::new();
         for client in connected {
