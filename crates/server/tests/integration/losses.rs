@@ -118,6 +118,12 @@ fn lost_records_are_reported_exported_and_replayed_with_their_permissions() {
     ann.prints(&original, "replayed 50 records");
     assert_eq!(admin.consume("demo-async")[first as usize..], values[..]);
 
+    admin.run("quota set --for-user ann --produce 1").unwrap();
+    let mut targets = (0..).map(|number| format!("{replay} --topic demo-async --to demo-again-{number}"));
+    wait_for("the quota rejects a replay", || {
+        ann.run(&targets.next().unwrap()).is_err_and(|error| error.contains("producer_byte_rate"))
+    });
+
     admin.run("topic delete demo-async --yes").unwrap();
     wait_for("the deleted topic is hidden", || show().hidden_topics == 1);
     ann.fails(&format!("{export} --topic demo-async"), "super user");

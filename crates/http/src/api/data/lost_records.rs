@@ -68,6 +68,8 @@ async fn replay_loss(
     };
     let to = target_name(report.id, source, &body)?;
     context.caller.authorize(Action::on_topic(Write, &to))?;
+    let size_bytes: u64 = source.partitions.iter().filter_map(|lost| Some(lost.discarded?.size_bytes)).sum();
+    throttle(&context, QuotaKind::Produce, size_bytes as usize).await?;
     let _memory = shares::reserve_scan(&context.client).await?;
     let losses = context.node.broker.losses();
     // Records that cannot be read must leave no empty topic.
