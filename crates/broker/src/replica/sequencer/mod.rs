@@ -251,7 +251,11 @@ impl Task {
         self.lease_check_at = (!leased && marks.term != 0).then(|| Instant::now() + LEASE_POLL_INTERVAL);
         let marks = if leased { marks } else { without_lease(marks) };
         let released = self.replica.leader().lock().as_mut().map(|log| log.advance(marks));
-        if let Some(released) = released {
+        if let Some(mut released) = released {
+            if !leased {
+                // A quorum has received these entries, so their acknowledgements rely on no lease.
+                released.waiters.iter_mut().for_each(|waiter| waiter.sequenced.lease = None);
+            }
             if self.rounds.on_acks(Instant::now(), released.shared_points) {
                 self.replica.inbox().expect(released.waiters.len());
             }
