@@ -86,6 +86,8 @@ pub(super) struct Agreement {
     pub(super) readings: BTreeMap<NodeId, Reading>,
     /// The offset if no time has passed since the last time that was saved before the start.
     saved_us: Option<i64>,
+    /// The earliest wall clock since the start that has not gone back behind the saved time.
+    earliest_wall: Option<Bounds>,
     compared_at_us: i64,
 }
 
@@ -98,6 +100,7 @@ impl Agreement {
             voters: BTreeSet::new(),
             readings: BTreeMap::new(),
             saved_us,
+            earliest_wall: None,
             compared_at_us: 0,
         }
     }
@@ -140,15 +143,16 @@ impl Agreement {
         self.is_synchronized |= self.verdict == Verdict::Confirmed;
     }
 
-    /// Takes the cluster time of a running voter. If all have just started, takes the earliest wall clock that has not
-    /// gone back behind the saved time.
+    /// Takes the cluster time of a running voter. If all have just started, takes [`Self::earliest_wall`], so that a later
+    /// jump of that clock does not move the estimate ahead.
     fn estimate(&mut self, readings: &[Reading]) {
         let running = readings.iter().filter_map(|reading| Some((reading.is_confirmed, reading.cluster?)));
         if let Some((_, cluster)) = running.max_by_key(|(is_confirmed, _)| *is_confirmed) {
             (self.offset_us, self.is_synchronized) = (cluster.keep_or_low(self.offset_us), true);
         } else if self.saved_us.is_some() {
             let walls = readings.iter().map(|reading| reading.wall).filter(|wall| !self.has_gone_back(*wall));
-            if let Some(earliest) = walls.min_by_key(|wall| wall.high) {
+            self.earliest_wall = walls.chain(self.earliest_wall).min_by_key(|wall| wall.high);
+            if let Some(earliest) = self.earliest_wall {
                 self.offset_us = earliest.keep_or_low(self.offset_us);
             }
         }
@@ -309,6 +313,14 @@ mod tests {
             assert_eq!(compare(&mut node, 0, &walls), expected, "{walls:?}");
             assert_eq!(compare(&mut node, 1, &[0; 3]), (0, true), "{walls:?}, once corrected");
         }
+    }
+
+    #[test]
+    fn estimate_of_a_cold_start_does_not_follow_a_jump_ahead() {
+        let mut node = started(3, 0, Some(-SECOND_US));
+        assert_eq!(compare(&mut node, 0, &[0, -40 * DAY]), (0, false));
+        assert_eq!(compare(&mut node, 1, &[24 * DAY]), (0, false));
+        assert_eq!(compare(&mut node, 2, &[24 * DAY, 0, 0]), (0, true));
     }
 
     #[test]
