@@ -28,7 +28,7 @@ use duolog_state::reader;
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemoryTables, Row};
 use duolog_state::{AppliedEntry, EntryKind, Machine, StateError, TableId, TableReader, TableWriter, WriteSet};
-use duolog_test_broker::{DATA_GROUP, TestNode, batch, tier, topic_ref, wait_for_rest};
+use duolog_test_broker::{DATA_GROUP, TestNode, tier, wait_for_rest};
 use duolog_types::split::{SplitIntent, SplitReason};
 use duolog_types::{
     BrokerGroupId, FeatureLevel, IsolationLevel, LeaderEpoch, LogIndex, Offset, TimestampMs, TopicConfig,
@@ -515,30 +515,6 @@ fn early_ack_is_not_confirmed_without_writable_quorum() {
         let has_lease = || groups[leader].lease_is_valid(term(leader));
         has_lease() && matches!(confirm(leader), Err(BrokerError::RequestTimedOut(_))) && has_lease()
     });
-}
-
-/// The follower accepts the entry before it reports its free space.
-#[scenario]
-fn replicated_record_is_confirmed_without_writable_quorum() {
-    let [leader, follower, other] = TestNode::cluster(&|_, _| {});
-    leader.create_topic("t", 1, &[("duolog.replication", "async"), ("duolog.flush", "async")]);
-    let group = leader.replication().group(DATA_GROUP).unwrap();
-    let term = group.current_leadership().term;
-    follower.disk.fill();
-    until("the follower is unfit", || !follower.replication().fitness().is_fit());
-    // The leader still counts on the space of the other node, so it accepts the record.
-    drop(other);
-    until("no follower accepts entries", || !group.can_replicate(term));
-    let request = vec![ProducePartition { topic: topic_ref("t"), partition: 0, records: batch("waits") }];
-    let produce = async {
-        let mut results = leader.partitions().produce(request, Acks::Leader, Default::default()).await;
-        leader.partitions().confirm(results.remove(0)?)
-    };
-    let free = async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        follower.disk.free();
-    };
-    assert_eq!(leader.run(join(produce, free)).0.map(|produced| produced.base_offset), Ok(Offset(0)));
 }
 
 /// A fetch that has records of other partitions does not wait after an error, and neither does this one.

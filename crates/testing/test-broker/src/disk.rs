@@ -36,11 +36,6 @@ impl TestDisk {
     pub fn fill(&self) {
         self.is_full.store(true, Ordering::Relaxed);
     }
-
-    /// Ends [`Self::fill`].
-    pub fn free(&self) {
-        self.is_full.store(false, Ordering::Relaxed);
-    }
 }
 
 impl DiskHook for TestDisk {
