@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Value;
 
-/// The reports that name a topic of the run, and what the checker must know to judge them.
+/// The reports that name a topic of the run, and what the checker must know to check them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Losses {
     pub reports: Vec<Report>,

@@ -1,6 +1,6 @@
 //! Checks the cluster's loss reports against the history.
 //!
-//! - `loss_unreported`: every lost record lies in a report, by its partition, offset, leader and time.
+//! - `loss_unreported`: every lost record is in a report, by its partition, offset, leader and time.
 //! - `loss_export`: the export of a complete topic has the record, unless the node that saved it has lost its files.
 //! - `loss_unsettled`: a leader that returns responds. If its disk is intact, its report is complete.
 //! - `loss_false_alarm`: only a rebuild reports a `sync/sync` topic, and planned changes leave no open report.
