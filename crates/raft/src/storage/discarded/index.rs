@@ -60,13 +60,14 @@ impl Index {
     }
 
     /// Notes that a replica was opened. It has never had an entry beyond `newest`. `is_truncated` says that its recovery has
-    /// dropped complete records, which only a power loss explains.
+    /// dropped complete records. They may have been flushed and acknowledged, even if the node has lost power since.
     pub(super) fn register(&mut self, owner: Owner, newest: Option<Mark>, power_losses: u64, is_truncated: bool) {
         if let Some(witness) = self.witness_mut(owner) {
             witness.is_deleted = false;
             if std::mem::replace(&mut witness.power_losses, power_losses) != power_losses {
                 witness.unflushed_missing = newest;
-            } else if is_truncated {
+            }
+            if is_truncated {
                 witness.missing = witness.missing.max(newest);
             }
             return;

@@ -47,13 +47,13 @@ fn power_loss_limits_only_the_terms_before_it() {
 }
 
 #[test]
-fn truncated_recovery_without_a_power_loss_proves_nothing() {
-    for (power_losses, coverage) in [(0, Coverage::Partial), (1, Coverage::Flushed)] {
+fn truncated_recovery_proves_nothing() {
+    for power_losses in [0, 1] {
         let dir = TempDir::new().unwrap();
         let store = open(&dir, u64::MAX, None, 0);
         let newest = Some(Mark { term: 3, index: u64::MAX });
         store.change(|index| index.register(owner(), newest, power_losses, true)).unwrap();
-        assert_eq!([read(&store, 3, 4), read(&store, 4, 9)], [(0, coverage), (0, Coverage::Written)]);
+        assert_eq!([read(&store, 3, 4), read(&store, 4, 9)], [(0, Coverage::Partial), (0, Coverage::Written)]);
     }
 }
 
