@@ -3,7 +3,7 @@
 //! ```text
 //!  CATEGORY.log   a line per record: the CRC-32C of the JSON as 8 hex digits, a space, the JSON
 //!  CATEGORY.old   the previous CATEGORY.log
-//!  run.json       see `RunFile`
+//!  run.json       see `RunFile`; its modification time is when the node was last known to run
 //! ```
 //!
 //! Each append starts with a line feed, which ends a torn line. A reader skips every line that it cannot verify or decode.
@@ -11,10 +11,11 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use duolog_checksum::crc32c;
-use duolog_types::LogIndex;
 use duolog_types::events::{Category, EventRecord};
+use duolog_types::{LogIndex, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const DIR: &str = "events";
@@ -57,6 +58,17 @@ impl RunFile {
         fs::rename(temporary, dir.join(RUN_FILE))?;
         sync_dir(dir)
     }
+}
+
+/// Notes that the node runs. This needs no free space, and is not flushed.
+pub(crate) fn write_last_seen(dir: &Path, now: TimestampMs) -> io::Result<()> {
+    let time = UNIX_EPOCH + Duration::from_millis(now.0.try_into().unwrap_or_default());
+    File::options().write(true).open(dir.join(RUN_FILE))?.set_modified(time)
+}
+
+pub(crate) fn read_last_seen(dir: &Path) -> Option<TimestampMs> {
+    let time = fs::metadata(dir.join(RUN_FILE)).ok()?.modified().ok()?;
+    time.duration_since(UNIX_EPOCH).ok()?.as_millis().try_into().ok().map(TimestampMs)
 }
 
 pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {

@@ -21,9 +21,11 @@ use crate::selection::{Selection, Timeline};
 /// A queue with this many records accepts no more. It holds the creation of 10,000 topics.
 pub(crate) const QUEUE_RECORDS_MAX: usize = 16_384;
 
-/// Records and reads the events of a node. Its owner calls [`Self::flush`] after [`Self::changed`].
+/// Records and reads the events of a node. Its owner calls [`Self::flush`] after [`Self::changed`], and every few seconds.
 pub struct EventHistory {
     dir: PathBuf,
+    /// The last flush of the previous process.
+    last_seen: Option<TimestampMs>,
     queue: Mutex<Queue>,
     /// The contents of `run.json`. A flush holds this lock.
     stored: Mutex<RunFile>,
@@ -47,10 +49,11 @@ impl EventHistory {
         let stored = RunFile::read(&dir);
         let run = RunFile { run: now.0.max(stored.run.saturating_add(1)), ..stored.clone() };
         let queue = Queue { node, records: Vec::new(), run, next_sequence: 0, is_overflowing: false };
-        Self { dir, queue: Mutex::new(queue), stored: Mutex::new(stored), changed: Notify::new() }
+        let last_seen = files::read_last_seen(&dir);
+        Self { dir, last_seen, queue: Mutex::new(queue), stored: Mutex::new(stored), changed: Notify::new() }
     }
 
-    /// Records the start of the node, and how its previous process ended. `boot` is the machine's boot id.
+    /// Records the start of the node, and how and when its previous process ended. `boot` is the machine's boot id.
     pub fn record_start(&self, now: TimestampMs, boot: &str) {
         let mut queue = self.queue.lock();
         let exit = queue.run.exit.take();
@@ -61,6 +64,9 @@ impl EventHistory {
             (None, Some(previous)) if previous == boot => PreviousRun::Crashed,
             (None, Some(_)) => PreviousRun::Rebooted,
         };
+        if let (PreviousRun::Crashed | PreviousRun::Rebooted, Some(last_seen)) = (previous, self.last_seen) {
+            queue.push_local(last_seen.min(now), &Event::Crashed { has_rebooted: previous == PreviousRun::Rebooted });
+        }
         queue.push_local(now, &Event::Started(previous));
     }
 
@@ -116,11 +122,11 @@ impl EventHistory {
         self.changed.notified().await;
     }
 
-    /// Makes the recorded events durable. Blocks.
+    /// Makes the recorded events durable, and notes that the node still runs at `now`. Blocks.
     ///
     /// # Errors
     /// A file cannot be written. The next flush repeats what has failed.
-    pub fn flush(&self) -> io::Result<()> {
+    pub fn flush(&self, now: TimestampMs) -> io::Result<()> {
         let mut stored = self.stored.lock();
         let queue = self.queue.lock();
         let queued = queue.records.clone();
@@ -142,7 +148,7 @@ impl EventHistory {
             run.write(&self.dir)?;
             *stored = run;
         }
-        Ok(())
+        files::write_last_seen(&self.dir, now)
     }
 
     /// This node's input for [`Selection::merge`], including what is not durable yet. Blocks.

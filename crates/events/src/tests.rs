@@ -53,14 +53,33 @@ fn start_names_the_end_of_the_previous_process() {
     ] {
         let history = open(&dir);
         history.record_start(NOW, boot);
-        history.flush().unwrap();
+        history.flush(NOW).unwrap();
         let message = stored(&dir, Category::Node).pop().unwrap().description.message;
         assert!(message.contains(expected), "{message}");
         if let Some(failure) = exit {
             history.record_exit(NOW, failure);
-            history.flush().unwrap();
+            history.flush(NOW).unwrap();
         }
     }
+}
+
+#[test]
+fn crash_has_the_time_of_the_last_flush() {
+    let dir = tempdir().unwrap();
+    for (started_ms, flushed_ms, is_stopped) in [(1_000, 6_000, false), (60_000, 70_000, true), (90_000, 90_000, false)]
+    {
+        let history = open(&dir);
+        history.record_start(TimestampMs(started_ms), "a");
+        history.flush(TimestampMs(started_ms)).unwrap();
+        if is_stopped {
+            history.record_exit(TimestampMs(flushed_ms), None);
+        }
+        history.flush(TimestampMs(flushed_ms)).unwrap();
+    }
+    let events = stored(&dir, Category::Node);
+    let names: Vec<&str> = events.iter().map(|event| event.description.name.as_str()).collect();
+    assert_eq!(names, ["started", "crashed", "started_after_crash", "stopped", "started"]);
+    assert_eq!(times(&events), [1_000, 6_000, 60_000, 70_000, 90_000]);
 }
 
 #[test]
@@ -68,7 +87,7 @@ fn applied_change_appears_once_or_in_a_hole() {
     let dir = tempdir().unwrap();
     let crashed = open(&dir);
     apply(&crashed, 1, 0, 10);
-    crashed.flush().unwrap();
+    crashed.flush(NOW).unwrap();
     apply(&crashed, 1, 1, 11);
 
     let history = open(&dir);
@@ -76,7 +95,7 @@ fn applied_change_appears_once_or_in_a_hole() {
     apply(&history, 1, 2, 21);
     // A rebuild reuses the index.
     apply(&history, 9, 2, 22);
-    history.flush().unwrap();
+    history.flush(NOW).unwrap();
     assert_eq!(times(&stored(&dir, Category::Config)), [10, 21, 22]);
     assert_eq!(holes(&dir), [Subject::CatalogEntries { start: LogIndex(1), end: LogIndex(2) }]);
 }
@@ -111,12 +130,12 @@ fn torn_and_corrupt_lines_hide_no_others() {
     for index in 0..3 {
         apply(&history, 1, index, index as i64);
     }
-    history.flush().unwrap();
+    history.flush(NOW).unwrap();
     let path = dir.path().join("events/config.log");
     let text = fs::read_to_string(&path).unwrap().replace("topic t0", "topic t7");
     fs::write(&path, &text[..text.len() - 10]).unwrap();
     apply(&history, 1, 3, 3);
-    history.flush().unwrap();
+    history.flush(NOW).unwrap();
     assert_eq!(times(&stored(&dir, Category::Config)), [1, 3]);
 }
 
@@ -128,7 +147,7 @@ fn flood_evicts_only_its_own_category() {
     for time_ms in 0..50 {
         history.record(TimestampMs(time_ms), &Event::Unfit { description: "x".repeat(FILE_BYTES_MAX / 20) });
     }
-    history.flush().unwrap();
+    history.flush(NOW).unwrap();
     assert_eq!(times(&stored(&dir, Category::Health)), (19..50).collect::<Vec<i64>>());
     assert_eq!(stored(&dir, Category::Config).len(), 1);
 }
@@ -143,12 +162,12 @@ fn failed_flush_keeps_the_queue_and_an_overflow_is_declared() {
     for index in 0..full + 2 {
         apply(&history, 1, index, 0);
     }
-    assert!(history.flush().is_err());
+    assert!(history.flush(NOW).is_err());
     fs::remove_file(obstacle).unwrap();
     assert_eq!(history.read(&Selection::ALL).unwrap().len(), QUEUE_RECORDS_MAX + 1);
-    history.flush().unwrap();
+    history.flush(NOW).unwrap();
     apply(&history, 1, full + 2, 1);
-    history.flush().unwrap();
+    history.flush(NOW).unwrap();
     let skipped = Subject::CatalogEntries { start: LogIndex(full), end: LogIndex(full + 2) };
     assert_eq!(holes(&dir), [Subject::Node(NodeId(0)), skipped]);
 }

@@ -12,7 +12,7 @@ use duolog_types::events::{ElectionCause, Event, EventRecord};
 use duolog_types::{NodeId, Term};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::error::BrokerError;
 use crate::node::Broker;
@@ -21,6 +21,8 @@ use crate::replica::manager::ReplicaManager;
 
 /// The events of an incident share one flush, which then does not compete with the first commit of a new leader.
 const FLUSH_DELAY: Duration = Duration::from_millis(500);
+/// A crash is dated by the last flush, so there is one this often even without events.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Broker {
@@ -47,8 +49,9 @@ impl Broker {
 
     /// Records a shutdown or a fatal error, and flushes the history. Blocks.
     pub fn record_exit(&self, failure: Option<String>) {
-        self.event_history().record_exit(self.clock().now(), failure);
-        if let Err(error) = self.event_history().flush() {
+        let now = self.clock().now();
+        self.event_history().record_exit(now, failure);
+        if let Err(error) = self.event_history().flush(now) {
             tracing::warn!(%error, "failed to write the event history; the next start will report a crash");
         }
     }
@@ -59,16 +62,18 @@ pub(super) fn start(replicas: &Arc<ReplicaManager>) {
     let cluster = &replicas.cluster;
     let history = &replicas.events;
     history.record_start(cluster.clock().now(), &cluster.guard().boot());
-    cluster.tasks().spawn_optional("event-writer", None, write(history.clone()));
+    cluster.tasks().spawn_optional("event-writer", None, write(replicas.clone()));
     cluster.tasks().spawn_optional("node-events", None, watch_node(replicas.clone()));
     cluster.calls().register::<ListEvents>(&Arc::new(Reader { history: history.clone(), turn: Arc::default() }));
 }
 
-async fn write(history: Arc<EventHistory>) {
+async fn write(replicas: Arc<ReplicaManager>) {
+    let history = &replicas.events;
     let mut is_failing = false;
     loop {
         let flushed = history.clone();
-        if let Err(error) = blocking(move || flushed.flush()).await {
+        let now = replicas.clock().now();
+        if let Err(error) = blocking(move || flushed.flush(now)).await {
             if !is_failing {
                 tracing::warn!(%error, "failed to write the event history; new events stay in memory");
             }
@@ -76,8 +81,9 @@ async fn write(history: Arc<EventHistory>) {
             sleep(RETRY_INTERVAL).await;
         } else {
             is_failing = false;
-            history.changed().await;
-            sleep(FLUSH_DELAY).await;
+            if timeout(FLUSH_INTERVAL, history.changed()).await.is_ok() {
+                sleep(FLUSH_DELAY).await;
+            }
         }
     }
 }

@@ -19,6 +19,7 @@ test("the timeline explains an outage during it and afterwards", async ({ page, 
   await cluster.startAll();
   await button(page, "node").click();
   await expect(row(page, "Node 1 started after its process crashed").first()).toBeVisible();
+  await expect(row(page, "Node 1 was last known to run").first()).toBeVisible();
   await expect(change).toHaveCount(0);
   await button(page, "config").click();
   await change.getByRole("link", { name: "Topic" }).click();

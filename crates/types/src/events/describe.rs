@@ -7,6 +7,9 @@ use crate::loss::{LossId, LossStatus};
 use crate::split::SplitReason;
 use crate::{NodeId, VERSION, list};
 
+const PROCESS_CRASH: &str = "its process crashed or was killed";
+const MACHINE_CRASH: &str = "its machine crashed or lost power";
+
 impl Event {
     /// Describes the event with this id.
     #[must_use]
@@ -31,6 +34,7 @@ impl Event {
             Self::Started(PreviousRun::Crashed | PreviousRun::Rebooted) => (Node, "started_after_crash", Warning),
             Self::Started(_) => (Node, "started", Info),
             Self::Stopped => (Node, "stopped", Info),
+            Self::Crashed { .. } => (Node, "crashed", Error),
             Self::Failed { .. } => (Node, "failed", Error),
             Self::Drained(true) => (Node, "drained", Info),
             Self::Drained(false) => (Node, "undrained", Info),
@@ -77,6 +81,7 @@ impl Event {
         Some(match self {
             Self::Started(_)
             | Self::Stopped
+            | Self::Crashed { .. }
             | Self::Failed { .. }
             | Self::Drained(_)
             | Self::Guarded(_)
@@ -130,6 +135,10 @@ impl Event {
         match self {
             Self::Started(previous) => format!("{source} started{} (version {VERSION})", after(*previous)),
             Self::Stopped => format!("{source} shut down"),
+            Self::Crashed { has_rebooted } => {
+                let cause = if *has_rebooted { MACHINE_CRASH } else { PROCESS_CRASH };
+                format!("{source} was last known to run at this time; then {cause}")
+            }
             Self::Failed { reason } => format!("{source} exited after a fatal error: {reason}"),
             Self::Drained(true) => format!("{source} is drained"),
             Self::Drained(false) => format!("{source} is no longer drained"),
@@ -191,14 +200,15 @@ impl Event {
     }
 }
 
-fn after(previous: PreviousRun) -> &'static str {
-    match previous {
-        PreviousRun::Unknown => "",
-        PreviousRun::Stopped => " after a clean shutdown",
-        PreviousRun::Failed => " after a fatal error",
-        PreviousRun::Crashed => " after its process crashed or was killed",
-        PreviousRun::Rebooted => " after its machine crashed or lost power",
-    }
+fn after(previous: PreviousRun) -> String {
+    let end = match previous {
+        PreviousRun::Unknown => return String::new(),
+        PreviousRun::Stopped => "a clean shutdown",
+        PreviousRun::Failed => "a fatal error",
+        PreviousRun::Crashed => PROCESS_CRASH,
+        PreviousRun::Rebooted => MACHINE_CRASH,
+    };
+    format!(" after {end}")
 }
 
 fn explain(cause: ElectionCause) -> String {

@@ -18,6 +18,7 @@ pub enum Event {
     // What the recording node observes.
     Started(PreviousRun),
     Stopped,
+    Crashed { has_rebooted: bool },
     Failed { reason: String },
     Drained(bool),
     Guarded(bool),
