@@ -82,14 +82,15 @@ impl HealthLog {
                 Some(Change::Ended) => tracing::info!(%peer, %address, "DNS resolves a peer again"),
                 None => {}
             }
-            match self.peers.entry(peer).or_default().update(metadata.is_alive(peer), now) {
+            let outage = self.peers.entry(peer).or_default();
+            match outage.update(metadata.is_alive(peer), now) {
                 Some(Change::Began) if metadata.replicas.cluster.has_announced_stop(peer) => {
                     tracing::info!(%peer, %address, "peer has shut down");
                     metadata.replicas.record(&Event::PeerStopped(peer));
                 }
                 Some(Change::Began) => {
                     tracing::warn!(%peer, %address, "peer is unreachable");
-                    metadata.replicas.record(&Event::PeerUnreachable(peer));
+                    metadata.replicas.record(&Event::PeerUnreachable { peer, was_seen: outage.was_present });
                 }
                 Some(Change::Ended) => {
                     tracing::info!(%peer, %address, "peer is reachable again");

@@ -43,7 +43,7 @@ impl Event {
             Self::Unfit { .. } => (Health, "unfit", Error),
             Self::Fit { .. } => (Health, "fit", Info),
             Self::PeerStopped(_) => (Health, "peer_stopped", Info),
-            Self::PeerUnreachable(_) => (Health, "peer_unreachable", Warning),
+            Self::PeerUnreachable { .. } => (Health, "peer_unreachable", Warning),
             Self::PeerReachable(_) => (Health, "peer_reachable", Info),
             Self::QuorumLost { .. } => (Health, "quorum_lost", Error),
             Self::QuorumRegained(_) => (Health, "quorum_regained", Info),
@@ -90,7 +90,7 @@ impl Event {
             | Self::Overflow
             | Self::Rebuilt => return None,
             Self::PeerStopped(node)
-            | Self::PeerUnreachable(node)
+            | Self::PeerUnreachable { peer: node, .. }
             | Self::PeerReachable(node)
             | Self::NodeJoined { node, .. }
             | Self::NodeRemoved(node) => Subject::Node(*node),
@@ -147,7 +147,10 @@ impl Event {
             Self::Unfit { description } => format!("{source} is unfit to lead: {description}"),
             Self::Fit { reason } => format!("{source} is no longer unfit because of its {}", reason.replace('_', " ")),
             Self::PeerStopped(peer) => format!("node {peer} has announced its shutdown to {source}, and is down"),
-            Self::PeerUnreachable(peer) => format!("node {peer} is unreachable from {source}"),
+            Self::PeerUnreachable { peer, was_seen: true } => format!("node {peer} is unreachable from {source}"),
+            Self::PeerUnreachable { peer, .. } => {
+                format!("node {peer} is unreachable from {source}, which has not seen it since its own start")
+            }
             Self::PeerReachable(peer) => format!("node {peer} is reachable from {source} again"),
             Self::QuorumLost { group, cause } => format!("{source} lost the quorum of broker group {group}: {cause}"),
             Self::QuorumRegained(group) => format!("{source} regained the quorum of broker group {group}"),

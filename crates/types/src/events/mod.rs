@@ -25,7 +25,7 @@ pub enum Event {
     Unfit { description: String },
     Fit { reason: &'static str },
     PeerStopped(NodeId),
-    PeerUnreachable(NodeId),
+    PeerUnreachable { peer: NodeId, was_seen: bool },
     PeerReachable(NodeId),
     QuorumLost { group: BrokerGroupId, cause: String },
     QuorumRegained(BrokerGroupId),
