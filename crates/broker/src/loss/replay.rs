@@ -9,6 +9,7 @@ use std::time::Duration;
 use duolog_cluster::Backoff;
 use duolog_record::{BatchBuilder, BuildError, RecordBatch};
 use duolog_state::sequence;
+use duolog_types::events::Event;
 use duolog_types::{ProducerIdentity, TimestampMs, TopicId, TopicPartition};
 use futures_util::future::{BoxFuture, join_all};
 
@@ -42,7 +43,7 @@ type Piece<B = RecordBatch> = (B, Option<TimestampMs>);
 
 impl LossService {
     /// Writes the saved records of the topics in `report` to the partitions of `target` with the same numbers, as `sync/sync`.
-    /// A delayed message keeps its delivery time only in its own topic.
+    /// A delayed message keeps its delivery time only in its own topic. The event history records the replay.
     ///
     /// # Errors
     /// `PolicyViolation` if producers may not write the target. After another error, more than `counts` may be written.
@@ -54,25 +55,34 @@ impl LossService {
     ) -> BoxFuture<'a, ItemResult<()>> {
         Box::pin(async move {
             self.check_target(report, target)?;
-            let producer = self.controller.init_producer_id().await?;
-            let mut batcher = Batcher { target, producer, sequences: BTreeMap::new() };
-            let mut next = Some(LossCursor::default());
-            while let Some(from) = next {
-                let page = self.read_records(report, from).await?;
-                next = page.next;
-                counts.oversized += page.oversized;
-                let built = batcher.build(page.records, self.partitions.replicas.clock().now(), counts);
-                let built = built.map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
-                for chunk in built.chunks(PARTITIONS_MAX) {
-                    let writes: Vec<_> =
-                        chunk.iter().map(|(partition, pieces)| self.write(*partition, pieces)).collect();
-                    let results = join_all(writes).await;
-                    counts.written += results.iter().flatten().sum::<u64>();
-                    results.into_iter().try_for_each(|result| result.map(drop))?;
-                }
+            let result = self.write_records(report, target, counts).await;
+            if counts.written > 0 {
+                let is_original = report.topics.iter().any(|topic| topic.id == target);
+                let event = Event::LossReplayed { id: report.id, records: counts.written, is_original };
+                self.partitions.replicas.record(&event);
             }
-            Ok(())
+            result
         })
+    }
+
+    async fn write_records(&self, report: &LossReport, target: TopicId, counts: &mut ReplayCounts) -> ItemResult<()> {
+        let producer = self.controller.init_producer_id().await?;
+        let mut batcher = Batcher { target, producer, sequences: BTreeMap::new() };
+        let mut next = Some(LossCursor::default());
+        while let Some(from) = next {
+            let page = self.read_records(report, from).await?;
+            next = page.next;
+            counts.oversized += page.oversized;
+            let built = batcher.build(page.records, self.partitions.replicas.clock().now(), counts);
+            let built = built.map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
+            for chunk in built.chunks(PARTITIONS_MAX) {
+                let writes: Vec<_> = chunk.iter().map(|(partition, pieces)| self.write(*partition, pieces)).collect();
+                let results = join_all(writes).await;
+                counts.written += results.iter().flatten().sum::<u64>();
+                results.into_iter().try_for_each(|result| result.map(drop))?;
+            }
+        }
+        Ok(())
     }
 
     /// The broker's own appends ignore a topic's permission, but a replay must not.

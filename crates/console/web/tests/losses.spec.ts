@@ -27,6 +27,7 @@ test("the console tells what a crash has cost, and gives the records back", asyn
     await expect(dialog(page)).toContainText("can duplicate");
     await submit(page, "Replay");
     expect((await cluster.api("GET", `/topics/demo-async-lost-${id}`)).topic.retained_offsets).toBe(50);
+    await expect(page.getByText("into a new topic: 50 written")).toBeVisible();
 
     await button(page, "Dismiss").click();
     await submit(page, "Dismiss");

@@ -117,6 +117,9 @@ fn lost_records_are_reported_exported_and_replayed_with_their_permissions() {
     admin.run("topic alter demo-async --config duolog.permission=read-write").unwrap();
     ann.prints(&original, "replayed 50 records");
     assert_eq!(admin.consume("demo-async")[first as usize..], values[..]);
+    for target in ["a new topic", "their original topic"] {
+        admin.prints("cluster events --category loss", &format!("{id} into {target}: 50 written"));
+    }
 
     admin.run("quota set --for-user ann --produce 1").unwrap();
     let mut targets = (0..).map(|number| format!("{replay} --topic demo-async --to demo-again-{number}"));

@@ -69,6 +69,7 @@ impl Event {
             Self::MoveCompleted { .. } => (Placement, "move_completed", Info),
             Self::SplitStarted { .. } => (Placement, "split_started", Info),
             Self::SplitCompleted { .. } => (Placement, "split_completed", Info),
+            Self::LossReplayed { .. } => (Loss, "records_replayed", Info),
             Self::Rebuilt => (Loss, "rebuilt", Error),
             Self::LossReported { status: LossStatus::None, .. } => (Loss, "nothing_lost", Info),
             Self::LossReported { status: LossStatus::Possible, .. } => (Loss, "possible_loss", Warning),
@@ -110,6 +111,7 @@ impl Event {
             Self::GroupAltered { group, .. } => Subject::ConsumerGroup(group.clone()),
             Self::DefaultsAltered(_) | Self::QuotasAltered { .. } | Self::ClusterAltered(_) => Subject::Cluster,
             Self::CatalogHole { start, end } => Subject::CatalogEntries { start: *start, end: *end },
+            Self::LossReplayed { id, .. } => Subject::LossReport(id.to_string()),
             Self::LossReported { term, .. } => {
                 let EventId::Applied { group, .. } = id else { return None };
                 Subject::LossReport(LossId { group, term: *term }.to_string())
@@ -193,6 +195,10 @@ impl Event {
                 format!("broker group {parent} began to split off {}: {reason}", partition_count(*partitions))
             }
             Self::SplitCompleted { parent, child } => format!("broker group {child} split from broker group {parent}"),
+            Self::LossReplayed { id, records, is_original } => {
+                let target = if *is_original { "their original topic" } else { "a new topic" };
+                format!("{source} replayed records of loss report {id} into {target}: {records} written")
+            }
             Self::Rebuilt => format!("{source} was rebuilt after the loss of its quorum"),
             Self::LossReported { term, status } => match status {
                 LossStatus::None => format!("{source} lost no acknowledged record of term {term}"),

@@ -7,7 +7,7 @@ mod describe;
 mod record;
 
 pub use self::record::{Category, Description, EventId, EventRecord, Severity, Subject, ValueChange};
-use crate::loss::LossStatus;
+use crate::loss::{LossId, LossStatus};
 use crate::split::SplitReason;
 use crate::topology::MoveReason;
 use crate::{BrokerGroupId, LogIndex, NodeId, Term};
@@ -31,6 +31,7 @@ pub enum Event {
     QuorumRegained(BrokerGroupId),
     Elected { group: BrokerGroupId, term: Term, cause: ElectionCause },
     Transferred { group: BrokerGroupId, reason: &'static str },
+    LossReplayed { id: LossId, records: u64, is_original: bool },
     CatalogHole { start: LogIndex, end: LogIndex },
     Overflow,
 

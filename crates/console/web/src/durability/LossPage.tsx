@@ -4,10 +4,10 @@ import { api, call } from "../api/client";
 import { useLive } from "../api/live";
 import type { LossReport, PartitionLoss, TopicLoss } from "../api/schema";
 import { DialogButton, FormDialog } from "../ui/dialog";
-import { count, plural, timestamp } from "../ui/format";
+import { count, dateTime, plural, sentence, timestamp } from "../ui/format";
 import { Card, Page, Properties } from "../ui/layout";
 import { href } from "../ui/route";
-import { Empty, known, Loaded, NONE, Warnings } from "../ui/status";
+import { Empty, known, Loaded, NONE, Notice, Warnings } from "../ui/status";
 import { type Column, numberColumn, Table } from "../ui/Table";
 import { causeOf, isOpen, LossBadge } from "./losses";
 import { ModeName } from "./modes";
@@ -63,6 +63,23 @@ function Dismiss({ id }: { id: string }) {
   );
 }
 
+/** Shows nothing to a user who may not read the events. */
+function Replays({ id }: { id: string }) {
+  const params = { query: { category: "loss" } };
+  const live = useLive(() => call(api.GET("/api/v1/cluster/events", { params })), [], 5000);
+  const replays = live.data?.events.filter((event) => event.name === "records_replayed" && event.loss_report === id);
+  if (!replays?.length) return null;
+  return (
+    <Notice tone="info">
+      {replays.map((event) => (
+        <p>
+          {dateTime(event.time_ms)}: {sentence(event.message)}
+        </p>
+      ))}
+    </Notice>
+  );
+}
+
 export function LossPage({ id }: { id: string }) {
   const live = useLive(() => call(api.GET("/api/v1/losses/{id}", { params: { path: { id } } })), [id], 5000);
   return (
@@ -75,6 +92,7 @@ export function LossPage({ id }: { id: string }) {
         {(report) => (
           <>
             <Warnings of={warningsOf(report)} />
+            {report.status === "discarded" && <Replays id={id} />}
             <div class="card card-body">
               <Properties
                 of={[
