@@ -7,8 +7,11 @@ test("the console tells what a crash has cost, and gives the records back", asyn
   // The fault kills all nodes, so the test has its own cluster.
   await Cluster.run(false, async (cluster) => {
     const id = await cluster.loseRecords();
-    await page.goto(cluster.url());
-    await expect(page.getByText("Records were lost.")).toBeVisible();
+    for (const path of ["topics/demo-async", ""]) {
+      await page.goto(cluster.url(path));
+      const banner = page.locator("p", { hasText: "Records were lost." });
+      await expect(banner).toContainText(/between .+ and .+ Saved: 50 records/);
+    }
     await page.getByRole("link", { name: `Loss report ${id}` }).click();
     await expect(page).toHaveURL(cluster.url(`durability?report=${id}`));
     await expect(row(page, "demo-async")).toContainText(/\d+ to \d+/);

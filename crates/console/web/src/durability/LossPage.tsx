@@ -98,8 +98,8 @@ export function LossPage({ id }: { id: string }) {
                 of={[
                   ["Status", <LossBadge report={report} />],
                   ["Cause", causeOf(report)],
-                  ["Not before", known(report.from_ms || null, timestamp)],
-                  ["Not after", known(report.until_ms, timestamp)],
+                  ["Worked until at least", known(report.from_ms || null, timestamp)],
+                  ["Recovered at", known(report.until_ms, timestamp)],
                   report.saved_on != null && ["Saved on", `Node ${report.saved_on}, for up to seven days`],
                 ]}
               />

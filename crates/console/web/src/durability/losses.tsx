@@ -39,27 +39,43 @@ function topicsOf({ topics, hidden_topics: hidden }: LossReport): string {
   return names.join(", ");
 }
 
-export function LossBanner({ losses }: { losses?: LossList }) {
-  const open = losses?.reports.filter(isOpen) ?? [];
-  if (!open.length) return null;
+/** The failure is in this window. It ends with the next election, so it includes the outage. */
+function windowOf({ from_ms: from, until_ms: until }: LossReport): string {
+  const end = until == null ? "now" : dateTime(until);
+  return from ? `between ${dateTime(from)} and ${end}` : `before ${end}`;
+}
+
+/** With `topic`, it has only the reports in which that topic has lost records, or may have. */
+export function LossBanner({ losses, topic }: { losses?: LossList; topic?: string }) {
+  const affects = (report: LossReport) =>
+    topic == null || report.topics.some((each) => each.name === topic && !each.deleted && each.status !== "none");
+  const open = losses?.reports.filter((report) => isOpen(report) && affects(report)) ?? [];
+  const silent = topic == null ? (losses?.unknown_broker_groups ?? []) : [];
+  if (!open.length && !silent.length) return null;
   return (
-    <Notice tone="warn">
+    <Notice tone={open.some((report) => report.status === "discarded") ? "bad" : "warn"}>
       {open.slice(0, SHOWN).map((report) => (
         <p>
           <strong>{report.status === "discarded" ? "Records were lost." : "Records may be lost."}</strong>{" "}
-          {causeOf(report)}
-          {report.until_ms != null && `, at ${dateTime(report.until_ms)}`}.{" "}
-          {topicsOf(report) && `Topics: ${topicsOf(report)}.`} <a href={linkTo(report)}>Loss report {report.id}</a>
+          {causeOf(report)}, {windowOf(report)}. {topicsOf(report) && `Topics: ${topicsOf(report)}. `}
+          {savedIn(report) > 0 && `Saved: ${plural(savedIn(report), "record")}. `}
+          <a href={linkTo(report)}>Loss report {report.id}</a>
         </p>
       ))}
       {open.length > SHOWN && <p>The durability page lists {plural(open.length - SHOWN, "more report")}.</p>}
+      {silent.length > 0 && (
+        <p>
+          <strong>Loss reports may be missing.</strong> Broker groups without a leader: {ranges(silent)}.
+        </p>
+      )}
     </Notice>
   );
 }
 
 const COLUMNS: Column<LossReport>[] = [
   { title: "Report", cell: (row) => <a href={linkTo(row)}>{row.id}</a> },
-  { title: "Time", sort: (row) => row.until_ms, cell: (row) => known(row.until_ms, dateTime) },
+  { title: "From", sort: (row) => row.from_ms, cell: (row) => known(row.from_ms || null, dateTime) },
+  { title: "Until", sort: (row) => row.until_ms, cell: (row) => known(row.until_ms, dateTime) },
   { title: "Status", sort: (row) => row.status, cell: (row) => <LossBadge report={row} /> },
   { title: "Cause", cell: causeOf },
   { title: "Topics", kind: "fill", cell: (row) => topicsOf(row) || NONE },
@@ -70,21 +86,16 @@ export function LossReports({ live }: { live: Live<LossList> }) {
   return (
     <Loaded live={live}>
       {({ reports, unknown_broker_groups: silent }) => (
-        <>
-          {silent.length > 0 && (
-            <Notice tone="warn">Loss reports may be missing. Broker groups without a leader: {ranges(silent)}.</Notice>
-          )}
-          <Card title="Loss reports" hint="What past failures have cost">
-            <Table
-              label="Loss reports"
-              columns={COLUMNS}
-              rows={reports}
-              rowKey={(row) => row.id}
-              pageRows={10}
-              empty={<Empty title={silent.length ? "Not known at the moment" : "No loss is reported"} />}
-            />
-          </Card>
-        </>
+        <Card title="Loss reports" hint="What past failures have cost">
+          <Table
+            label="Loss reports"
+            columns={COLUMNS}
+            rows={reports}
+            rowKey={(row) => row.id}
+            pageRows={10}
+            empty={<Empty title={silent.length ? "Not known at the moment" : "No loss is reported"} />}
+          />
+        </Card>
       )}
     </Loaded>
   );

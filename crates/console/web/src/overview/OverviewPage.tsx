@@ -81,7 +81,8 @@ function Verdict({ health }: { health: Cluster["health"] }) {
   const { label, tone, meaning } = HEALTH[health.status];
   const losses = useLosses().data;
   // The banner replaces the warnings that point to the command line.
-  const isInBanner = (message: string) => message.includes("duolog loss list") && losses?.reports.some(isOpen);
+  const hasBanner = losses && (losses.reports.some(isOpen) || losses.unknown_broker_groups.length > 0);
+  const isInBanner = (message: string) => hasBanner && message.includes("duolog loss list");
   const warnings = health.problems.filter((problem) => problem.status === "healthy" && !isInBanner(problem.message));
   const causes = health.problems.filter((problem) => problem.status !== "healthy");
   return (

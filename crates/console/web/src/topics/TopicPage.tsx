@@ -1,6 +1,7 @@
 import { api, call, topicPath } from "../api/client";
 import { intervalFor, useLive, useReloadingState } from "../api/live";
 import type { Partition, Topic } from "../api/schema";
+import { LossBanner, useLosses } from "../durability/losses";
 import { ModeName } from "../durability/modes";
 import { GroupTable } from "../groups/GroupsPage";
 import { MessageBrowser } from "../messages/MessageBrowser";
@@ -28,6 +29,7 @@ export function TopicPage({ name, tab = "messages" }: { name: string; tab?: stri
     [name],
     ({ topic }) => intervalFor(topic.partitions / 10),
   );
+  const losses = useLosses().data;
   const topic = live.data?.topic;
   return (
     <Page
@@ -60,6 +62,7 @@ export function TopicPage({ name, tab = "messages" }: { name: string; tab?: stri
         {({ topic, partitions, warnings }) => (
           <>
             <Warnings of={warnings} />
+            <LossBanner losses={losses} topic={name} />
             {topic.mirror && (
               <Notice tone="info">
                 This topic is a mirror of{" "}
