@@ -29,7 +29,8 @@ pub struct ListCommand {
 pub(super) async fn list(ListCommand { output, connection }: ListCommand) -> anyhow::Result<Exit> {
     let losses: LossList = connection.api().await?.get("/losses").await?;
     if !output.is_json() && !losses.reports.is_empty() {
-        let mut table = Table::new(&["REPORT", "TIME", "STATUS", ">SAVED", "TOPICS"]).unwrapped(1);
+        let mut table =
+            Table::new(&["REPORT", "FROM", "UNTIL", "STATUS", ">SAVED", "TOPICS"]).unwrapped(1).unwrapped(2);
         losses.reports.iter().for_each(|report| table.row(row(report)));
         let mut out = Out::default();
         out.table(&table)?;
@@ -46,11 +47,16 @@ fn row(report: &LossReport) -> Vec<String> {
     let saved: u64 = report.topics.iter().map(|topic| topic.records + topic.deferred).sum();
     vec![
         report.id.clone(),
+        window_start(report),
         or_unknown(report.until_ms.map(format_ms)),
         status(report),
         or_dash((saved > 0).then_some(saved)),
         join(names.chain(more).chain(hidden)),
     ]
+}
+
+fn window_start(report: &LossReport) -> String {
+    or_unknown((report.from_ms > 0).then(|| format_ms(report.from_ms)))
 }
 
 fn status(report: &LossReport) -> String {
@@ -65,7 +71,10 @@ fn verdict(losses: &LossList) -> String {
         );
     }
     let lossy = || losses.reports.iter().filter(|report| report.status != LossStatus::None);
-    match lossy().find(|report| !report.dismissed) {
+    match lossy().filter(|report| !report.dismissed).min_by_key(|report| report.status != LossStatus::Discarded) {
+        Some(open) if open.status == LossStatus::Discarded => {
+            format!("records were lost: see `duolog loss show {}`", open.id)
+        }
         Some(open) => format!("acknowledged records may be lost: see `duolog loss show {}`", open.id),
         None if lossy().next().is_some() => "every reported loss is dismissed".to_owned(),
         None => "no loss is reported".to_owned(),
@@ -84,7 +93,7 @@ pub(super) async fn show(ReportArgs { id, output, connection }: ReportArgs) -> a
         LossCause::Rebuild => format!("broker group {group} was rebuilt after log index {}", report.last_log_index),
         LossCause::Merged => format!("several fail-overs of broker group {group}"),
     };
-    let from = or_unknown((report.from_ms > 0).then(|| format_ms(report.from_ms)));
+    let from = window_start(&report);
     let until = or_unknown(report.until_ms.map(format_ms));
     out.line(&format!("report  {id}\nstatus  {}\ncause   {cause}\nwindow  {from} to {until}\n", status(&report)))?;
     if !report.topics.is_empty() {

@@ -73,7 +73,9 @@ fn lost_records_are_reported_exported_and_replayed_with_their_permissions() {
             cluster.broker_groups.iter().all(|group| group.leader == Some(u64::from(group.id % 3)))
         })
     });
-    wait_for("a healthy cluster warns", || admin.run("cluster health").is_ok_and(|text| text.contains("loss list")));
+    wait_for("a healthy cluster warns", || {
+        admin.run("cluster health").is_ok_and(|text| text.contains("has lost records"))
+    });
 
     admin.run("user create ann --password-stdin").unwrap();
     let grant = |operation: &str| {
@@ -85,7 +87,7 @@ fn lost_records_are_reported_exported_and_replayed_with_their_permissions() {
     let replay = format!("loss replay {id}");
     let hidden = show();
     assert_eq!((hidden.status, hidden.topics.len(), hidden.hidden_topics), (LossStatus::Discarded, 0, 1));
-    ann.prints("loss list", "acknowledged records may be lost");
+    ann.prints("loss list", "records were lost");
     ann.fails(&export, "may not see");
 
     grant("describe");

@@ -6,6 +6,7 @@ use std::time::Duration;
 use duolog_cluster::admin::GroupStatus;
 use duolog_cluster::{Call, CallResult, DiskState, Member};
 use duolog_state::reader;
+use duolog_types::loss::LossStatus;
 use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
@@ -154,7 +155,9 @@ fn own_problems(broker: &Broker) -> Vec<Problem> {
     // A past loss impairs no replica, so it is only a warning.
     for term in broker.0.replicas.terms().filter(|term| !term.open_losses.lock().is_empty()) {
         let group = term.replica.id();
-        let message = format!("broker group {group} may have lost acknowledged records: see `duolog loss list`");
+        let is_certain = term.open_losses.lock().contains(&LossStatus::Discarded);
+        let loss = if is_certain { "has lost records" } else { "may have lost acknowledged records" };
+        let message = format!("broker group {group} {loss}: see `duolog loss list`");
         problems.push(Problem { status: HealthStatus::Healthy, message });
     }
     // A restart is the remedy, so this must not block one.
