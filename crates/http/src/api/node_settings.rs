@@ -55,9 +55,7 @@ async fn alter_log_level(
     let id = member(&node, id)?;
     let duration_ms = body.duration_ms.unwrap_or(DURATION_MS_DEFAULT);
     if !(1..=DURATION_MS_MAX).contains(&duration_ms) {
-        return Err(ApiError::invalid(format!(
-            "the period is {duration_ms} ms: expected 1 ms to 24 hours. For a permanent level, set RUST_LOG"
-        )));
+        return Err(ApiError::invalid("the period must be 1 ms to 24 hours. For a permanent level, set RUST_LOG"));
     }
     let changed = node.calls.call(id, LogLevelCall::Set { level: body.level, duration_ms }).await?;
     caller.changed(format!("set the log level of node {id} to {}", body.level.name()));

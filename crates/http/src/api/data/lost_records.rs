@@ -146,7 +146,7 @@ async fn create(context: &Context, source: &TopicLoss, name: &str) -> ApiResult<
     };
     topics::create(context, request).await.map_err(|error| match error.code {
         ErrorCode::AlreadyExists => {
-            ApiError::new(error.code, format!("{error}, perhaps from an earlier replay: name a new topic (--to)"))
+            ApiError::new(error.code, format!("{error}, perhaps from an earlier replay: name another new topic"))
         }
         _ => error,
     })?;
