@@ -5,7 +5,7 @@ use duolog_cluster::testing::pretend;
 use duolog_simulator::{DiskOperation, pass, scenario};
 use duolog_types::NodeId;
 
-use crate::common::nodes::{REDIAL_DELAY, admin_request};
+use crate::common::nodes::{REDIAL_DELAY, admin_request, announced};
 use crate::common::{GROUP, Nodes, Settings};
 
 /// Waits for a node's fatal error, and returns it.
@@ -123,6 +123,23 @@ fn without_auto_join_an_operator_admits_a_running_node() {
     assert_eq!(nodes.until("it is admitted", || add(&nodes).ok()), ["node 4 has joined the cluster"]);
     nodes.write_everywhere("after");
     assert_eq!(add(&nodes).unwrap(), ["node 4 is already a member"]);
+}
+
+#[scenario]
+fn node_that_is_admitted_before_it_knows_the_cluster_id_joins() {
+    let mut nodes = Nodes::led_by(1, Settings::default());
+    // The first round of probes announces the node, and then waits for node 3.
+    nodes.links.silence(4, 3);
+    nodes.start_node(4);
+    announced(&nodes, 4);
+    admin_request(&nodes, 1, &AddNode(NodeId(4))).unwrap();
+    nodes.until_true("it is a learner", || nodes.node(1).members().contains_key(&NodeId(4)));
+    assert_eq!(nodes.node(4).identity().get().cluster_id, None);
+    nodes.kill(4);
+    pass(REDIAL_DELAY);
+
+    nodes.start_node(4);
+    nodes.until_true("it has the topology", || nodes.node(4).topology().nodes.contains_key(&NodeId(4)));
 }
 
 #[scenario]

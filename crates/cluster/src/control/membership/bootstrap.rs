@@ -94,7 +94,9 @@ async fn step(shared: &Shared, replies: &Replies, attempt: usize, started: Optio
             members.push((address, reply));
         }
     }
-    if members.iter().flat_map(|(_, reply)| &reply.members).any(|member| member.incarnation == own.incarnation.0) {
+    let is_listed = |reply: &proto::ProbeReply| reply.members.iter().any(|of| of.incarnation == own.incarnation.0);
+    // An operator can admit this node before it has stored the cluster id. Without that id, it rejects the leaders.
+    if own.cluster_id.is_some() && members.iter().any(|(_, reply)| is_listed(reply)) {
         return Err("already a member; waiting for the leaders to contact this node".to_owned());
     }
     if !members.is_empty() {
