@@ -79,7 +79,7 @@ const COLUMNS: Column<LossReport>[] = [
   { title: "Status", sort: (row) => row.status, cell: (row) => <LossBadge report={row} /> },
   { title: "Cause", cell: causeOf },
   { title: "Topics", kind: "fill", cell: (row) => topicsOf(row) || NONE },
-  { title: "Saved records", kind: "number", sort: savedIn, cell: (row) => (savedIn(row) ? count(savedIn(row)) : NONE) },
+  { title: "Saved", kind: "number", sort: savedIn, cell: (row) => (savedIn(row) ? count(savedIn(row)) : NONE) },
 ];
 
 export function LossReports({ live }: { live: Live<LossList> }) {
