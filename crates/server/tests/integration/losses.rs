@@ -74,7 +74,7 @@ fn lost_records_are_reported_exported_and_replayed_with_their_permissions() {
         })
     });
     wait_for("a healthy cluster warns", || {
-        admin.run("cluster health").is_ok_and(|text| text.contains("has lost records"))
+        admin.run("cluster health").is_ok_and(|text| text.contains("has lost records: see `duolog loss list`"))
     });
 
     admin.run("user create ann --password-stdin").unwrap();
