@@ -128,6 +128,13 @@ impl EventHistory {
     /// A file cannot be written. The next flush repeats what has failed.
     pub fn flush(&self, now: TimestampMs) -> io::Result<()> {
         let mut stored = self.stored.lock();
+        let written = self.write_queue(&mut stored);
+        // This needs no free space, so a full disk does not make a later crash look older.
+        let noted = files::write_last_seen(&self.dir, now);
+        written.and(noted)
+    }
+
+    fn write_queue(&self, stored: &mut RunFile) -> io::Result<()> {
         let queue = self.queue.lock();
         let queued = queue.records.clone();
         let run = queue.run.clone();
@@ -148,7 +155,7 @@ impl EventHistory {
             run.write(&self.dir)?;
             *stored = run;
         }
-        files::write_last_seen(&self.dir, now)
+        Ok(())
     }
 
     /// This node's input for [`Selection::merge`], including what is not durable yet. Blocks.

@@ -83,6 +83,24 @@ fn crash_has_the_time_of_the_last_flush() {
 }
 
 #[test]
+fn crash_has_the_time_of_a_flush_that_has_failed() {
+    let dir = tempdir().unwrap();
+    let crashed = open(&dir);
+    crashed.record_start(TimestampMs(1_000), "a");
+    crashed.flush(TimestampMs(1_000)).unwrap();
+    let obstacle = dir.path().join("events/config.log");
+    fs::create_dir(&obstacle).unwrap();
+    apply(&crashed, 1, 0, 2_000);
+    assert!(crashed.flush(TimestampMs(6_000)).is_err());
+    fs::remove_dir(obstacle).unwrap();
+
+    let history = open(&dir);
+    history.record_start(TimestampMs(60_000), "a");
+    history.flush(TimestampMs(60_000)).unwrap();
+    assert_eq!(times(&stored(&dir, Category::Node)), [1_000, 6_000, 60_000]);
+}
+
+#[test]
 fn applied_change_appears_once_or_in_a_hole() {
     let dir = tempdir().unwrap();
     let crashed = open(&dir);
