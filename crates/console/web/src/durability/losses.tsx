@@ -45,12 +45,17 @@ function windowOf({ from_ms: from, until_ms: until }: LossReport): string {
   return from ? `between ${dateTime(from)} and ${end}` : `before ${end}`;
 }
 
-/** With `topic`, it has only the reports in which that topic has lost records, or may have. */
+/** The part of a report that concerns one topic, with that topic's status. */
+function partOf(report: LossReport, topic: string): LossReport {
+  const topics = report.topics.filter((each) => each.name === topic && !each.deleted);
+  return { ...report, topics, hidden_topics: 0, status: topics[0]?.status ?? "none" };
+}
+
+/** With `topic`, it shows only what that topic has lost, or may have. */
 export function LossBanner({ losses, topic }: { losses?: LossList; topic?: string }) {
-  const affects = (report: LossReport) =>
-    topic == null || report.topics.some((each) => each.name === topic && !each.deleted && each.status !== "none");
-  const open = losses?.reports.filter((report) => isOpen(report) && affects(report)) ?? [];
-  const silent = topic == null ? (losses?.unknown_broker_groups ?? []) : [];
+  const reports = losses?.reports ?? [];
+  const open = (topic == null ? reports : reports.map((report) => partOf(report, topic))).filter(isOpen);
+  const silent = losses?.unknown_broker_groups ?? [];
   if (!open.length && !silent.length) return null;
   return (
     <Notice tone={open.some((report) => report.status === "discarded") ? "bad" : "warn"}>

@@ -81,8 +81,9 @@ function Verdict({ health }: { health: Cluster["health"] }) {
   const { label, tone, meaning } = HEALTH[health.status];
   const losses = useLosses().data;
   // The banner replaces the warnings that point to the command line.
-  const hasBanner = losses && (losses.reports.some(isOpen) || losses.unknown_broker_groups.length > 0);
-  const isInBanner = (message: string) => hasBanner && message.includes("duolog loss list");
+  const reported = losses?.reports.filter(isOpen).map((report) => `broker group ${report.broker_group} `) ?? [];
+  const isInBanner = (message: string) =>
+    message.includes("duolog loss list") && reported.some((subject) => message.startsWith(subject));
   const warnings = health.problems.filter((problem) => problem.status === "healthy" && !isInBanner(problem.message));
   const causes = health.problems.filter((problem) => problem.status !== "healthy");
   return (
