@@ -2,6 +2,7 @@
 //!
 //! A producer and a group consumer run throughout. New ones start again and again, so some start during a fault.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,7 +11,8 @@ use anyhow::Result;
 use duolog_checker::check::availability::{LIMIT_MS, Waits};
 use duolog_checker::history::{DefaultClient, Event};
 use duolog_checker::recorder::{Recorder, wait_until};
-use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
 use rdkafka::{ClientContext, Message};
@@ -28,6 +30,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 const NEW_CLIENT_PAUSE: Duration = Duration::from_secs(2);
 /// Within this time, every client begins a wait and either ends it or exceeds the checker's limit.
 pub const VERDICT_TIME: Duration = Duration::from_millis(LIMIT_MS + 1_000).saturating_add(NEW_CLIENT_PAUSE);
+/// After a longer wait, the history gets the last lines of the consumer's debug log.
+const LOGGED_WAIT_MS: u64 = 5_000;
+const LOG_LINES_MAX: usize = 2_000;
 
 /// The running clients.
 pub struct Defaults {
@@ -142,9 +147,12 @@ impl Client {
         Ok(client::defaults(&self.shared.bootstrap).create_with_context(Reports::default())?)
     }
 
-    fn consumer(&self, group: &str) -> Result<BaseConsumer> {
+    fn consumer(&self, group: &str) -> Result<BaseConsumer<DebugLog>> {
         let mut config = client::defaults(&self.shared.bootstrap);
-        let consumer: BaseConsumer = config.set("group.id", format!("{}-{group}", self.topic)).create()?;
+        config.set("group.id", format!("{}-{group}", self.topic));
+        config.set("debug", "broker,cgrp,metadata,topic").set_log_level(RDKafkaLogLevel::Debug);
+        let log = DebugLog { recorder: Arc::clone(&self.shared.recorder), lines: Mutex::default() };
+        let consumer: BaseConsumer<_> = config.create_with_context(log)?;
         consumer.subscribe(&[&self.topic])?;
         Ok(consumer)
     }
@@ -174,15 +182,26 @@ impl Client {
     }
 
     /// Waits until the consumer has received what is acknowledged by now.
-    fn receive(&self, client: DefaultClient, consumer: &BaseConsumer, offsets: &mut ReceivedOffsets) -> Result<()> {
+    fn receive(
+        &self,
+        client: DefaultClient,
+        consumer: &BaseConsumer<DebugLog>,
+        offsets: &mut ReceivedOffsets,
+    ) -> Result<()> {
+        let recorder = &self.shared.recorder;
+        let begin_ms = recorder.now_ms();
         let targets = self.acked_offsets.each_ref().map(|offset| Some(offset.load(Ordering::Relaxed)));
         self.wait(client, || {
             Self::poll(consumer, offsets);
             Ok(offsets.iter().zip(&targets).all(|(offset, target)| offset >= target))
-        })
+        })?;
+        if recorder.now_ms() - begin_ms > LOGGED_WAIT_MS {
+            recorder.record(Event::ClientLog { client, lines: consumer.context().take() });
+        }
+        Ok(())
     }
 
-    fn poll(consumer: &BaseConsumer, offsets: &mut ReceivedOffsets) {
+    fn poll(consumer: &BaseConsumer<DebugLog>, offsets: &mut ReceivedOffsets) {
         // An application only logs the errors.
         if let Some(Ok(record)) = consumer.poll(POLL) {
             offsets[record.partition() as usize] = Some(record.offset());
@@ -198,6 +217,30 @@ impl Client {
         Ok(())
     }
 }
+
+/// The last lines that a consumer has logged. A line has the time of the poll that delivered it.
+struct DebugLog {
+    recorder: Arc<Recorder>,
+    lines: Mutex<VecDeque<String>>,
+}
+
+impl DebugLog {
+    fn take(&self) -> Vec<String> {
+        self.lines.lock().expect("one thread uses a consumer").drain(..).collect()
+    }
+}
+
+impl ClientContext for DebugLog {
+    fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
+        let mut lines = self.lines.lock().expect("one thread uses a consumer");
+        if lines.len() == LOG_LINES_MAX {
+            lines.pop_front();
+        }
+        lines.push_back(format!("{} {facility} {message}", self.recorder.now_ms()));
+    }
+}
+
+impl ConsumerContext for DebugLog {}
 
 /// The partition of each delivery report, and the offset unless the record has failed.
 #[derive(Default)]

@@ -406,6 +406,11 @@ pub enum Event {
         time_ms: u64,
         client: DefaultClient,
     },
+    /// The debug log of a consumer that has waited long. Each line starts with its time. No check reads it.
+    ClientLog {
+        client: DefaultClient,
+        lines: Vec<String>,
+    },
     /// The node did not become ready after the faults.
     NodeNotReady {
         node: u32,
