@@ -465,7 +465,7 @@ impl Replica {
     /// `CoordinatorLoading`, `NotCoordinator`.
     pub(crate) async fn coordinator_term(&self) -> ItemResult<Arc<LeaderTerm>> {
         match self.served_term(tokio::time::Instant::now() + PARK_MAX).await {
-            Ok(term) if term.has_lease() => Ok(term),
+            Ok(term) if term.await_lease().await => Ok(term),
             Err(_) if self.accepts_requests() => Err(BrokerError::CoordinatorLoading),
             Ok(_) | Err(_) => Err(BrokerError::NotCoordinator),
         }

@@ -519,7 +519,7 @@ fn early_ack_is_not_confirmed_without_writable_quorum() {
 
 /// A fetch that has records of other partitions does not wait after an error, and neither does this one.
 #[scenario]
-fn read_waits_briefly_for_an_expired_lease() {
+fn read_and_group_request_wait_briefly_for_an_expired_lease() {
     let nodes: [_; 2] = TestNode::cluster(&|_, _| {});
     nodes[0].create_topic("t", 1, &[("retention.ms", "-1")]);
     wait_for_rest(&nodes);
@@ -538,6 +538,11 @@ fn read_waits_briefly_for_an_expired_lease() {
     expire_lease();
     let (fetched, ()) = leader.run(join(fetch(), async { follower.resume() }));
     assert_eq!(fetched.unwrap().records.len(), 1);
+
+    expire_lease();
+    let describe = leader.groups().describe_group(GroupId("g".to_owned()));
+    let (described, ()) = leader.run(join(describe, async { follower.resume() }));
+    assert!(matches!(described, Ok(None)), "{described:?}");
 
     expire_lease();
     let rejection = BrokerError::NotLeader { leader: None, epoch: None, cause: NotLeaderCause::NoLease };

@@ -40,7 +40,7 @@ use self::timers::Timers;
 use self::transactions::{QueuedUpdate, Transactions};
 use crate::replica::Replica;
 
-/// How long reads wait for an expired lease. Followers that are running have begun an election by then.
+/// How long requests wait for an expired lease. Followers that are running have begun an election by then.
 const RENEWAL_WAIT_MS: u64 = 500;
 const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const NO_DEADLINE: u64 = u64::MAX;
@@ -158,7 +158,7 @@ impl LeaderTerm {
 
     /// As [`Self::has_lease`], but it waits briefly for a renewal. On busy cores, a lease can expire without an election.
     ///
-    /// All reads share one deadline per expiry, so a leader that is cut off soon rejects them at once.
+    /// All requests share one deadline per expiry, so a leader that is cut off soon rejects them at once.
     pub(super) async fn await_lease(&self) -> bool {
         while !self.has_lease() {
             let group = self.replica.group();
