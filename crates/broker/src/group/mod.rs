@@ -90,7 +90,10 @@ impl Coordinator {
             drop(term);
             response.await.ok()
         };
-        self.replica.group().unless_suspended(exchange).await.flatten().ok_or(BrokerError::NotCoordinator)
+        let response = self.replica.group().unless_suspended(exchange).await.flatten();
+        // The end of the term rejects the pending requests.
+        self.replica.wait_for_handover().await;
+        response.ok_or(BrokerError::NotCoordinator)
     }
 
     async fn send_event(&self, event: impl FnOnce(RequestId) -> Event + Send + 'static) -> ItemResult<ReplyBody> {

@@ -467,7 +467,19 @@ impl Replica {
         match self.served_term(tokio::time::Instant::now() + PARK_MAX).await {
             Ok(term) if term.await_lease().await => Ok(term),
             Err(_) if self.accepts_requests() => Err(BrokerError::CoordinatorLoading),
-            Ok(_) | Err(_) => Err(BrokerError::NotCoordinator),
+            Ok(_) | Err(_) => {
+                self.wait_for_handover().await;
+                Err(BrokerError::NotCoordinator)
+            }
+        }
+    }
+
+    /// Waits for the end of a leadership transfer that has ended this node's lease.
+    ///
+    /// A client that gets NOT_COORDINATOR earlier finds the old coordinator again. librdkafka 2.16 then backs off for up to 3 s.
+    pub(crate) async fn wait_for_handover(&self) {
+        if self.term().is_none_or(|term| !term.has_lease()) {
+            let _ = self.group().transferring_leadership().wait_for(|is_transferring| !is_transferring).await;
         }
     }
 

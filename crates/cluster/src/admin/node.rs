@@ -62,8 +62,8 @@ impl Call for Drain {
     }
 }
 
-/// Waits until the responding members follow another leader. A transfer ends when its election begins, and a member with a slow disk
-/// names this node until it has stored the new term.
+/// Waits until the responding members follow another leader. A member with a slow disk names this node after the end of a transfer,
+/// until it has stored the new term.
 async fn wait_for_successor(shared: &Shared, group: &RaftGroup) {
     let mut backoff = Backoff::until(Instant::now() + SUCCESSOR_WAIT);
     while !group.current_leadership().is_self {

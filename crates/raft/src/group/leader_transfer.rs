@@ -34,7 +34,7 @@ pub enum TransferError {
 }
 
 impl RaftGroup {
-    /// Transfers leadership to another voter if this node is the leader. Waits for the transfer, with a timeout.
+    /// Transfers leadership to another voter if this node is the leader. Waits until it knows its successor, with a timeout.
     ///
     /// The sequencer pauses ([`RaftGroup::transferring_leadership`]) while pending proposals commit. Those are acknowledged, and
     /// later requests can be rejected as definitely not written.
@@ -74,12 +74,14 @@ impl RaftGroup {
         if !has_copy {
             return Err(TransferError::Behind(to));
         }
-        self.lease.begin_transfer(self.leadership.borrow().term.0);
+        let term = self.leadership.borrow().term;
+        self.lease.begin_transfer(term.0);
         let triggered = self.raft.trigger().transfer_leader(replica.0).await;
         triggered.map_err(|fatal| TransferError::Stopped(super::error_text::fatal(&fatal)))?;
         let mut leadership = self.leadership.clone();
         // The transfer cannot be cancelled now: the core rejects proposals until any other node is the leader.
-        let _ = tokio::time::timeout(TRANSFER_TIMEOUT, leadership.wait_for(|now| !now.is_self)).await;
+        let elected = leadership.wait_for(|now| now.term > term && now.leader.is_some());
+        let _ = tokio::time::timeout(TRANSFER_TIMEOUT, elected).await;
         Ok(())
     }
 

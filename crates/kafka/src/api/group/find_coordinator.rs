@@ -36,10 +36,12 @@ impl Handler for FindCoordinatorRequest {
         let key_type = request.key_type;
         if version >= 4 {
             dedup_by_key(&mut request.coordinator_keys, Clone::clone);
+            wait_for_successors(&server, key_type, &request.coordinator_keys).await;
             let coordinators =
                 request.coordinator_keys.into_iter().map(|key| coordinator(&server, context, key_type, key)).collect();
             return FindCoordinatorResponse::default().with_coordinators(coordinators);
         }
+        wait_for_successors(&server, key_type, std::slice::from_ref(&request.key)).await;
         let found = coordinator(&server, context, key_type, request.key);
         FindCoordinatorResponse::default()
             .with_error_code(found.error_code)
@@ -47,6 +49,17 @@ impl Handler for FindCoordinatorRequest {
             .with_node_id(found.node_id)
             .with_host(found.host)
             .with_port(found.port)
+    }
+}
+
+/// Waits while the coordinator of a group is suspected. A consumer that is sent to a dead node backs off for longer than the
+/// election takes.
+async fn wait_for_successors(server: &ServerState, key_type: i8, keys: &[StrBytes]) {
+    for group in server.broker.replication().groups().filter(|group| group.expects_successor()) {
+        let is_affected = |key: &StrBytes| server.broker.metadata().coordinating_group(key) == Ok(group.id());
+        if key_type == GROUP && keys.iter().any(is_affected) {
+            group.wait_for_successor().await;
+        }
     }
 }
 
