@@ -291,7 +291,7 @@ fn records_without_a_timestamp_do_not_expire() {
     let cluster = cluster(1, "[broker]\nretention_check_interval_ms = 50\n");
     let mut client = cluster.node(0).client();
     for (topic, timestamp) in [("timeless", TimestampMs(-1)), ("old", TimestampMs(1))] {
-        client.create_topic(topic, &[("retention.ms", "1000")]);
+        client.create_topic(topic, &[("retention.ms", "3600000")]);
         let mut builder = BatchBuilder::new();
         builder.push(timestamp, None, Some(b"value")).expect("a small record");
         let records = builder.build().expect("a record").into_bytes();
