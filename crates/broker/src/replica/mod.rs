@@ -477,9 +477,11 @@ impl Replica {
     /// Waits for the end of a leadership transfer that has ended this node's lease.
     ///
     /// A client that gets NOT_COORDINATOR earlier finds the old coordinator again. librdkafka 2.16 then backs off for up to 3 s.
+    /// A suspension ends the wait: on a hung disk, the transfer lasts until its timeout, although the successor leads.
     pub(crate) async fn wait_for_handover(&self) {
         if self.term().is_none_or(|term| !term.has_lease()) {
-            let _ = self.group().transferring_leadership().wait_for(|is_transferring| !is_transferring).await;
+            let mut transferring = self.group().transferring_leadership();
+            self.group().unless_suspended(transferring.wait_for(|is_transferring| !is_transferring)).await;
         }
     }
 
