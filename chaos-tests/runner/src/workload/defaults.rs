@@ -89,9 +89,6 @@ impl WaitWatch {
     }
 }
 
-/// The last offset that a consumer has received, by partition.
-type ReceivedOffsets = [Option<i64>; PARTITIONS];
-
 struct Client {
     shared: Arc<Shared>,
     topic: String,
@@ -107,18 +104,14 @@ impl Client {
     }
 
     fn run_consumer(&self) -> Result<()> {
-        let consumer = self.consumer("group")?;
-        let mut offsets = [None; PARTITIONS];
+        let mut member = self.member("group")?;
         self.repeat(PAUSE, || {
-            self.receive(DefaultClient::Consumer, &consumer, &mut offsets)?;
+            self.receive(DefaultClient::Consumer, &mut member)?;
             self.wait(DefaultClient::CommittingConsumer, || {
                 // With NoOffset, an earlier commit has left nothing to do.
-                match consumer.commit_consumer_state(CommitMode::Sync) {
+                match member.consumer.commit_consumer_state(CommitMode::Sync) {
                     Ok(()) | Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::NoOffset)) => Ok(true),
-                    Err(_) => {
-                        Self::poll(&consumer, &mut offsets);
-                        Ok(false)
-                    }
+                    Err(_) => member.poll().map(|()| false),
                 }
             })
         })
@@ -131,8 +124,8 @@ impl Client {
     fn run_new_consumers(&self) -> Result<()> {
         self.repeat(NEW_CLIENT_PAUSE, || {
             // In a used group, it would wait out the session of a member whose LeaveGroup was lost.
-            let consumer = self.consumer(&format!("group-{}", self.shared.recorder.now_ms()))?;
-            self.receive(DefaultClient::NewConsumer, &consumer, &mut [None; PARTITIONS])
+            let mut member = self.member(&format!("group-{}", self.shared.recorder.now_ms()))?;
+            self.receive(DefaultClient::NewConsumer, &mut member)
         })
     }
 
@@ -147,14 +140,13 @@ impl Client {
         Ok(client::defaults(&self.shared.bootstrap).create_with_context(Reports::default())?)
     }
 
-    fn consumer(&self, group: &str) -> Result<BaseConsumer<DebugLog>> {
+    fn member(&self, group: &str) -> Result<Member> {
         let mut config = client::defaults(&self.shared.bootstrap);
         config.set("group.id", format!("{}-{group}", self.topic));
         config.set("debug", "broker,cgrp,metadata,topic").set_log_level(RDKafkaLogLevel::Debug);
         let log = DebugLog { recorder: Arc::clone(&self.shared.recorder), lines: Mutex::default() };
-        let consumer: BaseConsumer<_> = config.create_with_context(log)?;
-        consumer.subscribe(&[&self.topic])?;
-        Ok(consumer)
+        let consumer = config.create_with_context(log)?;
+        Ok(Member { consumer, pending_topic: Some(self.topic.clone()), offsets: [None; PARTITIONS] })
     }
 
     /// Waits until every partition has acknowledged a record. A record that fails is sent again.
@@ -182,30 +174,18 @@ impl Client {
     }
 
     /// Waits until the consumer has received what is acknowledged by now.
-    fn receive(
-        &self,
-        client: DefaultClient,
-        consumer: &BaseConsumer<DebugLog>,
-        offsets: &mut ReceivedOffsets,
-    ) -> Result<()> {
+    fn receive(&self, client: DefaultClient, member: &mut Member) -> Result<()> {
         let recorder = &self.shared.recorder;
         let begin_ms = recorder.now_ms();
         let targets = self.acked_offsets.each_ref().map(|offset| Some(offset.load(Ordering::Relaxed)));
         self.wait(client, || {
-            Self::poll(consumer, offsets);
-            Ok(offsets.iter().zip(&targets).all(|(offset, target)| offset >= target))
+            member.poll()?;
+            Ok(member.offsets.iter().zip(&targets).all(|(offset, target)| offset >= target))
         })?;
         if recorder.now_ms() - begin_ms > LOGGED_WAIT_MS {
-            recorder.record(Event::ClientLog { client, lines: consumer.context().take() });
+            recorder.record(Event::ClientLog { client, lines: member.consumer.context().take() });
         }
         Ok(())
-    }
-
-    fn poll(consumer: &BaseConsumer<DebugLog>, offsets: &mut ReceivedOffsets) {
-        // An application only logs the errors.
-        if let Some(Ok(record)) = consumer.poll(POLL) {
-            offsets[record.partition() as usize] = Some(record.offset());
-        }
     }
 
     /// Records one wait, which lasts until `step` returns true or the run ends.
@@ -214,6 +194,31 @@ impl Client {
         recorder.record(Event::WaitBegan { time_ms: recorder.now_ms(), client });
         while !self.stop.is_requested() && !step()? {}
         recorder.record(Event::WaitEnded { time_ms: recorder.now_ms(), client });
+        Ok(())
+    }
+}
+
+/// A consumer in a group.
+struct Member {
+    consumer: BaseConsumer<DebugLog>,
+    /// The topic, until the consumer has subscribed to it.
+    pending_topic: Option<String>,
+    /// The last received offset, by partition.
+    offsets: [Option<i64>; PARTITIONS],
+}
+
+impl Member {
+    /// Subscribes once the consumer knows the cluster. With any broker, librdkafka 2.16 can lose its request for the metadata of
+    /// an earlier subscription, and then waits for five minutes.
+    fn poll(&mut self) -> Result<()> {
+        let knows_cluster = |_: &mut String| self.consumer.client().fetch_cluster_id(POLL).is_some();
+        if let Some(topic) = self.pending_topic.take_if(knows_cluster) {
+            self.consumer.subscribe(&[&topic])?;
+        }
+        // An application only logs the errors.
+        if let Some(Ok(record)) = self.consumer.poll(POLL) {
+            self.offsets[record.partition() as usize] = Some(record.offset());
+        }
         Ok(())
     }
 }
