@@ -118,7 +118,8 @@ impl BucketService {
         let epoch = state.epoch;
         let draft = self.read_draft(&state).await?.unwrap_or_default();
         let mut saver = DraftSaver::new(self, draft.clone(), epoch);
-        let request = BackupRequest { epoch, bases: newest(&state), draft, with_uncommitted: false };
+        let urgent_after = super::schedule::urgent_after(&state, self.replicas.clock().now());
+        let request = BackupRequest { epoch, bases: newest(&state), draft, with_uncommitted: false, urgent_after };
         let checks_epoch = !self.replicas.cluster.system().injected_bugs().deposed_backup();
         let written = tokio::select! {
             biased;

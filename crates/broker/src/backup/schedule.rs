@@ -150,6 +150,12 @@ pub(super) fn next_backup_at(state: &BucketState, now: TimestampMs) -> Option<Ti
     )
 }
 
+/// How long a backup that starts now yields to clients: until the schedule is half an interval late. `None` without a schedule.
+pub(super) fn urgent_after(state: &BucketState, now: TimestampMs) -> Option<Duration> {
+    let late_at_ms = next_backup_at(state, now)?.0.saturating_add_unsigned(state.policy.interval_ms? / 2);
+    Some(Duration::from_millis(u64::try_from(late_at_ms.saturating_sub(now.0)).unwrap_or(0)))
+}
+
 /// The newest backup that lacks nothing.
 pub(crate) fn last_complete(state: &BucketState) -> Option<&BackupSummary> {
     state.own_backups().rfind(|backup| backup.warnings.is_empty())
@@ -228,6 +234,22 @@ mod tests {
             missing_groups: Vec::new(),
             is_adopted: false,
         })
+    }
+
+    #[test]
+    fn a_backup_yields_until_the_schedule_is_half_an_interval_late() {
+        // The backups are from the times 100, 200 and 300.
+        for (interval_ms, count, now, expected_ms) in [
+            (None, 3, 900, None),
+            (Some(100), 0, 900, Some(50)),
+            (Some(100), 3, 300, Some(150)),
+            (Some(100), 3, 420, Some(30)),
+            (Some(100), 3, 900, Some(0)),
+        ] {
+            let policy = BackupPolicy { interval_ms, ..BackupPolicy::default() };
+            let state = BucketState { policy, backups: backups()[..count].to_vec(), ..BucketState::default() };
+            assert_eq!(urgent_after(&state, TimestampMs(now)), expected_ms.map(Duration::from_millis), "at {now}");
+        }
     }
 
     #[test]

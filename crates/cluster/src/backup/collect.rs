@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use duolog_bucket::{Bucket, Objects};
 use duolog_raft::transport::codec::proto::BackupMessage;
@@ -38,7 +39,7 @@ pub(crate) async fn write(
     request: BackupRequest,
     progress: &Progress,
 ) -> io::Result<WrittenBackup> {
-    let BackupRequest { epoch, bases, draft, with_uncommitted } = request;
+    let BackupRequest { epoch, bases, draft, with_uncommitted, urgent_after } = request;
     let bucket = shared.options.bucket.as_ref().ok_or_else(|| io::Error::other(NO_BUCKET))?;
     let cluster_id =
         shared.identity.get().cluster_id.ok_or_else(|| io::Error::other("this node has not joined a cluster yet"))?;
@@ -70,6 +71,7 @@ pub(crate) async fn write(
         reusable,
         omitted,
         with_uncommitted,
+        urgent_after,
         progress,
     };
     let written = backup.write().await;
@@ -107,6 +109,7 @@ struct Backup<'a> {
     /// The data groups without a quorum.
     omitted: Vec<BrokerGroupId>,
     with_uncommitted: bool,
+    urgent_after: Option<Duration>,
     progress: &'a Progress,
 }
 
@@ -168,6 +171,7 @@ impl Backup<'_> {
                 prefix: self.prefix.clone(),
                 epoch,
                 with_uncommitted,
+                urgent_after: self.urgent_after,
                 base: self.base_of(group, &listed),
             };
             match source {

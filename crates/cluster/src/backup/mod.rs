@@ -22,6 +22,7 @@ pub(crate) mod source;
 mod upload;
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_bucket::{Bucket, BucketError, ErrorKind, Objects};
@@ -52,6 +53,8 @@ pub struct BackupRequest {
     pub draft: Draft,
     /// Whether to work without a quorum, and include unapplied entries as if they were committed. Such a backup has its own prefix.
     pub with_uncommitted: bool,
+    /// After this time, its reads no longer yield to clients. With `None`, only the last ones do not.
+    pub urgent_after: Option<Duration>,
 }
 
 /// The result of [`crate::Cluster::write_backup`].

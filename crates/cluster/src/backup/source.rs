@@ -24,6 +24,7 @@ use futures_util::stream::BoxStream;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{MutexGuard, mpsc};
+use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 
@@ -45,6 +46,7 @@ pub(super) struct Begin {
     pub(super) prefix: String,
     pub(super) epoch: u64,
     pub(super) with_uncommitted: bool,
+    pub(super) urgent_after: Option<Duration>,
     pub(super) base: Base,
 }
 
@@ -94,7 +96,7 @@ pub(super) async fn receive<T: DeserializeOwned>(messages: &mut Messages) -> Res
 
 /// Performs the steps that follow a [`Begin`]. An error ends the returned stream.
 pub(crate) async fn serve(shared: &Shared, mut steps: Messages) -> Result<Messages, Status> {
-    let Begin { group, prefix, epoch, with_uncommitted, base } = receive(&mut steps).await?;
+    let Begin { group, prefix, epoch, with_uncommitted, urgent_after, base } = receive(&mut steps).await?;
     let group = shared.group(group).ok_or_else(|| Status::unavailable("the replica has moved; retry"))?;
     let bucket = shared.options.bucket.as_ref().ok_or_else(|| Status::failed_precondition(super::NO_BUCKET))?;
     // The collecting node reads all the time, and there is one reply per object.
@@ -113,7 +115,8 @@ pub(crate) async fn serve(shared: &Shared, mut steps: Messages) -> Result<Messag
         // This may be the last replica, so a backup without the batches that are lost is better than none.
         lost: with_uncommitted.then(Vec::new),
     };
-    let source = Source { group: group.clone(), with_uncommitted, uploader };
+    let urgent_at = urgent_after.and_then(|duration| Instant::now().checked_add(duration));
+    let source = Source { group: group.clone(), with_uncommitted, urgent_at, uploader };
     group.tasks().spawn("backup", Some(group.id()), async move {
         // A send fails if the collecting node has closed the stream.
         let end_step = || drop(sender.send(Ok(encode(&Reply::Done(None)))));
@@ -131,6 +134,7 @@ pub(crate) async fn serve(shared: &Shared, mut steps: Messages) -> Result<Messag
 struct Source {
     group: Arc<RaftGroup>,
     with_uncommitted: bool,
+    urgent_at: Option<Instant>,
     uploader: Uploader,
 }
 
@@ -153,9 +157,7 @@ impl Source {
         }
         // An older state may point to batches that the reused packs lack.
         self.until_applied(base.applied_next).await?;
-        self.uploader
-            .reuse(&group.live_batches(duolog_scheduler::Work::Upload), &group.live_sizes(), base.packs)
-            .await?;
+        self.uploader.reuse(&self.live_batches(), &group.live_sizes(), base.packs).await?;
         let mut paused = None;
         let mut checkpoint = None;
         let last = loop {
@@ -163,7 +165,7 @@ impl Source {
                 Step::Packs => {
                     // Read this first: an entry must not be taken for dead because its rows do not exist yet.
                     let end = group.applied_next();
-                    self.uploader.pack_below(&group.live_batches(duolog_scheduler::Work::Upload), end).await?;
+                    self.uploader.pack_below(&self.live_batches(), end).await?;
                 }
                 // The checkpoint needs its batches even if log start offsets advance meanwhile.
                 Step::PauseCleaner => paused = Some(group.cleaner.pause().await),
@@ -182,6 +184,12 @@ impl Source {
         let (paused, checkpoint) =
             paused.zip(checkpoint).ok_or_else(|| io::Error::other("the backup has skipped a step"))?;
         self.finish(checkpoint, log_end, paused, base.parts).await
+    }
+
+    fn live_batches(&self) -> LiveBatches {
+        let mut live = self.group.live_batches(duolog_scheduler::Work::Upload);
+        live.urgent_at = self.urgent_at;
+        live
     }
 
     async fn until_applied(&self, applied_next: u64) -> io::Result<()> {

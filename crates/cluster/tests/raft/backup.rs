@@ -120,6 +120,25 @@ fn a_backup_waits_for_no_other_work_while_it_pauses_the_cleaner() {
 }
 
 #[scenario]
+fn a_backup_yields_to_other_work_only_until_it_is_late() {
+    let nodes = Nodes::led_by(1, Settings::small_segments());
+    for round in 0..8 {
+        load(&nodes, 1, &format!("kept {round}"), 20);
+    }
+    nodes.running().into_iter().for_each(|id| occupy_scheduler(&nodes, id, Work::Upload));
+    let groups = [1, 2, 3].map(|id| nodes.group(id));
+    let waited = || groups.iter().map(|group| group.scheduler().usage(Work::Upload).waited).sum::<Duration>();
+    let wait_of_backup = |urgent_after| {
+        let before = waited();
+        nodes.back_up(1, BackupRequest { urgent_after, ..BackupRequest::default() }).unwrap();
+        waited() - before
+    };
+    let unlimited = wait_of_backup(None);
+    let limited = wait_of_backup(Some(unlimited / 8));
+    assert!(!limited.is_zero() && limited < unlimited / 2, "{limited:?} of {unlimited:?}");
+}
+
+#[scenario]
 fn a_round_of_the_cleaner_becomes_urgent_when_a_backup_or_a_repair_waits() {
     let mut settings = Settings::small_segments();
     (settings.cleaner.interval_ms, settings.cleaner.pack_idle_ms) = (5_000, 0);

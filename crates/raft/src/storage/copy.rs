@@ -16,6 +16,7 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::storage::scrub::Scrub;
 use crate::storage::state_dir::StateFiles;
@@ -58,6 +59,8 @@ pub struct LiveBatches {
     pub(crate) work: Work,
     /// While this has a receiver, a backup or a repair waits for the reads.
     pub(crate) waiters: watch::Sender<()>,
+    /// From then on, the reads do not yield to clients.
+    pub urgent_at: Option<Instant>,
     /// Shared by clones. They make the search for the same or the next range cheap.
     pub(crate) cursors: Arc<Mutex<Cursors>>,
 }
@@ -65,12 +68,13 @@ pub struct LiveBatches {
 impl LiveBatches {
     /// Keep the result while going through a log: its first search costs more than those of the following ranges.
     pub fn new(state: Arc<dyn StateFiles>, sources: BatchSources, work: Work) -> Self {
-        Self { state, sources, work, waiters: watch::Sender::default(), cursors: Arc::default() }
+        Self { state, sources, work, waiters: watch::Sender::default(), urgent_at: None, cursors: Arc::default() }
     }
 
     /// The kind of the next step.
     pub(crate) fn work(&self) -> Work {
-        if self.waiters.receiver_count() > 0 { Work::UrgentCleaning } else { self.work }
+        let is_late = self.urgent_at.is_some_and(|at| at <= Instant::now());
+        if is_late || self.waiters.receiver_count() > 0 { Work::UrgentCleaning } else { self.work }
     }
 
     /// Runs a short piece of blocking work when the scheduler allows it.
