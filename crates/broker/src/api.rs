@@ -29,8 +29,8 @@ pub use crate::partition::read::fetch_set::FetchSet;
 pub use crate::partition::read::list_offsets::{FoundOffset, OffsetQuery};
 pub use crate::partition::read::reader::EpochCheck;
 pub use crate::partition::read::unread::{UnreadBatches, VerifiedPiece};
-pub use crate::partition::unconfirmed::Unconfirmed;
 pub use crate::replica::AckLease;
+pub use crate::replica::unconfirmed::Unconfirmed;
 pub use crate::transaction::TransactionalProducer;
 pub use crate::transaction::admin::TransactionView;
 pub use duolog_leader::groups::{

@@ -15,7 +15,6 @@ use crate::error::{BrokerError, ItemResult};
 use crate::message::DeferredHandle;
 use crate::metadata::image::PartitionLocation;
 use crate::partition::produce::{PendingResponse, submit, wait};
-use crate::partition::unconfirmed::Unconfirmed;
 use crate::replica::{PARK_MAX, Replica};
 
 /// Timeout for the acknowledgement.
@@ -100,7 +99,7 @@ pub(super) async fn end_deferred(
     let location = locate(service, &handle)?;
     let response = submit_end(&replica, &location, &handle, end)?;
     let sequenced = wait(&replica, response, deadline).await?;
-    service.partitions.confirm(Unconfirmed::new((), sequenced.lease))
+    service.partitions.confirm(sequenced.stored()).map(drop)
 }
 
 /// Looks up the handle's partition in the catalog.

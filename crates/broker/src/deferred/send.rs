@@ -22,10 +22,10 @@ use crate::monitoring::activity::Volume;
 use crate::partition::append::{read_bytes, write_bytes};
 use crate::partition::batch_parts::{Part, delayed};
 use crate::partition::produce::{Acks, ExtraReplicas, effective_durability, submit_batch, validate_batch, wait};
-use crate::partition::unconfirmed::Unconfirmed;
 use crate::partition::validator::rocketmq_rules;
 use crate::partition::{PartitionService, codecs, light_flags};
-use crate::replica::Sequenced;
+use crate::replica::Stored;
+use crate::replica::unconfirmed::Unconfirmed;
 
 /// A message to store.
 #[derive(Debug, Clone)]
@@ -184,14 +184,17 @@ async fn send_one(
         false => submit()?,
     };
     drop(turn);
-    let Sequenced { base_offset, lease, entry, deferred_slot, .. } = wait(&replica, response, deadline).await?;
+    let sequenced = wait(&replica, response, deadline).await?;
+    let entry = sequenced.entry;
     extra_replicas.wait(&replica, entry, deadline).await?;
     let (durability, _) = effective_durability(&location, acks, false);
     service.counters.count_produced(&location.topic.counters, location.group, volume, durability, started_at.elapsed());
     let partition = location.partition;
-    let handle = entry.zip(deferred_slot).map(|((term, index), slot)| DeferredHandle { partition, index, term, slot });
-    let offset = handle.is_none().then_some(base_offset);
-    Ok(Unconfirmed::new(Sent { partition, offset, handle }, lease))
+    Ok(sequenced.stored().map(|Stored { base_offset, deferred_slot, .. }| {
+        let handle =
+            entry.zip(deferred_slot).map(|((term, index), slot)| DeferredHandle { partition, index, term, slot });
+        Sent { partition, offset: handle.is_none().then_some(base_offset), handle }
+    }))
 }
 
 /// The deferral of a message; `None` if it is already due.

@@ -220,7 +220,8 @@ impl MirrorTerm {
 
     async fn finish(&self, Submitted { topic, volume, responses }: Submitted, started_at: Instant) -> ItemResult<()> {
         for response in responses {
-            response.await.map_err(|_| outcome_unknown())??;
+            let sequenced = response.await.map_err(|_| outcome_unknown())??;
+            self.partitions.confirm(sequenced.stored())?;
         }
         let took = started_at.elapsed();
         self.partitions.counters.count_produced(&topic.counters, self.group(), volume, Durability::SYNC_SYNC, took);

@@ -92,5 +92,6 @@ async fn store(
     let deferred = deliver_at.map(|time| Deferred { reason: DeferredReason::Delayed, time });
     let part = Part { batch, deferred, split_position: deferred.map(|_| 0), batch_steps: None, light_flags };
     let response = submit_batch(&location, &replica, part, Acks::All { timeout: ATTEMPT_TIMEOUT }, None)?;
-    Ok(wait(&replica, response, deadline(ATTEMPT_TIMEOUT)).await?.base_offset)
+    let sequenced = wait(&replica, response, deadline(ATTEMPT_TIMEOUT)).await?;
+    Ok(service.confirm(sequenced.stored())?.base_offset)
 }

@@ -23,9 +23,9 @@ use crate::error::{BrokerError, ItemResult, NotLeaderCause, StorageError};
 use crate::metadata::image::{PartitionLocation, Topic, TopicRef, WritablePartition, Writer};
 use crate::monitoring::activity::Volume;
 use crate::partition::batch_parts::{Part, split};
-use crate::partition::unconfirmed::Unconfirmed;
 use crate::partition::validator::{batch_error, kafka_rules};
 use crate::partition::{PartitionService, codecs, light_flags};
+use crate::replica::unconfirmed::Unconfirmed;
 use crate::replica::{Replica, Sequenced, outcome_unknown};
 
 /// Maximum flush delay for half messages in topics with asynchronous flush.
@@ -243,23 +243,23 @@ impl PendingBatch {
         // Records with different delivery times have no common offset. Clients count up from the base offset (only
         // Java's understands −1), so it is low enough that all results stay negative.
         let no_offset = Offset(-i64::try_from(self.responses.len()).unwrap_or(i64::MAX));
-        let mut kept: Option<Produced> = None;
+        let mut last_stored = None;
         let mut last_entry = None;
-        let mut last_lease = None;
         for response in self.responses {
-            let Sequenced { base_offset, log_append_time, lease, entry, .. } =
-                wait(&self.replica, response, deadline).await?;
-            last_entry = last_entry.max(entry);
-            let base_offset = if self.is_split { no_offset } else { base_offset };
-            last_lease = lease.or(last_lease);
-            kept = Some(Produced { base_offset, log_append_time, log_start_offset: self.log_start });
+            let sequenced = wait(&self.replica, response, deadline).await?;
+            last_entry = last_entry.max(sequenced.entry);
+            last_stored = Some(sequenced.stored().after(last_stored));
         }
         drop(memory);
         self.extra_replicas.wait(&self.replica, last_entry, deadline).await?;
         let counters = &self.topic.counters;
         let took = started_at.elapsed();
         service.counters.count_produced(counters, self.replica.id(), self.volume, self.durability, took);
-        Ok(Unconfirmed::new(kept.expect("a valid batch has a record"), last_lease))
+        Ok(last_stored.expect("a valid batch has a record").map(|stored| Produced {
+            base_offset: if self.is_split { no_offset } else { stored.base_offset },
+            log_append_time: stored.log_append_time,
+            log_start_offset: self.log_start,
+        }))
     }
 }
 

@@ -17,6 +17,7 @@ pub(crate) mod scrubber;
 pub(crate) mod sequencer;
 pub(crate) mod store;
 pub(crate) mod term;
+pub(crate) mod unconfirmed;
 mod view;
 pub(crate) mod watermark_history;
 
@@ -48,6 +49,7 @@ use crate::replica::sequencer::inbox::Inbox;
 use crate::replica::store::StateReader;
 use crate::replica::term::retention_timer::DueChecks;
 use crate::replica::term::{LeaderTerm, StartTasks};
+use crate::replica::unconfirmed::Unconfirmed;
 use crate::replica::view::StateView;
 use crate::replica::watermark_history::WatermarkHistory;
 
@@ -65,15 +67,29 @@ pub struct AckLease {
 
 /// The result of sequencing an item.
 #[derive(Debug, Clone, Copy)]
+#[must_use = "an acknowledgement needs a confirmation"]
 pub(crate) struct Sequenced {
+    stored: Stored,
+    /// Set if the ack point does not require a quorum.
+    lease: Option<AckLease>,
+    /// The entry that carries it; `None` when it was applied before.
+    pub(crate) entry: Option<(Term, LogIndex)>,
+}
+
+impl Sequenced {
+    /// What the writer may be told after the confirmation.
+    pub(crate) fn stored(self) -> Unconfirmed<Stored> {
+        Unconfirmed::new(self.stored, self.lease)
+    }
+}
+
+/// Where and when an item was stored.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Stored {
     /// Offset of the first record.
     pub(crate) base_offset: Offset,
     /// The time that the leader stamped, if it did.
     pub(crate) log_append_time: Option<TimestampMs>,
-    /// Set if the ack point does not require a quorum.
-    pub(crate) lease: Option<AckLease>,
-    /// The entry that carries it; `None` when it was applied before.
-    pub(crate) entry: Option<(Term, LogIndex)>,
     /// The slot of a deferred batch.
     pub(crate) deferred_slot: Option<u32>,
 }

@@ -18,7 +18,7 @@ use crate::group;
 use crate::group::offset_commit::{OffsetCommits, PartitionOffset};
 use crate::partition::codecs;
 use crate::partition::produce::{Acks, ProduceMemory, ProducePartition, Produced, ValidBatch};
-use crate::partition::unconfirmed::Unconfirmed;
+use crate::replica::unconfirmed::Unconfirmed;
 use crate::transaction::TransactionalProducer;
 
 /// Keeps the pipelined requests of each transactional id in order while one of them waits for the coordinator.

@@ -75,7 +75,7 @@ fn idle_rows(count: i64) -> [u64; 2] {
                 ProducePartition { topic: topic_ref(name), partition: 0, records: keyed(now, number, number, b"v") };
             let produce =
                 node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default());
-            node.runtime.block_on(produce).remove(0).unwrap();
+            let _ = node.runtime.block_on(produce).remove(0).unwrap();
         }
     }
     for _ in 0..count / 5 {

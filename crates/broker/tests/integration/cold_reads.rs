@@ -49,7 +49,7 @@ fn produce(node: &Node, value: &[u8]) {
         broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()).await
     });
     until("the produce request completes", || task.is_finished());
-    node.runtime.block_on(task).unwrap().remove(0).unwrap();
+    let _ = node.runtime.block_on(task).unwrap().remove(0).unwrap();
 }
 
 /// A node with topic "t" and without a tail cache.

@@ -171,7 +171,7 @@ fn a_delayed_message_supersedes_and_is_superseded_at_its_offset() {
         delivery: Delivery::At(TimestampMs(due)),
         has_light_queues: false,
     };
-    node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
+    let _ = node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
     until_offsets(&node, 0, &[1]);
     let delivered = node.receive(1, HOUR_MS);
     assert_eq!(values(&delivered), ["delayed"]);

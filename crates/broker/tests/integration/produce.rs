@@ -65,7 +65,7 @@ fn sequencer_lingers_after_many_senders_only_if_it_wakes_up_late() {
     async fn send(broker: Broker) -> Duration {
         let (records, sent_at) = (batch(BatchBuilder::new(), &[1], 1).into_bytes(), Instant::now());
         let request = ProducePartition { topic: TopicRef::Name("t".to_owned()), partition: 0, records };
-        broker.partitions().produce(vec![request], ALL, Default::default()).await.swap_remove(0).unwrap();
+        let _ = broker.partitions().produce(vec![request], ALL, Default::default()).await.swap_remove(0).unwrap();
         sent_at.elapsed()
     }
     let node = Node::start_with(|settings, _| settings.produce_linger_max = LINGER);

@@ -196,7 +196,11 @@ fn woken_fetch_keeps_the_records_of_other_partitions_and_counts_their_bytes() {
         let mut waiting = pin!(partitions.fetch(fetch));
         assert!(waiting.as_mut().now_or_never().is_none());
         let request = ProducePartition { topic: topic(), partition: 1, records };
-        partitions.produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()).await.remove(0).unwrap();
+        let _ = partitions
+            .produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default())
+            .await
+            .remove(0)
+            .unwrap();
         waiting.await
     });
     let found: Vec<_> =

@@ -233,7 +233,7 @@ fn commit_after_lost_marker(first: TransactionOutcome, is_before_recovery: bool)
             Acks::All { timeout: TIMEOUT },
             Default::default(),
         );
-        nodes[0].run(produce).remove(0).unwrap();
+        let _ = nodes[0].run(produce).remove(0).unwrap();
     };
     let end = |node: &TestNode, outcome| {
         retry(|| node.run(node.transactions().end_txn(producer.clone(), outcome, V1))).is_ok()

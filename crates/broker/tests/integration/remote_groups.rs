@@ -178,7 +178,7 @@ fn partition_leader_joins_and_aborts_a_transaction_without_its_coordinating_grou
     let batches =
         vec![ProducePartition { topic: topic(), partition: 0, records: records.build().unwrap().into_bytes() }];
     let acks = Acks::All { timeout: TIMEOUT };
-    leader
+    let _ = leader
         .run(leader.transactions().produce_in_txn(id(), TransactionVersion::V2, batches, acks, Default::default()))
         .remove(0)
         .unwrap();

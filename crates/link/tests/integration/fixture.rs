@@ -135,7 +135,8 @@ impl Cluster {
             batch(BatchBuilder::new().producer(identity.id, identity.epoch, 0).transactional(), values).into_bytes();
         let (request, acks) =
             (vec![ProducePartition { topic: topic_ref(topic), partition: 0, records }], Acks::All { timeout: TIMEOUT });
-        self.run(service.produce_in_txn(id.clone(), TransactionVersion::V2, request, acks, Default::default()))
+        let _ = self
+            .run(service.produce_in_txn(id.clone(), TransactionVersion::V2, request, acks, Default::default()))
             .remove(0)
             .unwrap();
         TransactionalProducer { id, identity }

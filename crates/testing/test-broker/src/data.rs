@@ -62,7 +62,7 @@ impl TestNode {
         let request = vec![ProducePartition { topic: topic_ref(topic), partition, records }];
         let mut results =
             self.run(self.partitions().produce(request, Acks::All { timeout: TIMEOUT }, Default::default()));
-        results.remove(0).expect("the batch is stored");
+        results.remove(0).and_then(|produced| self.partitions().confirm(produced)).expect("the batch is stored");
     }
 
     /// The log end offset of a partition that this node leads. It includes records that are not acknowledged yet.

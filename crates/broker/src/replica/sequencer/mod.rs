@@ -43,7 +43,7 @@ use crate::replica::sequencer::logged_modes::LoggedModes;
 use crate::replica::sequencer::round_policy::RoundPolicy;
 use crate::replica::sequencer::window::{RateSample, Room, Window};
 use crate::replica::term::StartTasks;
-use crate::replica::{AckLease, Replica, Sequenced, Waiter, outcome_unknown};
+use crate::replica::{AckLease, Replica, Sequenced, Stored, Waiter, outcome_unknown};
 
 /// Backoff after a rejected barrier: a new leader must first hear from a quorum.
 const REOPEN_AFTER: Duration = Duration::from_millis(5);
@@ -469,11 +469,13 @@ impl Task {
         let Some(waiting) = self.waiting.remove(&reply.waiter) else { return };
         self.in_flight[position(waiting.ack_point)] -= 1;
         let to_sequenced = |produced: Acknowledgement, entry, lease| Sequenced {
-            base_offset: produced.base_offset,
-            log_append_time: waiting.stamps_time.then_some(produced.max_timestamp),
+            stored: Stored {
+                base_offset: produced.base_offset,
+                log_append_time: waiting.stamps_time.then_some(produced.max_timestamp),
+                deferred_slot: produced.deferred_slot,
+            },
             lease,
             entry,
-            deferred_slot: produced.deferred_slot,
         };
         match reply.outcome {
             ItemOutcome::WaitFor { term, index, ack_point, produced } => {

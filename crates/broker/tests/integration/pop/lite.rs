@@ -328,6 +328,6 @@ fn lite_cursors_and_light_message_queues_are_pending_state_for_a_link() {
     let node = Node::with_topic(&[]);
     let batch = batch(LIGHT_QUEUES_HEADER, [("a", "%LMQ%a,%LMQ%b")]);
     let message = SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::Now, has_light_queues: true };
-    node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
+    let _ = node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
     assert_pending(&node, None);
 }

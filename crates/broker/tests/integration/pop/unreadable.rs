@@ -67,7 +67,8 @@ fn every_record_of_a_batch_of_any_size_is_delivered() {
         builder.push(TimestampMs(1), None, Some(&vec![0; 4 << 20])).unwrap();
     }
     let produce = ProducePartition { topic: topic(), partition: 0, records: builder.build().unwrap().into_bytes() };
-    node.runtime
+    let _ = node
+        .runtime
         .block_on(node.broker.partitions().produce(vec![produce], Acks::Leader, Default::default()))
         .swap_remove(0)
         .unwrap();

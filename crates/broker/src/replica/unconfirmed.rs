@@ -1,11 +1,12 @@
 //! The last check before a write is acknowledged (ADR 0013).
 
 use crate::error::ItemResult;
-use crate::partition::PartitionService;
+use crate::replica::manager::ReplicaManager;
 use crate::replica::{AckLease, outcome_unknown};
 
-/// The result of a write that has reached its ack point. Only [`PartitionService::confirm`] returns the value.
+/// The result of a write that has reached its ack point. Only `PartitionService::confirm` returns the value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use = "an acknowledgement needs a confirmation"]
 pub struct Unconfirmed<T> {
     value: T,
     lease: Option<AckLease>,
@@ -22,24 +23,23 @@ impl<T> Unconfirmed<T> {
         Unconfirmed { value: convert(self.value), lease: self.lease }
     }
 
+    /// Makes the result of a request's last write depend on the lease of an `earlier` one too.
+    pub(crate) fn after<U>(self, earlier: Option<Unconfirmed<U>>) -> Self {
+        Self { lease: self.lease.or(earlier.and_then(|earlier| earlier.lease)), ..self }
+    }
+
     /// Whether the confirmation can fail. Otherwise its time does not matter.
     #[must_use]
     pub fn depends_on_lease(&self) -> bool {
         self.lease.is_some()
     }
-}
 
-impl PartitionService {
-    /// Returns the result of a write, if it may still be acknowledged. No await may come between this call and the response:
-    /// while the response is queued or the process is paused, a node without the records may become leader.
-    ///
-    /// # Errors
-    /// `RequestTimedOut`: the records may or may not be kept.
-    pub fn confirm<T>(&self, Unconfirmed { value, lease }: Unconfirmed<T>) -> ItemResult<T> {
-        let Some(lease) = lease else { return Ok(value) };
+    /// Returns the value if the lease still holds on this node.
+    pub(crate) fn confirm(self, replicas: &ReplicaManager) -> ItemResult<T> {
+        let Some(lease) = self.lease else { return Ok(self.value) };
         // A replica that has moved away may have passed the records on, so `NotLeader` would be wrong.
-        let replica = self.replicas.local(lease.broker_group).ok_or_else(outcome_unknown)?;
+        let replica = replicas.local(lease.broker_group).ok_or_else(outcome_unknown)?;
         let is_valid = replica.group().can_replicate(lease.term) || replica.group().injected_bugs().unconfirmed_acks();
-        if is_valid { Ok(value) } else { Err(outcome_unknown()) }
+        if is_valid { Ok(self.value) } else { Err(outcome_unknown()) }
     }
 }
