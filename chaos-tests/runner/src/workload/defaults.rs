@@ -208,8 +208,8 @@ struct Member {
 }
 
 impl Member {
-    /// Subscribes once the consumer knows the cluster. With any broker, librdkafka 2.16 can lose its request for the metadata of
-    /// an earlier subscription, and then waits for five minutes.
+    /// Subscribes once the consumer knows the cluster. Even with its own mock broker, librdkafka 2.16 can lose its request for the
+    /// metadata of an earlier subscription, and then waits for five minutes.
     fn poll(&mut self) -> Result<()> {
         let knows_cluster = |_: &mut String| self.consumer.client().fetch_cluster_id(POLL).is_some();
         if let Some(topic) = self.pending_topic.take_if(knows_cluster) {
