@@ -234,7 +234,7 @@ mod tests {
             assert!(is_valid(&command.clone().with("__ZONE_NAME", "z")));
             assert!(!is_signed_with(&command, command.text(SIGNATURE).unwrap(), "12345679"));
             assert!(!is_valid(&command.clone().with_body("other")));
-            for name in command.fields.keys().map(String::as_str).chain(["new"]) {
+            for name in command.fields.keys().map(|name| name.as_str()).chain(["new"]) {
                 assert!(!is_valid(&command.clone().with(name, "AAAA")), "{name}");
             }
         }

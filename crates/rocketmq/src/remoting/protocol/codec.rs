@@ -18,6 +18,7 @@ use bytes::{BufMut, Bytes};
 use duolog_frontend::handshake::{TLS_HANDSHAKE, UNEXPECTED_TLS};
 use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
+use smol_str::{SmolStr, ToSmolStr};
 
 use super::command::{Command, Kind};
 use super::json::variant_name;
@@ -171,9 +172,10 @@ fn decode_json(header: &[u8]) -> Result<Command, FrameError> {
         code: header.code,
         kind: kind_of(header.flag.unwrap_or(0)),
         opaque: header.opaque.unwrap_or(0),
-        language: header
-            .language
-            .map_or_else(|| LANGUAGES[OTHER_LANGUAGE].to_owned(), |language| variant_name(language.0, &LANGUAGES)),
+        language: header.language.map_or_else(
+            || LANGUAGES[OTHER_LANGUAGE].to_owned(),
+            |language| variant_name(language.0.into(), &LANGUAGES),
+        ),
         version: header.version.unwrap_or(0),
         remark: header.remark.filter(|remark| !remark.is_empty()),
         fields: header.ext_fields.map(|fields| fields.0).unwrap_or_default(),
@@ -187,7 +189,7 @@ fn encode_json(command: &Command, out: &mut Vec<u8>) {
     struct Header<'a> {
         code: i32,
         #[serde(skip_serializing_if = "Option::is_none")]
-        ext_fields: Option<&'a BTreeMap<String, String>>,
+        ext_fields: Option<&'a BTreeMap<SmolStr, SmolStr>>,
         flag: i32,
         language: &'a str,
         opaque: i32,
@@ -208,7 +210,7 @@ fn encode_json(command: &Command, out: &mut Vec<u8>) {
 }
 
 /// The members of `extFields` that are not null.
-struct Fields(BTreeMap<String, String>);
+struct Fields(BTreeMap<SmolStr, SmolStr>);
 
 impl<'de> Deserialize<'de> for Fields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -227,7 +229,7 @@ impl<'de> Visitor<'de> for FieldsVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Fields, A::Error> {
         let mut fields = BTreeMap::new();
-        while let Some((name, value)) = members.next_entry::<String, Option<Scalar>>()? {
+        while let Some((name, value)) = members.next_entry::<SmolStr, Option<Scalar>>()? {
             if let Some(Scalar(value)) = value {
                 fields.insert(name, value);
             }
@@ -240,7 +242,7 @@ impl<'de> Visitor<'de> for FieldsVisitor {
 }
 
 /// A string, or the text of an integer or a boolean. RocketMQ's broker accepts these as field values.
-struct Scalar(String);
+struct Scalar(SmolStr);
 
 impl<'de> Deserialize<'de> for Scalar {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -258,19 +260,19 @@ impl Visitor<'_> for ScalarVisitor {
     }
 
     fn visit_str<E: de::Error>(self, value: &str) -> Result<Scalar, E> {
-        Ok(Scalar(value.to_owned()))
+        Ok(Scalar(value.into()))
     }
 
     fn visit_i64<E: de::Error>(self, value: i64) -> Result<Scalar, E> {
-        Ok(Scalar(value.to_string()))
+        Ok(Scalar(value.to_smolstr()))
     }
 
     fn visit_u64<E: de::Error>(self, value: u64) -> Result<Scalar, E> {
-        Ok(Scalar(value.to_string()))
+        Ok(Scalar(value.to_smolstr()))
     }
 
     fn visit_bool<E: de::Error>(self, value: bool) -> Result<Scalar, E> {
-        Ok(Scalar(value.to_string()))
+        Ok(Scalar(value.to_smolstr()))
     }
 }
 
@@ -285,8 +287,8 @@ fn decode_binary(mut header: &[u8]) -> Result<Command, FrameError> {
     let mut fields = BTreeMap::new();
     while !entries.is_empty() {
         let length = usize::from(u16::from_be_bytes(take_array(&mut entries)?));
-        let name = text(take(&mut entries, length)?).into_owned();
-        fields.insert(name, text(take_sized(&mut entries)?).into_owned());
+        let name = text(take(&mut entries, length)?).into();
+        fields.insert(name, text(take_sized(&mut entries)?).into());
         if fields.len() > FIELDS_MAX {
             return Err(FrameError::Fields);
         }

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use smol_str::{SmolStr, ToSmolStr};
 
 use super::error::{RemotingError, Result};
 use super::{codes, lenient};
@@ -39,7 +40,7 @@ pub(crate) struct Command {
     /// The text of an error.
     pub(crate) remark: Option<String>,
     /// The fields of the request's own header (`extFields`).
-    pub(crate) fields: BTreeMap<String, String>,
+    pub(crate) fields: BTreeMap<SmolStr, SmolStr>,
     pub(crate) body: Bytes,
 }
 
@@ -63,8 +64,8 @@ impl Command {
     }
 
     /// Sets a field.
-    pub(crate) fn with(mut self, name: &str, value: impl ToString) -> Self {
-        self.fields.insert(name.to_owned(), value.to_string());
+    pub(crate) fn with(mut self, name: &str, value: impl ToSmolStr) -> Self {
+        self.fields.insert(name.into(), value.to_smolstr());
         self
     }
 
@@ -78,7 +79,7 @@ impl Command {
 
     /// A field, unless it is missing or empty.
     pub(crate) fn optional_text(&self, name: &str) -> Option<&str> {
-        self.fields.get(name).map(String::as_str).filter(|value| !value.is_empty())
+        self.fields.get(name).map(SmolStr::as_str).filter(|value| !value.is_empty())
     }
 
     /// A required field.
