@@ -136,7 +136,9 @@ impl Worker<'_> {
             .set("transactional.id", format!("{}chaos-worker-{}", self.shared.prefix, self.number))
             .set("transaction.timeout.ms", &timeout_ms)
             // It must not exceed the transaction timeout.
-            .set("message.timeout.ms", &timeout_ms);
+            .set("message.timeout.ms", &timeout_ms)
+            // In librdkafka 2.16, `send_offsets_to_transaction` can ignore its timeout, and block until a connection closes.
+            .set("connections.max.idle.ms", CALL_LIMIT.as_millis().to_string());
         let producer: Kafka = config.create().expect("valid settings");
         producer.init_transactions(CALL_LIMIT).ok()?;
         Some(producer)
