@@ -22,14 +22,22 @@ use crate::storage::scrub::Scrub;
 use crate::storage::state_dir::StateFiles;
 use crate::util::blocking::blocking;
 
-/// Limits of one page. It has at least one batch.
-const PAGE_ROWS: usize = 1_024;
-const PAGE_BYTES: u64 = 1 << 20;
+/// A page that is sent is small, because its rate is limited page by page.
+const PAGE: PageLimits = PageLimits { rows: 1_024, bytes: 1 << 20 };
+/// Each page takes two steps on other threads. With small pages, these cost the clients more than the copy itself.
+const LOCAL_PAGE: PageLimits = PageLimits { rows: 4_096, bytes: 4 << 20 };
 /// Rows that a measurement reads at a time.
 const MEASURED_ROWS: usize = 4_096;
 
 /// Verified batches in the order of their locations. An empty batch is one that a restored backup lacked.
 pub(crate) type Page = Vec<(BatchLocation, Bytes)>;
+
+/// The limits of one page. It has at least one batch.
+#[derive(Clone, Copy)]
+struct PageLimits {
+    rows: usize,
+    bytes: u64,
+}
 
 /// The other replicas of a broker group.
 pub(crate) trait BatchPeers: Send + Sync {
@@ -188,7 +196,12 @@ impl LiveBatches {
 
     /// Starts reading the batches of `range`.
     pub fn read(&self, range: Range<LogIndex>) -> BatchReader<'_> {
-        BatchReader { live: self, range, after: None, listed: Vec::new(), is_listed: false, lost: None }
+        BatchReader { live: self, range, after: None, listed: Vec::new(), is_listed: false, lost: None, page: PAGE }
+    }
+
+    /// As [`Self::read`], for a copy to this node's disk.
+    pub(crate) fn read_for_pack(&self, range: Range<LogIndex>) -> BatchReader<'_> {
+        BatchReader { page: LOCAL_PAGE, ..self.read(range) }
     }
 
     /// The entry of a live batch in `range` that this replica's files cannot provide, and the reason. `None` if they have all.
@@ -218,6 +231,7 @@ pub struct BatchReader<'a> {
     is_listed: bool,
     /// If set, a batch that no replica has is listed here and read as empty.
     pub lost: Option<Vec<BatchLocation>>,
+    page: PageLimits,
 }
 
 impl BatchReader<'_> {
@@ -254,15 +268,16 @@ impl BatchReader<'_> {
         }
         // If this call fails or is cancelled, the next one lists the rows again.
         self.is_listed = false;
-        let query = LiveQuery { range: self.range.clone(), partition: None, after: self.after, limit: PAGE_ROWS };
+        let page = self.page;
+        let query = LiveQuery { range: self.range.clone(), partition: None, after: self.after, limit: page.rows };
         let read = move |live: &LiveBatches| {
-            if !is_listed && page_length(&listed) == listed.len() {
+            if !is_listed && page_length(&listed, page) == listed.len() {
                 let after = listed.last().map(|row| row.location).or(query.after);
                 let rows = live.rows(&LiveQuery { after, ..query.clone() })?;
-                is_listed = rows.len() < PAGE_ROWS;
+                is_listed = rows.len() < page.rows;
                 listed.extend(rows.iter().map(|row| row.stored));
             }
-            let rows: Vec<_> = listed.drain(..page_length(&listed)).collect();
+            let rows: Vec<_> = listed.drain(..page_length(&listed, page)).collect();
             let locations: Vec<_> = rows.iter().map(|row| row.location).collect();
             let mut reads = Vec::with_capacity(rows.len());
             for (row, read) in rows.into_iter().zip(live.sources.log.read_batches(&locations)) {
@@ -304,14 +319,14 @@ impl BatchReader<'_> {
 }
 
 /// How many of the first rows form a page.
-fn page_length(rows: &[StoredBatch]) -> usize {
+fn page_length(rows: &[StoredBatch], page: PageLimits) -> usize {
     let mut bytes = 0;
     let fits = |row: &&StoredBatch| {
         let before = bytes;
         bytes += u64::from(row.location.size_bytes);
-        before < PAGE_BYTES
+        before < page.bytes
     };
-    rows.iter().take(PAGE_ROWS).take_while(fits).count()
+    rows.iter().take(page.rows).take_while(fits).count()
 }
 
 fn verified(state: &dyn StateFiles, batch: &StoredBatch, bytes: Bytes) -> Result<Bytes, String> {

@@ -416,7 +416,7 @@ async fn write_pack(
     if needed_bytes > cleaner.disk_monitor.free_bytes_now()? / 2 {
         return Err(no_room(needed_bytes));
     }
-    let mut reader = live.read(range.clone());
+    let mut reader = live.read_for_pack(range.clone());
     let mut writer = group.log().pack_writer(range).with_caching(caching);
     while let Some(mut page) = reader.next().await? {
         if group.injected_bugs().deferred_batches() {
