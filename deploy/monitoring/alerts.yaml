@@ -466,8 +466,8 @@ groups:
         expr: sum by (job, namespace) (duolog_check_back_parked) > 0
         labels: { severity: warning }
         annotations:
-          summary: "Prepared records without a verdict wait for an operator: {{ $value }}."
-          runbook_url: docs/operations/runbook.md#when-prepared-records-stay-in-doubt
+          summary: "Half messages or prepared records without an outcome wait for an operator: {{ $value }}."
+          runbook_url: docs/operations/runbook.md#when-half-messages-are-parked
 
       - alert: DuologChecksFailing
         expr: increase(duolog_check_back_failed_checks_total[10m]) > 0

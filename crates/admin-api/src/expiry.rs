@@ -32,7 +32,7 @@ pub struct Overdue {
     pub count: u64,
 }
 
-/// What can be overdue. Half messages are rolled back, or parked if a Kafka producer has prepared them.
+/// What can be overdue. Half messages are parked.
 /// After a recovery, the objects in the bucket that nothing names are listed too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]

@@ -90,7 +90,7 @@
 //! | `GET /transactions/kafka/{id}` | | [`KafkaTransaction`] |
 //! | `POST /transactions/kafka/{id}/abort` | | |
 //! | `GET /transactions/half/{id}` | | [`HalfMessageDetails`]; 400 if `id` is not the id of a half message |
-//! | `POST /transactions/half/{id}/commit`, `…/rollback` | | |
+//! | `POST /transactions/half/{id}/commit`, `…/rollback`, `…/resume` | | |
 //! | `GET /delayed-messages` | ?[`ListQuery`] | [`DelayedMessages`] |
 //! | `GET /users` | | [`UserList`] |
 //! | `POST`, `PATCH /users/{name}` | [`UserChange`] | `POST` creates, `PATCH` alters |

@@ -79,10 +79,8 @@ pub struct HalfMessage {
 pub enum HalfMessageState {
     /// Neither committed nor rolled back.
     Open,
-    /// A prepared record that is no longer checked. It is kept until a producer or an operator decides it.
+    /// It is no longer checked, and is kept until a producer or an operator decides it.
     Parked,
-    /// Its producer never resolved it.
-    GivenUp,
     RolledBack,
 }
 

@@ -14,7 +14,7 @@ pub struct FeatureLevel(pub u8);
 
 impl FeatureLevel {
     /// The level of version 0.1.0. Lower ones are those of development builds (ADR 0096).
-    pub const FIRST: Self = Self(4);
+    pub const FIRST: Self = Self(5);
     /// The highest level of a release build.
     pub const LATEST: Self = Self::FIRST;
     /// A level with another encoding, with which tests play the next release.

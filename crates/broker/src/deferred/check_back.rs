@@ -108,13 +108,13 @@ fn find_due(service: &DeferredService, term: &LeaderTerm, now: TimestampMs) -> I
         }
         // A record that is skipped was just decided, or its topic is missing from this node's catalog for now.
         if let Some(row) = reader::deferred(&*tables, partition, address)?
-            && let DeferredState::Prepared { prepared_at, .. } = row.state
+            && let DeferredState::Prepared { prepared_at, resumed_at, .. } = row.state
             && let Ok(location) = service.metadata.locate_by_id(partition)
         {
             bytes += row.size_bytes as usize;
             let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
             let park_ms = if may_park { location.topic.row.config.check_park_ms() } else { i64::MAX };
-            let park_at = TimestampMs(prepared_at.0.saturating_add(park_ms));
+            let park_at = TimestampMs(resumed_at.unwrap_or(prepared_at).0.saturating_add(park_ms));
             due.push(Due { topic: location.topic, handle, row, prepared_at, park_at });
         }
     }

@@ -13,11 +13,10 @@ use duolog_types::{TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 use super::record;
-use super::transaction_check::is_too_old;
 use crate::deferred::DeferredService;
 use crate::error::{BrokerError, ItemResult};
 use crate::message::DeferredHandle;
-use crate::message::properties::text;
+use crate::message::properties::{store_time, text};
 use crate::metadata::image::TopicRef;
 use crate::replica::Replica;
 
@@ -71,6 +70,8 @@ pub enum TransactionState {
         checks: u32,
         /// The time of the next check.
         next_check: TimestampMs,
+        /// When an operator last resumed its checks.
+        resumed_at: Option<TimestampMs>,
     },
     /// A Kafka producer has prepared it, and it has no verdict.
     InDoubt {
@@ -80,18 +81,15 @@ pub enum TransactionState {
         next_check: TimestampMs,
         /// When it arrived.
         prepared_at: TimestampMs,
+        /// When an operator last resumed its checks.
+        resumed_at: Option<TimestampMs>,
     },
-    /// Like `InDoubt`, but its checks have stopped.
+    /// Like `Open` or `InDoubt`, but its checks have stopped.
     Parked {
         /// The number of checks.
         checks: u32,
-        /// When it arrived.
-        prepared_at: TimestampMs,
-    },
-    /// Its producer never responded.
-    GivenUp {
-        /// When it expires.
-        kept_until: TimestampMs,
+        /// When it arrived, if a Kafka producer has prepared it.
+        prepared_at: Option<TimestampMs>,
     },
     /// It was rolled back.
     RolledBack {
@@ -103,12 +101,14 @@ pub enum TransactionState {
 impl TransactionState {
     fn of(state: &DeferredState) -> Option<Self> {
         match *state {
-            DeferredState::Half { check_at, checks } => Some(Self::Open { checks, next_check: check_at }),
-            DeferredState::GivenUp { keep_until } => Some(Self::GivenUp { kept_until: keep_until }),
+            DeferredState::Half { check_at, checks, resumed_at } => {
+                Some(Self::Open { checks, next_check: check_at, resumed_at })
+            }
+            DeferredState::ParkedHalf { checks, .. } => Some(Self::Parked { checks, prepared_at: None }),
             DeferredState::RolledBack { keep_until } => Some(Self::RolledBack { kept_until: keep_until }),
-            DeferredState::Prepared { prepared_at, check_at, checks, .. } => Some(match check_at {
-                Some(next_check) => Self::InDoubt { checks, next_check, prepared_at },
-                None => Self::Parked { checks, prepared_at },
+            DeferredState::Prepared { prepared_at, check_at, checks, resumed_at, .. } => Some(match check_at {
+                Some(next_check) => Self::InDoubt { checks, next_check, prepared_at, resumed_at },
+                None => Self::Parked { checks, prepared_at: Some(prepared_at) },
             }),
             DeferredState::Delayed { .. } | DeferredState::Committed { .. } | DeferredState::Visible { .. } => None,
         }
@@ -175,19 +175,19 @@ impl DeferredService {
         Ok(shown)
     }
 
-    /// The topic of each half message that would be rolled back or parked for its age at `now`. Blocks on disk reads.
+    /// The topic of each half message that would be parked for its age at `now`. Blocks on disk reads.
     pub(crate) fn overdue(&self, replica: &Arc<Replica>, now: TimestampMs) -> ItemResult<Vec<String>> {
         let catalog = self.metadata.catalog();
         let mut topics = Vec::new();
         for (partition, address) in waiting(replica, &[TimerKind::CheckBack, TimerKind::InDoubt], OVERDUE_READS_MAX)? {
             let Ok(Some(half)) = self.transaction_at(replica, partition, address) else { continue };
-            let is_overdue = match (half.state, catalog.by_id(partition.topic)) {
-                (TransactionState::Open { .. }, _) => is_too_old(&half.record, now),
-                (TransactionState::InDoubt { prepared_at, .. }, Some(topic)) => {
-                    now.0 - prepared_at.0 >= topic.row.config.check_park_ms()
-                }
-                _ => false,
+            let since = match half.state {
+                TransactionState::Open { resumed_at, .. } => resumed_at.unwrap_or_else(|| store_time(&half.record)),
+                TransactionState::InDoubt { prepared_at, resumed_at, .. } => resumed_at.unwrap_or(prepared_at),
+                TransactionState::Parked { .. } | TransactionState::RolledBack { .. } => continue,
             };
+            let park_ms = catalog.by_id(partition.topic).map(|topic| topic.row.config.check_park_ms());
+            let is_overdue = park_ms.is_some_and(|park_ms| now.0.saturating_sub(since.0) >= park_ms);
             topics.extend(is_overdue.then_some(half.topic));
         }
         Ok(topics)

@@ -21,8 +21,6 @@ use crate::replica::{PARK_MAX, Replica};
 pub(super) const END_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an outcome without delivery is retained, for retried requests.
 const OUTCOME_KEPT_MS: i64 = 3_600_000;
-/// How long a message whose producer never responded is retained for inspection.
-const GIVEN_UP_KEPT_MS: i64 = 72 * 3_600_000;
 /// The size charged to the sequencer's queue per request.
 pub(super) const END_BYTES: usize = 256;
 
@@ -82,11 +80,7 @@ fn may_be_tiered(replica: &Replica, handle: &DeferredHandle) -> ItemResult<bool>
     Ok(first.is_none_or(|first| first.row.sequenced_at() > handle.index))
 }
 
-pub(super) async fn end_deferred(
-    service: &DeferredService,
-    handle: DeferredHandle,
-    end: DeferredEnd,
-) -> ItemResult<()> {
+async fn end_deferred(service: &DeferredService, handle: DeferredHandle, end: DeferredEnd) -> ItemResult<()> {
     let deadline = Instant::now() + END_TIMEOUT;
     if service.metadata.catalog().by_id(handle.partition.topic).is_none() {
         // The topic was either deleted with its messages or is newer than the local catalog.
@@ -120,7 +114,6 @@ pub(super) fn submit_end(
 ) -> ItemResult<PendingResponse> {
     let (durability, flush) = location.durability();
     let now = replica.clock().now();
-    let kept_ms = if end == DeferredEnd::GiveUp { GIVEN_UP_KEPT_MS } else { OUTCOME_KEPT_MS };
     let item = EndItem {
         waiter: replica.inbox().waiter(),
         partition: handle.partition,
@@ -128,7 +121,7 @@ pub(super) fn submit_end(
         term: handle.term,
         end,
         now,
-        keep_until: TimestampMs(now.0.saturating_add(kept_ms)),
+        keep_until: TimestampMs(now.0.saturating_add(OUTCOME_KEPT_MS)),
         durability,
         flush,
         flush_records: location.topic.row.config.flush_messages(),

@@ -3,8 +3,7 @@
 //! ```text
 //!  send ──▶ [sequencer] ──▶ hidden slot ──▶ apply: row, timer ──┬─ deliver, when it is due ─────────┐
 //!                 ▲                                             ├─ end_transaction, recall ─────────┤
-//!                 │                                             └─ too many transaction checks ─────┤
-//!                 │                                             ├─ publish, after a commit verdict ─┤
+//!                 │                                             └─ publish, after a commit verdict ─┤
 //!                 └───────────────────── reference or close, one per message ◀──────────────────────┘
 //! ```
 //!
@@ -18,6 +17,7 @@ mod describe;
 pub(crate) mod end_transaction;
 pub(crate) mod light_admission;
 mod publication;
+mod resume;
 pub(crate) mod send;
 pub(crate) mod transaction_check;
 

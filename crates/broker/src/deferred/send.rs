@@ -12,7 +12,6 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::transaction_check::AGE_MAX;
 use crate::controller::internal_topics::TIMEOUT;
 use crate::deferred::{DeferredService, light_admission};
 use crate::error::{BrokerError, ItemResult};
@@ -26,6 +25,9 @@ use crate::partition::validator::rocketmq_rules;
 use crate::partition::{PartitionService, codecs, light_flags};
 use crate::replica::Stored;
 use crate::replica::unconfirmed::Unconfirmed;
+
+/// The latest first check of a half message, whatever its producer has requested.
+const FIRST_CHECK_MAX: Duration = Duration::from_secs(72 * 3_600);
 
 /// A message to store.
 #[derive(Debug, Clone)]
@@ -204,7 +206,7 @@ fn deferred(delivery: Delivery, now: TimeEstimate) -> ItemResult<Option<Deferred
         Delivery::At(time) => delayed(time, now).map_err(BrokerError::InvalidRecord),
         // A later first check would let the message outlive the maximum age and pin the log.
         Delivery::OnCommit { check_at } => {
-            let time = check_at.min(now.time + AGE_MAX);
+            let time = check_at.min(now.time + FIRST_CHECK_MAX);
             Ok(Some(Deferred { reason: DeferredReason::Half, time }))
         }
     }
@@ -244,7 +246,7 @@ mod tests {
         let check_at = TimestampMs(7);
         let half = Deferred { reason: DeferredReason::Half, time: check_at };
         assert_eq!(deferred(Delivery::OnCommit { check_at }, estimate), Ok(Some(half)));
-        let far = Deferred { reason: DeferredReason::Half, time: TimestampMs(1_000) + AGE_MAX };
+        let far = Deferred { reason: DeferredReason::Half, time: TimestampMs(1_000) + FIRST_CHECK_MAX };
         assert_eq!(deferred(Delivery::OnCommit { check_at: TimestampMs(i64::MAX) }, estimate), Ok(Some(far)));
     }
 }

@@ -1,19 +1,16 @@
-//! Transaction checks: queries the producers of overdue half messages, and eventually rolls the messages back.
+//! Transaction checks: queries the producers of overdue half messages, and eventually parks the messages (ADR 0105).
 //!
 //! ```text
-//! due ─▶ claim: other scans skip the message for a short time ─▶ sent ─▶ counted: again in 30 s
+//! due ─▶ claim: other scans skip the message for a short time ─▶ sent ─▶ counted: again after the topic's interval
 //!                                                             └▶ no producer: again when the claim expires
 //! ```
 //!
-//! As in RocketMQ, a message is checked every `transactionCheckInterval` (30 s), `transactionCheckMax` (15) times.
-//! Unlike RocketMQ, only checks that reach a producer count. Without producers, a message expires by age (RocketMQ's
-//! `fileReservedTime`).
+//! Unlike RocketMQ, only checks that reach a producer count. Without producers, a message is parked by its age.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_leader::sequencer::DeferredEnd;
 use duolog_record::Record;
 use duolog_state::command::{CheckBack, Command, DeferredCommand};
 use duolog_state::keys::TimerKind;
@@ -24,26 +21,18 @@ use futures_util::future::{OptionFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, timeout};
 
-use super::end_transaction::{end_deferred, locate};
+use super::end_transaction::locate;
 use super::record;
 use crate::deferred::DeferredService;
 use crate::error::{BrokerError, ItemResult};
 use crate::message::DeferredHandle;
 use crate::message::properties::store_time;
+use crate::metadata::image::Topic;
 use crate::replica::term::LeaderTerm;
 use crate::replica::{PARK_MAX, Replica, disk_read};
 
-/// Interval between two checks of a message.
-const CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// Duration of a claim, and so the delay before the next search for a producer.
-const CLAIM_TIME: Duration = Duration::from_secs(10);
-/// An older message is rolled back.
-pub(super) const AGE_MAX: Duration = Duration::from_secs(72 * 3_600);
-/// Maximum checks per message.
-const CHECKS_MAX: u32 = 15;
-/// Maximum backoff for an unreadable message. Its age is unknown; doubling the interval up to this limit rolls it back
-/// after three days.
-const UNREADABLE_BACKOFF_MAX: Duration = Duration::from_secs(14 * 3_600);
+/// The longest duration of a claim, and so the delay before the next search for a producer.
+const CLAIM_TIME_MAX: Duration = Duration::from_secs(10);
 /// A late claim or count is harmless: it is skipped once the message was claimed or counted again.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum messages per scan of a broker group.
@@ -71,6 +60,19 @@ struct Due {
     handle: DeferredHandle,
     row: DeferredRow,
     checks: u32,
+    resumed_at: Option<TimestampMs>,
+    topic: Arc<Topic>,
+}
+
+impl Due {
+    fn again_in(&self, now: TimestampMs, time_max: Duration) -> CheckBack {
+        check(self.handle, self.checks, now, self.topic.row.config.transaction_check_interval().min(time_max))
+    }
+
+    fn is_too_old(&self, record: &Record, now: TimestampMs) -> bool {
+        let since = self.resumed_at.unwrap_or_else(|| store_time(record));
+        now.0.saturating_sub(since.0) >= self.topic.row.config.check_park_ms()
+    }
 }
 
 impl DeferredService {
@@ -89,7 +91,7 @@ impl DeferredService {
     }
 
     /// Half messages that are due for a transaction check, in partitions that this node leads. An unresolved message is
-    /// returned again after 10 s, or 30 s after a [recorded check](Self::record_checks).
+    /// returned again after at most 10 s, or the topic's interval after a [recorded check](Self::record_checks).
     pub async fn due_checks(&self) -> Vec<TransactionCheck> {
         // Concurrently, so that a broker group without a quorum does not block the others.
         let scan_group = |term: Arc<LeaderTerm>| async move {
@@ -102,14 +104,15 @@ impl DeferredService {
     }
 
     /// Records checks that were sent to producers, each with its previous check count. A message with too many checks
-    /// is rolled back.
+    /// is parked when it is due again.
     pub async fn record_checks(&self, sent: &[(DeferredHandle, u32)]) {
         let now = self.replicas.clock().now();
         let mut by_group: BTreeMap<BrokerGroupId, Vec<CheckBack>> = BTreeMap::new();
         for (handle, checks) in sent.iter().copied() {
             // Deleting a topic also deletes its half messages.
             if let Ok(location) = locate(self, &handle) {
-                by_group.entry(location.group).or_default().push(check(handle, checks, now, CHECK_INTERVAL));
+                let interval = location.topic.row.config.transaction_check_interval();
+                by_group.entry(location.group).or_default().push(check(handle, checks, now, interval));
             }
         }
         for (group, due) in by_group {
@@ -140,64 +143,68 @@ async fn wait_in_group(replica: Arc<Replica>) {
 
 async fn of_group(service: &DeferredService, term: &LeaderTerm) -> ItemResult<Vec<TransactionCheck>> {
     let Some(now) = term.replica.clock().confirmed() else { return Ok(Vec::new()) };
-    let (overdue, mut due): (Vec<Due>, Vec<Due>) =
-        disk_read::cold(|| due(term, now)).await?.into_iter().partition(|due| due.checks >= CHECKS_MAX);
-    join_all(overdue.iter().map(|due| give_up(service, due))).await;
-    let claim = |due: &Due| check(due.handle, due.checks, now, CLAIM_TIME);
-    let claims: Vec<CheckBack> = due.iter().map(claim).collect();
+    let is_exhausted = |due: &Due| due.checks >= due.topic.row.config.transaction_checks_max();
+    let (mut to_park, mut due): (Vec<Due>, Vec<Due>) =
+        disk_read::cold(|| due(service, term, now)).await?.into_iter().partition(is_exhausted);
+    let claims: Vec<CheckBack> = due.iter().map(|due| due.again_in(now, CLAIM_TIME_MAX)).collect();
     let claimed = propose(term, claims, |due| DeferredCommand::Claim { due }).await?;
     let mut numbers = 0_u32..;
     due.retain(|_| numbers.next().is_some_and(|number| claimed.binary_search(&number).is_ok()));
     let mut due_checks = Vec::new();
-    let mut too_old = Vec::new();
     let mut unreadable = Vec::new();
     for due in due {
         match disk_read::cold(|| record(&term.replica, due.handle, &due.row)).await {
-            Ok(record) if service.replicas.expiry_time().is_some_and(|now| is_too_old(&record, now)) => {
-                too_old.push(due)
+            Ok(record) if service.replicas.expiry_time().is_some_and(|now| due.is_too_old(&record, now)) => {
+                to_park.push(due)
             }
-            Ok(record) => due_checks.extend(due_check(service, &due, record)),
+            Ok(record) => {
+                let topic = due.topic.row.name.clone();
+                due_checks.push(TransactionCheck { handle: due.handle, topic, record, checks: due.checks });
+            }
             Err(error) => {
                 let DeferredHandle { partition, index, .. } = due.handle;
                 tracing::error!(%partition, log_index = %index, %error, "failed to read a half message");
-                let again_in = (CHECK_INTERVAL * (1 << due.checks)).min(UNREADABLE_BACKOFF_MAX);
-                unreadable.push(check(due.handle, due.checks, now, again_in));
+                unreadable.push(due.again_in(now, Duration::MAX));
             }
         }
     }
-    join_all(too_old.iter().map(|due| give_up(service, due))).await;
-    // Unreadable messages cannot be checked, but counting them makes them expire.
+    park(term, &to_park, now).await?;
+    // Unreadable messages cannot be checked, but counting them gets them parked.
     count(term, unreadable).await?;
     Ok(due_checks)
 }
 
-pub(super) fn is_too_old(record: &Record, now: TimestampMs) -> bool {
-    now > store_time(record) + AGE_MAX
-}
-
 /// Due half messages, up to the limits of one scan: the oldest, and as many that overtake a backlog.
-fn due(term: &LeaderTerm, now: TimestampMs) -> ItemResult<Vec<Due>> {
+fn due(service: &DeferredService, term: &LeaderTerm, now: TimestampMs) -> ItemResult<Vec<Due>> {
     let tables = term.replica.unchecked_tables();
     let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, SCAN_MESSAGES_MAX);
     let timers = term.timers.check_backs.scan(read)?;
-    let (mut due, count) = with_rows(&*tables, &timers, now)?;
+    let (mut due, count) = with_rows(service, &*tables, &timers, now)?;
     let last = timers[..count].last().filter(|_| count < timers.len() || count == SCAN_MESSAGES_MAX);
     let last = last.filter(|_| timers.get(count).is_none_or(|next| next.time <= now));
     let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, TURN_ROWS);
-    due.extend(with_rows(&*tables, &term.timers.check_backs.take_turns(last, now, count, read)?, now)?.0);
+    due.extend(with_rows(service, &*tables, &term.timers.check_backs.take_turns(last, now, count, read)?, now)?.0);
     Ok(due)
 }
 
 /// The open half messages of the first timers, up to the byte limit. Also returns the number of these timers.
-fn with_rows(tables: &dyn TableReader, timers: &[reader::Timer], now: TimestampMs) -> ItemResult<(Vec<Due>, usize)> {
+fn with_rows(
+    service: &DeferredService,
+    tables: &dyn TableReader,
+    timers: &[reader::Timer],
+    now: TimestampMs,
+) -> ItemResult<(Vec<Due>, usize)> {
     let mut due = Vec::new();
+    let catalog = service.metadata.catalog();
     let mut bytes = 0;
     let mut count = 0;
     for timer in timers.iter().take_while(|timer| timer.time <= now) {
         count += 1;
         let row = reader::deferred(tables, timer.partition, timer.address)?;
         let Some(row) = row else { continue };
-        let DeferredState::Half { checks, .. } = row.state else { continue };
+        let DeferredState::Half { checks, resumed_at, .. } = row.state else { continue };
+        // Its topic was deleted, or is missing from this node's catalog for now.
+        let Some(topic) = catalog.by_id(timer.partition.topic).cloned() else { continue };
         bytes += row.size_bytes as usize;
         if bytes > SCAN_BYTES_MAX && !due.is_empty() {
             return Ok((due, count - 1));
@@ -205,18 +212,25 @@ fn with_rows(tables: &dyn TableReader, timers: &[reader::Timer], now: TimestampM
         let partition = timer.partition;
         let address = timer.address;
         let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
-        due.push(Due { handle, row, checks });
+        due.push(Due { handle, row, checks, resumed_at, topic });
     }
     Ok((due, count))
 }
 
-async fn give_up(service: &DeferredService, due: &Due) {
-    let DeferredHandle { partition, index, .. } = due.handle;
-    match end_deferred(service, due.handle, DeferredEnd::GiveUp).await {
-        Ok(()) => tracing::warn!(%partition, log_index = %index, checks = due.checks,
-            "rolled back a half message whose producer never responded"),
-        Err(error) => tracing::debug!(%partition, log_index = %index, %error, "failed to roll back a half message"),
+async fn park(term: &LeaderTerm, due: &[Due], now: TimestampMs) -> ItemResult<()> {
+    let checks = due.iter().map(|due| due.again_in(now, Duration::ZERO)).collect();
+    let mut counts = BTreeMap::<&str, usize>::new();
+    for number in propose(term, checks, |due| DeferredCommand::Park { due }).await? {
+        *counts.entry(&due[number as usize].topic.row.name).or_default() += 1;
     }
+    for (topic, count) in counts {
+        tracing::warn!(
+            topic,
+            count,
+            "parked half messages that have no outcome: find them with `duolog transaction list`, and resume or decide them"
+        );
+    }
+    Ok(())
 }
 
 fn check(handle: DeferredHandle, checks: u32, now: TimestampMs, again_in: Duration) -> CheckBack {
@@ -247,10 +261,4 @@ async fn propose(
         Response::CheckBacks { counted } => Ok(counted),
         other => Err(BrokerError::storage_failed(format!("unexpected response from the broker group: {other}"))),
     }
-}
-
-/// `None` if the topic was deleted.
-fn due_check(service: &DeferredService, due: &Due, record: Record) -> Option<TransactionCheck> {
-    let topic = service.metadata.catalog().by_id(due.handle.partition.topic)?.row.name.clone();
-    Some(TransactionCheck { handle: due.handle, topic, record, checks: due.checks })
 }

@@ -1,9 +1,11 @@
 //! `duolog transaction`: list, describe and end Kafka's transactions and the half messages of both protocols.
 
-use anyhow::{bail, ensure};
+use std::collections::BTreeSet;
+
+use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use duolog_admin_api::{
-    ErrorCode, HalfMessage, HalfMessageDetails, KafkaTransaction, ListQuery, Transactions, segment,
+    ErrorCode, HalfMessage, HalfMessageDetails, HalfMessageState, KafkaTransaction, ListQuery, Transactions, segment,
 };
 use serde::Serialize;
 use serde_json::json;
@@ -22,7 +24,7 @@ const ROWS_MAX: u32 = 10_000;
 /// Manages unfinished transactions of Kafka and RocketMQ producers.
 #[derive(Debug, Subcommand)]
 pub enum TransactionCommand {
-    /// Lists Kafka transactions that are not complete, and half messages: parked, open, given up, and recently rolled back.
+    /// Lists Kafka transactions that are not complete, and half messages: parked, open, and recently rolled back.
     #[command(visible_alias = "ls")]
     List(ListCommand),
     /// Shows a Kafka transactional id, or a half message with its properties and body.
@@ -32,6 +34,8 @@ pub enum TransactionCommand {
     /// Aborts a Kafka transaction and fences its producer, or rolls back an open or parked half message.
     #[command(visible_alias = "rollback")]
     Abort(EndCommand),
+    /// Checks parked half messages again, so that their producers decide them.
+    Resume(ResumeCommand),
 }
 
 #[derive(Debug, Args)]
@@ -80,6 +84,28 @@ pub struct EndCommand {
     yes: bool,
 }
 
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  duolog transaction resume SAcHBwcHBwcHBwcHBwcHBwcAAAAD...
+  duolog transaction resume --all --topic payments
+
+Start the producers first. A message without an outcome is parked again after its checks.")]
+pub struct ResumeCommand {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+    /// Transaction ids of half messages.
+    #[arg(required_unless_present = "all", conflicts_with = "all")]
+    ids: Vec<String>,
+    /// All parked messages.
+    #[arg(long)]
+    all: bool,
+    /// With --all, only those of this topic.
+    #[arg(short, long, conflicts_with = "ids")]
+    topic: Option<String>,
+}
+
 impl TransactionCommand {
     /// Runs the command.
     ///
@@ -91,6 +117,7 @@ impl TransactionCommand {
             Self::Describe(command) => block_on(describe(command))?,
             Self::Commit(command) => block_on(end(command, "commit", "committed"))?,
             Self::Abort(command) => block_on(end(command, "abort", "aborted"))?,
+            Self::Resume(command) => block_on(resume(command))?,
         }
         Ok(Exit::Success)
     }
@@ -278,6 +305,37 @@ async fn end(command: EndCommand, verb: &str, done: &str) -> anyhow::Result<()> 
         OutputFormat::Json => out.json(&json!({ "ended": ids, "as": verb })),
         OutputFormat::Table => Ok(()),
     }
+}
+
+async fn resume(command: ResumeCommand) -> anyhow::Result<()> {
+    let api = command.connection.api().await?;
+    let query = ListQuery { topic: command.topic, limit: Some(ROWS_MAX) };
+    let mut resumed = BTreeSet::new();
+    let mut ids = command.ids;
+    let mut warnings = Vec::new();
+    loop {
+        if command.all {
+            let listed: Transactions = api.query("/transactions", &query).await?;
+            let parked = listed.half_messages.into_iter().filter(|message| message.state == HalfMessageState::Parked);
+            // A message that is parked again meanwhile must not keep the command running.
+            ids = parked.map(|message| message.id).filter(|id| !resumed.contains(id)).collect();
+            warnings = listed.warnings;
+        }
+        if ids.is_empty() {
+            break;
+        }
+        for id in std::mem::take(&mut ids) {
+            let result = api.post::<()>(&format!("/transactions/half/{}/resume", segment(&id)), &()).await;
+            result.with_context(|| {
+                format!("cannot resume {id}, after {}", count(resumed.len() as u64, "other message"))
+            })?;
+            resumed.insert(id);
+        }
+    }
+    let line = format!("resumed the checks of {}", count(resumed.len() as u64, "half message"));
+    command.output.print(&json!({ "resumed": resumed }), &line)?;
+    ensure!(warnings.is_empty(), "further messages may be parked: {}", warnings.join("; "));
+    Ok(())
 }
 
 #[cfg(test)]

@@ -34,6 +34,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.api(Permission::Cluster(Describe), route!(describe_half));
     routes.api(Permission::Cluster(Alter), route!(commit));
     routes.api(Permission::Cluster(Alter), route!(roll_back));
+    routes.api(Permission::Cluster(Alter), route!(resume));
     routes.api(Permission::Cluster(Describe), route!(list_delayed));
 }
 
@@ -166,11 +167,10 @@ async fn abort_kafka(node: NodeHandles, caller: Caller, Path(Name(id)): Path<Nam
 
 fn half_row(transaction: HalfSummary) -> HalfMessage {
     let (state, checks, next_check_ms, kept_until_ms) = match transaction.state {
-        TransactionState::Open { checks, next_check } | TransactionState::InDoubt { checks, next_check, .. } => {
+        TransactionState::Open { checks, next_check, .. } | TransactionState::InDoubt { checks, next_check, .. } => {
             (HalfMessageState::Open, Some(checks), Some(next_check.0), None)
         }
         TransactionState::Parked { checks, .. } => (HalfMessageState::Parked, Some(checks), None, None),
-        TransactionState::GivenUp { kept_until } => (HalfMessageState::GivenUp, None, None, Some(kept_until.0)),
         TransactionState::RolledBack { kept_until } => (HalfMessageState::RolledBack, None, None, Some(kept_until.0)),
     };
     // No producer knows the id of a prepared record, so it can be short.
@@ -182,9 +182,8 @@ fn half_row(transaction: HalfSummary) -> HalfMessage {
         partition: transaction.handle.partition.partition,
         message_id: transaction.message_id,
         born_ms: match transaction.state {
-            TransactionState::InDoubt { prepared_at, .. } | TransactionState::Parked { prepared_at, .. } => {
-                Some(prepared_at.0)
-            }
+            TransactionState::InDoubt { prepared_at, .. }
+            | TransactionState::Parked { prepared_at: Some(prepared_at), .. } => Some(prepared_at.0),
             _ => Some(born_ms(transaction.born)),
         },
         state,
@@ -242,6 +241,14 @@ async fn commit(node: NodeHandles, caller: Caller, Path(Name(id)): Path<Name>) -
 #[utoipa::path(post, path = "/transactions/half/{id}/rollback", responses((status = 204)))]
 async fn roll_back(node: NodeHandles, caller: Caller, Path(Name(id)): Path<Name>) -> ApiResult<NoContent> {
     end(&node, &caller, &id, false).await
+}
+
+/// Starts the checks of a parked half message again, so that its producer decides it. An open one does not change.
+#[utoipa::path(post, path = "/transactions/half/{id}/resume", responses((status = 204)))]
+async fn resume(node: NodeHandles, caller: Caller, Path(Name(id)): Path<Name>) -> ApiResult<NoContent> {
+    deferred::resume_half(&node.broker, handle(&id)?).await?;
+    caller.changed(format_args!("resumed the checks of transaction {id}"));
+    Ok(NoContent)
 }
 
 fn delayed_row(delayed: DelayedSummary) -> DelayedMessage {

@@ -39,30 +39,25 @@ pub(super) enum Verdict {
 /// Validates an end against the applied state.
 pub(super) fn validate(state: &DeferredState, end: DeferredEnd) -> Verdict {
     let fits = |reason| match end {
-        DeferredEnd::Commit | DeferredEnd::RollBack | DeferredEnd::GiveUp => reason == DeferredReason::Half,
+        DeferredEnd::Commit | DeferredEnd::RollBack => reason == DeferredReason::Half,
         DeferredEnd::Deliver | DeferredEnd::Recall => reason == DeferredReason::Delayed,
         DeferredEnd::Publish { .. } => false,
     };
     match state {
-        DeferredState::Half { .. } if fits(DeferredReason::Half) => Verdict::Accept,
+        DeferredState::Half { .. } | DeferredState::ParkedHalf { .. } if fits(DeferredReason::Half) => Verdict::Accept,
         DeferredState::Delayed { .. } if fits(DeferredReason::Delayed) => Verdict::Accept,
         DeferredState::Committed { .. } if matches!(end, DeferredEnd::Publish { .. }) => Verdict::Accept,
         DeferredState::Visible { reason, offset, .. } if end.makes_visible() && fits(*reason) => {
             Verdict::Done(Some(*offset))
         }
-        // Giving up is a rollback by the broker.
-        DeferredState::RolledBack { .. } | DeferredState::GivenUp { .. }
-            if matches!(end, DeferredEnd::RollBack | DeferredEnd::GiveUp) =>
-        {
-            Verdict::Done(None)
-        }
+        DeferredState::RolledBack { .. } if end == DeferredEnd::RollBack => Verdict::Done(None),
         DeferredState::Half { .. }
         | DeferredState::Delayed { .. }
         | DeferredState::Prepared { .. }
         | DeferredState::Committed { .. }
         | DeferredState::Visible { .. }
         | DeferredState::RolledBack { .. }
-        | DeferredState::GivenUp { .. } => Verdict::Reject,
+        | DeferredState::ParkedHalf { .. } => Verdict::Reject,
     }
 }
 
@@ -77,7 +72,6 @@ impl DeferredEnd {
         match self {
             Self::Commit | Self::Deliver | Self::Publish { .. } => None,
             Self::RollBack => Some(Closing::RolledBack),
-            Self::GiveUp => Some(Closing::GivenUp),
             Self::Recall => Some(Closing::Recalled),
         }
     }
@@ -100,24 +94,18 @@ mod tests {
     fn deferred_batch_is_resolved_once_as_its_kind_allows() {
         let at = TimestampMs(9);
         let visible = |reason| DeferredState::Visible { reason, offset: Offset(3), checks: 0 };
-        let ends = [
-            DeferredEnd::Commit,
-            DeferredEnd::RollBack,
-            DeferredEnd::GiveUp,
-            DeferredEnd::Deliver,
-            DeferredEnd::Recall,
-        ];
+        let ends = [DeferredEnd::Commit, DeferredEnd::RollBack, DeferredEnd::Deliver, DeferredEnd::Recall];
         let accept = Verdict::Accept;
         let reject = Verdict::Reject;
         let done = Verdict::Done(None);
         let at_offset = Verdict::Done(Some(Offset(3)));
         for (state, expected) in [
-            (DeferredState::Half { check_at: at, checks: 2 }, [accept, accept, accept, reject, reject]),
-            (DeferredState::Delayed { deliver_at: at }, [reject, reject, reject, accept, accept]),
-            (visible(DeferredReason::Half), [at_offset, reject, reject, reject, reject]),
-            (visible(DeferredReason::Delayed), [reject, reject, reject, at_offset, reject]),
-            (DeferredState::RolledBack { keep_until: at }, [reject, done, done, reject, reject]),
-            (DeferredState::GivenUp { keep_until: at }, [reject, done, done, reject, reject]),
+            (DeferredState::Half { check_at: at, checks: 2, resumed_at: None }, [accept, accept, reject, reject]),
+            (DeferredState::ParkedHalf { parked_at: at, checks: 2 }, [accept, accept, reject, reject]),
+            (DeferredState::Delayed { deliver_at: at }, [reject, reject, accept, accept]),
+            (visible(DeferredReason::Half), [at_offset, reject, reject, reject]),
+            (visible(DeferredReason::Delayed), [reject, reject, at_offset, reject]),
+            (DeferredState::RolledBack { keep_until: at }, [reject, done, reject, reject]),
         ] {
             assert_eq!(ends.map(|end| validate(&state, end)), expected, "{state:?}");
         }

@@ -136,8 +136,6 @@ pub enum DeferredEnd {
     Commit,
     /// Its transaction is rolled back.
     RollBack,
-    /// Its transaction stayed unresolved and is abandoned.
-    GiveUp,
     /// Its delivery time has come: it becomes visible.
     Deliver,
     /// Its delivery is cancelled.

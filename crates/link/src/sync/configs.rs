@@ -31,6 +31,8 @@ const COPIED: &[&str] = &[
     "duolog.deletion.protection",
     "duolog.message.group.hash",
     "duolog.trace",
+    "duolog.transaction.check.interval.ms",
+    "duolog.transaction.check.max",
     "errors.deadletterqueue.group.enable",
     "lite.topic.expiration",
     "max.compaction.lag.ms",

@@ -18,7 +18,7 @@ const HEADER: EntryHeader = EntryHeader { run_term: Term(9), run: 2, number: 77 
 const ADDRESS: Address = Address { index: LogIndex(0x0102), slot: 0x0304 };
 const DEFERRED: Deferred = Deferred { reason: DeferredReason::Delayed, time: TimestampMs(5_000) };
 const PAYLOAD: Payload = Payload { address: ADDRESS, term: Term(7), start: 120, size_bytes: 90 };
-const CLOSE: Close = Close { address: ADDRESS, closing: Closing::GivenUp, keep_until: TimestampMs(6_000) };
+const CLOSE: Close = Close { address: ADDRESS, closing: Closing::Recalled, keep_until: TimestampMs(6_000) };
 
 fn meta(base_offset: Offset) -> BatchMeta {
     BatchMeta {
@@ -78,7 +78,7 @@ fn layout_matches_documentation() {
     assert_eq!(at(&slots[1])[..16], [0, 0, 0, 0, 0, 0, 0x13, 0x88, 1, 0, 0, 0, 0, 0, 0, 0]);
     let payload = [0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 3, 4, 0, 0, 0, 120, 0, 0, 0, 90, 0, 0, 0, 0];
     assert_eq!(at(&slots[2]), payload);
-    assert_eq!(at(&slots[3]), [0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 3, 4, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x17, 0x70]);
+    assert_eq!(at(&slots[3]), [0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 3, 4, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x17, 0x70]);
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn fixed_fields_of_each_kind_are_validated() {
         (range(2) + 28, 1, "reserved bytes"),
         (row(3) + 20, 0x80, "a close must have no record and no offset"),
         (row(3) + 31, 1, "a close must have no record and no offset"),
-        (range(3) + 12, 1, "unknown close type"),
+        (range(3) + 12, 2, "unknown close type"),
         (range(3) + 13, 1, "reserved bytes"),
         (row(3) + 35, 1, "a close must have 24 bytes"),
     ] {

@@ -115,7 +115,7 @@ fn apply_slot(
             let filter = before.map_or(BatchFilter::ANY, |row| row.filter);
             let location = Location { address, start, size_bytes, flags, filter, has_timestamp: true, arrival };
             index_records(context, own, term, slot, &location)?;
-            deferred::make_visible(context, slot, payload, before);
+            deferred::make_visible(context, slot, payload, before)?;
             if before.is_some_and(|row| row.has_light_queues) {
                 light::add_deferred(context, index, arrival, slot, address)?;
             }

@@ -10,7 +10,7 @@ use super::context::Context;
 use super::deferred;
 use crate::command::{CheckBack, CheckOutcome, Response};
 use crate::event::StateEvent;
-use crate::keys::check_back as key;
+use crate::keys::{TimerKind, check_back as key};
 use crate::rows::{CheckBackCounts, DeferredRow, DeferredState, ExpiringIdRow, PreparedIdRow};
 use crate::tables::TableId;
 use crate::{StateError, reader};
@@ -82,7 +82,9 @@ pub(super) fn record_checks(
             counts.failed_checks += u64::from(outcome == CheckOutcome::Failed);
         })?;
         let Some(row) = reader::deferred(&context.tables, partition, address)? else { continue };
-        let DeferredState::Prepared { id, prepared_at, check_at: Some(_), checks } = row.state else { continue };
+        let DeferredState::Prepared { id, prepared_at, check_at: Some(_), checks, resumed_at } = row.state else {
+            continue;
+        };
         let (check_at, checks) = match outcome {
             _ if checks != seen => continue,
             CheckOutcome::Sent => (Some(next), checks.saturating_add(1)),
@@ -93,7 +95,13 @@ pub(super) fn record_checks(
                 (None, checks)
             }
         };
-        set_state(context, partition, address, row, DeferredState::Prepared { id, prepared_at, check_at, checks });
+        set_state(
+            context,
+            partition,
+            address,
+            row,
+            DeferredState::Prepared { id, prepared_at, check_at, checks, resumed_at },
+        );
     }
     Ok(Response::Ok)
 }
@@ -115,14 +123,20 @@ pub(super) fn expire_ids(
 
 /// Stops counting a message as in doubt or parked, if it is either.
 pub(super) fn remove_from_counts(context: &mut Context<'_>, row: &DeferredRow) -> Result<(), StateError> {
-    let DeferredState::Prepared { check_at, .. } = row.state else { return Ok(()) };
-    count(context, |counts| {
-        let count = if check_at.is_some() { &mut counts.in_doubt } else { &mut counts.parked };
-        *count = count.saturating_sub(1);
-    })
+    match row.state.timer() {
+        Some((TimerKind::InDoubt, _)) => count(context, |counts| counts.in_doubt = counts.in_doubt.saturating_sub(1)),
+        Some((TimerKind::Parked, _)) => count(context, |counts| counts.parked = counts.parked.saturating_sub(1)),
+        Some(_) | None => Ok(()),
+    }
 }
 
-fn set_state(context: &mut Context<'_>, tp: TopicPartition, address: Address, row: DeferredRow, state: DeferredState) {
+pub(super) fn set_state(
+    context: &mut Context<'_>,
+    tp: TopicPartition,
+    address: Address,
+    row: DeferredRow,
+    state: DeferredState,
+) {
     deferred::delete_timer(context, address, &row);
     deferred::put(context, tp, address, &DeferredRow { state, ..row });
     if let Some((kind, time)) = state.timer() {
@@ -130,7 +144,7 @@ fn set_state(context: &mut Context<'_>, tp: TopicPartition, address: Address, ro
     }
 }
 
-fn count(context: &mut Context<'_>, change: impl FnOnce(&mut CheckBackCounts)) -> Result<(), StateError> {
+pub(super) fn count(context: &mut Context<'_>, change: impl FnOnce(&mut CheckBackCounts)) -> Result<(), StateError> {
     let mut counts = reader::check_back_counts(&context.tables)?;
     change(&mut counts);
     context.put(TableId::PreparedIds, key::COUNTS.to_vec(), &counts);

@@ -1,9 +1,10 @@
 //! The lifecycle of deferred (half or delayed) messages.
 //!
 //! ```text
-//!             ┌─ reference ─▶ Visible ─ local start passes the offset ─▶ ∅
-//!  Half ──────┼─ rolled back ▶ RolledBack ─┐
-//!             └─ given up ───▶ GivenUp ────┴─ expires at keep_until ─▶ ∅
+//!  Half ──────┬─ reference ─▶ Visible ─ local start passes the offset ─▶ ∅
+//!   │ ▲       └─ rolled back ▶ RolledBack ─ expires at keep_until ─▶ ∅
+//!   ▼ │ resume
+//!  ParkedHalf ── ends like Half
 //!  Delayed ───┬─ reference ─▶ Visible
 //!             └─ recalled ──▶ ∅
 //!  Prepared ──┬─ commit ────▶ Committed ─ reference ─▶ Visible
@@ -19,7 +20,7 @@ use duolog_record::BatchFilter;
 use duolog_record::entry::{Address, Close, Closing, Deferred, DeferredReason, Payload, Slot};
 use duolog_types::{Offset, TimestampMs, TopicId, TopicPartition};
 
-use super::check_back::{expire_ids, record_checks, remove_from_counts};
+use super::check_back::{count, expire_ids, record_checks, remove_from_counts, set_state};
 use super::context::Context;
 use crate::command::{CheckBack, DeferredCommand, Response};
 use crate::event::StateEvent;
@@ -38,6 +39,8 @@ pub(super) fn apply(context: &mut Context<'_>, command: DeferredCommand) -> Resu
         DeferredCommand::Expire { now } => delete_expired(context, now),
         DeferredCommand::RecordChecks { checks } => record_checks(context, &checks),
         DeferredCommand::ExpireIds { from, now } => expire_ids(context, from, now),
+        DeferredCommand::Park { due } => park(context, &due),
+        DeferredCommand::Resume { partition, address, now } => resume(context, partition, address, now),
     }
 }
 
@@ -53,11 +56,17 @@ pub(super) fn store(
 }
 
 /// Marks a message as visible after a reference added it to the consume queue.
-pub(super) fn make_visible(context: &mut Context<'_>, slot: &Slot, payload: Payload, before: Option<DeferredRow>) {
+pub(super) fn make_visible(
+    context: &mut Context<'_>,
+    slot: &Slot,
+    payload: Payload,
+    before: Option<DeferredRow>,
+) -> Result<(), StateError> {
     let tp = slot.partition;
     let address = payload.address;
     if let Some(row) = &before {
         delete_timer(context, address, row);
+        remove_from_counts(context, row)?;
     }
     let reason = before.and_then(|row| row.state.waiting()).unwrap_or(DeferredReason::Half);
     let checks = before.map_or(0, |row| row.state.checks());
@@ -67,6 +76,7 @@ pub(super) fn make_visible(context: &mut Context<'_>, slot: &Slot, payload: Payl
     let has_light_queues = before.is_some_and(|row| row.has_light_queues);
     put(context, tp, address, &DeferredRow { term, start, size_bytes, state, filter, has_light_queues });
     context.put(TableId::References, keys::reference(tp, slot.base_offset), &ReferenceRow(address));
+    Ok(())
 }
 
 /// Ends a deferred message without making it visible.
@@ -76,15 +86,13 @@ pub(super) fn close(context: &mut Context<'_>, tp: TopicPartition, close: Close)
         return Ok(());
     };
     delete_timer(context, address, &row);
+    remove_from_counts(context, &row)?;
     if row.has_light_queues {
         context.tables.delete(TableId::LightQueues, keys::light::deferred(tp, address));
     }
     match closing {
         Closing::RolledBack => {
             put(context, tp, address, &DeferredRow { state: DeferredState::RolledBack { keep_until }, ..row })
-        }
-        Closing::GivenUp => {
-            put(context, tp, address, &DeferredRow { state: DeferredState::GivenUp { keep_until }, ..row })
         }
         Closing::Recalled => delete(context, tp, address),
     }
@@ -120,9 +128,11 @@ fn check_back(context: &mut Context<'_>, due: &[CheckBack], increment: u32) -> R
     for (check, number) in due.iter().zip(0_u32..) {
         let CheckBack { partition, address, checks: seen, next } = *check;
         let Some(row) = reader::deferred(&context.tables, partition, address)? else { continue };
-        if matches!(row.state, DeferredState::Half { checks, .. } if checks == seen) {
+        if let DeferredState::Half { checks, resumed_at, .. } = row.state
+            && checks == seen
+        {
             delete_timer(context, address, &row);
-            let state = DeferredState::Half { check_at: next, checks: seen.saturating_add(increment) };
+            let state = DeferredState::Half { check_at: next, checks: seen.saturating_add(increment), resumed_at };
             put(context, partition, address, &DeferredRow { state, ..row });
             counted.push(number);
         } else if let DeferredState::Visible { reason: reason @ DeferredReason::Half, offset, checks } = row.state
@@ -134,6 +144,40 @@ fn check_back(context: &mut Context<'_>, due: &[CheckBack], increment: u32) -> R
         }
     }
     Ok(Response::CheckBacks { counted })
+}
+
+fn park(context: &mut Context<'_>, due: &[CheckBack]) -> Result<Response, StateError> {
+    let mut counted = Vec::new();
+    for (&CheckBack { partition, address, checks, next }, number) in due.iter().zip(0_u32..) {
+        let Some(row) = reader::deferred(&context.tables, partition, address)? else { continue };
+        if matches!(row.state, DeferredState::Half { .. }) && row.state.checks() == checks {
+            set_state(context, partition, address, row, DeferredState::ParkedHalf { parked_at: next, checks });
+            count(context, |counts| counts.parked += 1)?;
+            counted.push(number);
+        }
+    }
+    Ok(Response::CheckBacks { counted })
+}
+
+fn resume(
+    context: &mut Context<'_>,
+    tp: TopicPartition,
+    address: Address,
+    now: TimestampMs,
+) -> Result<Response, StateError> {
+    let Some(row) = reader::deferred(&context.tables, tp, address)? else { return Ok(Response::Unchanged) };
+    let resumed_at = Some(now);
+    let state = match row.state {
+        DeferredState::ParkedHalf { .. } => DeferredState::Half { check_at: now, checks: 0, resumed_at },
+        DeferredState::Prepared { id, prepared_at, check_at: None, .. } => {
+            count(context, |counts| counts.in_doubt += 1)?;
+            DeferredState::Prepared { id, prepared_at, check_at: Some(now), checks: 0, resumed_at }
+        }
+        _ => return Ok(Response::Unchanged),
+    };
+    remove_from_counts(context, &row)?;
+    set_state(context, tp, address, row, state);
+    Ok(Response::Ok)
 }
 
 fn delete_expired(context: &mut Context<'_>, now: TimestampMs) -> Result<Response, StateError> {

@@ -12,7 +12,7 @@ pub enum DeferredCommand {
         /// The half messages.
         due: Vec<CheckBack>,
     },
-    /// Deletes a limited number of expired rolled-back or abandoned messages, oldest first.
+    /// Deletes a limited number of expired rolled-back messages, oldest first.
     Expire {
         /// The leader's clock.
         now: TimestampMs,
@@ -32,6 +32,21 @@ pub enum DeferredCommand {
     ExpireIds {
         /// The earliest expiry that the leader found. A scan from the start would traverse tombstones.
         from: TimestampMs,
+        /// The leader's clock.
+        now: TimestampMs,
+    },
+    /// Stops the checks of half messages, unless they have ended or were checked meanwhile. Each [`CheckBack::next`] is the
+    /// leader's clock. The response is that of [`DeferredCommand::CheckBack`].
+    Park {
+        /// The half messages.
+        due: Vec<CheckBack>,
+    },
+    /// Starts the checks of a parked half message or record again, with a count of 0. Otherwise the response is `Unchanged`.
+    Resume {
+        /// The message's partition.
+        partition: TopicPartition,
+        /// The message's location in the log.
+        address: Address,
         /// The leader's clock.
         now: TimestampMs,
     },

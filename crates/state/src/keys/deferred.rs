@@ -21,7 +21,7 @@ pub enum TimerKind {
     Expiry,
     /// The next check of a prepared record.
     InDoubt,
-    /// A parked record, by the time of its prepare. It is never due.
+    /// A parked half message by the time at which it was parked, or a parked record by that of its prepare. It is never due.
     Parked,
     /// A committed record that has no offset yet. It is always due, and its time is the position of its verdict.
     Publication,

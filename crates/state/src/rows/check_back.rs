@@ -30,7 +30,7 @@ pub struct ExpiringIdRow(pub TopicPartition, pub IdHash);
 pub struct CheckBackCounts {
     /// Records without a verdict that are not parked.
     pub in_doubt: u64,
-    /// Records without a verdict whose checks have stopped.
+    /// Records without a verdict, and half messages, whose checks have stopped.
     pub parked: u64,
     /// Committed records.
     pub committed: u64,

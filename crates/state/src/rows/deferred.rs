@@ -35,6 +35,8 @@ pub enum DeferredState {
         check_at: TimestampMs,
         /// Transaction checks so far.
         checks: u32,
+        /// When an operator last resumed its checks. Its age counts from then.
+        resumed_at: Option<TimestampMs>,
     },
     /// A delayed message that is not due yet.
     Delayed {
@@ -55,10 +57,12 @@ pub enum DeferredState {
         /// When the row expires.
         keep_until: TimestampMs,
     },
-    /// Its producer never resolved the transaction. The row is retained for a while for inspection.
-    GivenUp {
-        /// When the row expires.
-        keep_until: TimestampMs,
+    /// A half message whose checks have stopped. It stays until its producer or an operator ends it.
+    ParkedHalf {
+        /// When its checks stopped.
+        parked_at: TimestampMs,
+        /// Transaction checks so far.
+        checks: u32,
     },
     /// A Kafka producer's half message without a verdict.
     Prepared {
@@ -70,6 +74,8 @@ pub enum DeferredState {
         check_at: Option<TimestampMs>,
         /// Checks so far.
         checks: u32,
+        /// When an operator last resumed its checks. Its age counts from then.
+        resumed_at: Option<TimestampMs>,
     },
     /// A Kafka producer's half message that is committed and waits for its offset.
     Committed {
@@ -91,11 +97,15 @@ impl DeferredRow {
     #[must_use]
     pub fn new(slot: &Slot, term: Term, deferred: Deferred, arrival: TimestampMs, filter: BatchFilter) -> Self {
         let state = match deferred.reason {
-            DeferredReason::Half => DeferredState::Half { check_at: deferred.time, checks: 0 },
+            DeferredReason::Half => DeferredState::Half { check_at: deferred.time, checks: 0, resumed_at: None },
             DeferredReason::Delayed => DeferredState::Delayed { deliver_at: deferred.time },
-            DeferredReason::CheckBack(id, _) => {
-                DeferredState::Prepared { id, prepared_at: arrival, check_at: Some(deferred.time), checks: 0 }
-            }
+            DeferredReason::CheckBack(id, _) => DeferredState::Prepared {
+                id,
+                prepared_at: arrival,
+                check_at: Some(deferred.time),
+                checks: 0,
+                resumed_at: None,
+            },
         };
         Self {
             term,
@@ -120,12 +130,13 @@ impl DeferredState {
     pub fn timer(&self) -> Option<(TimerKind, TimestampMs)> {
         match self {
             Self::Half { check_at, .. } => Some((TimerKind::CheckBack, *check_at)),
+            Self::ParkedHalf { parked_at, .. } => Some((TimerKind::Parked, *parked_at)),
             Self::Delayed { deliver_at } => Some((TimerKind::Delivery, *deliver_at)),
             Self::Prepared { check_at: Some(check_at), .. } => Some((TimerKind::InDoubt, *check_at)),
             Self::Prepared { check_at: None, prepared_at, .. } => Some((TimerKind::Parked, *prepared_at)),
             Self::Committed { position } => Some((TimerKind::Publication, TimestampMs(*position))),
             Self::Visible { .. } => None,
-            Self::RolledBack { keep_until } | Self::GivenUp { keep_until } => Some((TimerKind::Expiry, *keep_until)),
+            Self::RolledBack { keep_until } => Some((TimerKind::Expiry, *keep_until)),
         }
     }
 
@@ -133,8 +144,11 @@ impl DeferredState {
     #[must_use]
     pub fn checks(&self) -> u32 {
         match self {
-            Self::Half { checks, .. } | Self::Prepared { checks, .. } | Self::Visible { checks, .. } => *checks,
-            Self::Delayed { .. } | Self::RolledBack { .. } | Self::GivenUp { .. } | Self::Committed { .. } => 0,
+            Self::Half { checks, .. }
+            | Self::ParkedHalf { checks, .. }
+            | Self::Prepared { checks, .. }
+            | Self::Visible { checks, .. } => *checks,
+            Self::Delayed { .. } | Self::RolledBack { .. } | Self::Committed { .. } => 0,
         }
     }
 
@@ -142,9 +156,11 @@ impl DeferredState {
     #[must_use]
     pub fn waiting(&self) -> Option<DeferredReason> {
         match self {
-            Self::Half { .. } | Self::Prepared { .. } | Self::Committed { .. } => Some(DeferredReason::Half),
+            Self::Half { .. } | Self::ParkedHalf { .. } | Self::Prepared { .. } | Self::Committed { .. } => {
+                Some(DeferredReason::Half)
+            }
             Self::Delayed { .. } => Some(DeferredReason::Delayed),
-            Self::Visible { .. } | Self::RolledBack { .. } | Self::GivenUp { .. } => None,
+            Self::Visible { .. } | Self::RolledBack { .. } => None,
         }
     }
 }

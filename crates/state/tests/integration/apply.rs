@@ -147,7 +147,7 @@ fn check_deferred(tables: &dyn TableReader, sample: &SampleLog) {
         .collect();
     expected.sort_unstable();
     let mut timers = Vec::new();
-    for kind in [TimerKind::Delivery, TimerKind::CheckBack, TimerKind::Expiry] {
+    for kind in [TimerKind::Delivery, TimerKind::CheckBack, TimerKind::Expiry, TimerKind::Parked] {
         let of_kind = reader::timers(tables, kind, TimestampMs(i64::MIN), 10_000).unwrap();
         timers.extend(of_kind.iter().map(|timer| (kind, timer.time, timer.address, timer.partition)));
     }

@@ -192,6 +192,8 @@ fn commands() -> Vec<Command> {
         DeferredCommand::CheckBack { due: vec![check] },
         DeferredCommand::Expire { now: TimestampMs(99_000) },
         DeferredCommand::Claim { due: vec![check] },
+        DeferredCommand::Park { due: vec![check] },
+        DeferredCommand::Resume { partition: check.partition, address: check.address, now: check.next },
         DeferredCommand::RecordChecks { checks: vec![(check, CheckOutcome::Parked)] },
         DeferredCommand::ExpireIds { from: TimestampMs(0), now: TimestampMs(99_000) },
     ];

@@ -1,4 +1,6 @@
-//! The configs of check-back (ADR 0068).
+//! The configs of check-back (ADR 0068), and of the checks of half messages.
+
+use std::time::Duration;
 
 use super::TopicConfig;
 use crate::{AclOperation, Action};
@@ -21,10 +23,22 @@ impl TopicConfig {
         self.integer("duolog.check.interval.ms") << checks.min(DOUBLINGS_MAX)
     }
 
-    /// The age in milliseconds at which a record without a verdict is parked.
+    /// The age in milliseconds at which a half message or a record without a verdict is parked.
     #[must_use]
     pub fn check_park_ms(&self) -> i64 {
         self.integer("duolog.check.park.ms")
+    }
+
+    /// The time between two checks of a half message.
+    #[must_use]
+    pub fn transaction_check_interval(&self) -> Duration {
+        Duration::from_millis(self.integer("duolog.transaction.check.interval.ms").unsigned_abs())
+    }
+
+    /// The number of checks after which a half message is parked.
+    #[must_use]
+    pub fn transaction_checks_max(&self) -> u32 {
+        u32::try_from(self.integer("duolog.transaction.check.max")).expect("checked to be in range")
     }
 
     /// The further permission that setting a config of a topic or a group needs, because it makes the broker write to another topic.

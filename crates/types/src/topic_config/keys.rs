@@ -68,7 +68,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "duolog.check.park.ms",
         default: "259200000",
-        doc: "Milliseconds from a prepare until its checks stop. The record then waits for an operator or a late verdict, and is never discarded.",
+        doc: "Milliseconds from a prepare or a half message until its checks stop. It then waits for an operator or a late verdict, and is never discarded.",
         expected: "an integer of at least 0",
         kind: NOT_NEGATIVE,
     },
@@ -134,6 +134,20 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
         doc: "Whether each delivery, acknowledgement and dead letter of RocketMQ consumers is recorded in the topic RMQ_SYS_TRACE_TOPIC.",
         expected: "true or false",
         kind: Kind::Boolean,
+    },
+    ConfigKey {
+        name: "duolog.transaction.check.interval.ms",
+        default: "30000",
+        doc: "Milliseconds between two checks of a RocketMQ half message (RocketMQ's transactionCheckInterval).",
+        expected: "an integer from 100 to 86400000",
+        kind: Kind::Integer { min: 100, max: 86_400_000 },
+    },
+    ConfigKey {
+        name: "duolog.transaction.check.max",
+        default: "15",
+        doc: "The number of checks without an outcome after which a RocketMQ half message is parked (RocketMQ's transactionCheckMax). Only checks that reach a producer count.",
+        expected: "an integer from 1 to 2147483647",
+        kind: Kind::Integer { min: 1, max: INT_MAX },
     },
     ConfigKey {
         name: "duolog.write.queues",

@@ -82,6 +82,11 @@ pub fn end_half(broker: &Broker, handle: DeferredHandle, resolution: Resolution)
     broker.calls().call_at(move || leader(broker, handle), EndHalf(handle, resolution))
 }
 
+/// Runs [`DeferredService::resume_checks`] at the leader.
+pub fn resume_half(broker: &Broker, handle: DeferredHandle) -> BoxFuture<'_, ItemResult<()>> {
+    broker.calls().call_at(move || leader(broker, handle), ResumeHalf(handle))
+}
+
 fn leader(broker: &Broker, handle: DeferredHandle) -> ItemResult<NodeId> {
     broker.metadata().leader(handle.partition)?.ok_or(BrokerError::LeaderNotAvailable)
 }
@@ -163,5 +168,22 @@ impl Call for EndHalf {
 
     async fn serve(self, Admin(broker): &Admin) -> CallResult<Self> {
         broker.deferred().decide(self.0, self.1).await
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ResumeHalf(DeferredHandle);
+
+impl Call for ResumeHalf {
+    const NAME: &'static str = "admin.resume_half";
+    type Service = Admin;
+    type Response = ();
+
+    fn options(&self) -> CallOptions {
+        Admin::CHANGE
+    }
+
+    async fn serve(self, Admin(broker): &Admin) -> CallResult<Self> {
+        broker.deferred().resume_checks(self.0).await
     }
 }

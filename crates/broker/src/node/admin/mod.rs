@@ -63,6 +63,7 @@ pub(super) fn register_calls(broker: &Broker) {
     calls.register::<deferred::ListHalf>(&admin);
     calls.register::<deferred::DescribeHalf>(&admin);
     calls.register::<deferred::EndHalf>(&admin);
+    calls.register::<deferred::ResumeHalf>(&admin);
     calls.register::<deferred::ListDelayed>(&admin);
     calls.register::<lite_topics::ListLiteTopics>(&admin);
     calls.register::<scan::ScanRequest>(&admin);

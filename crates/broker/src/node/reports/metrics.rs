@@ -193,7 +193,9 @@ struct OfCheckBack(&'static str, MetricType, &'static str, fn(&CheckBackCounts) 
 
 const OF_CHECK_BACK: &[OfCheckBack] = &[
     OfCheckBack("check_back_open", Gauge, "Prepared records that are checked.", |of| of.in_doubt),
-    OfCheckBack("check_back_parked", Gauge, "Prepared records that wait for an operator.", |of| of.parked),
+    OfCheckBack("check_back_parked", Gauge, "Half messages and prepared records that wait for an operator.", |of| {
+        of.parked
+    }),
     OfCheckBack("check_back_commits", Counter, "Prepared records that were committed.", |of| of.committed),
     OfCheckBack("check_back_rollbacks", Counter, "Prepared records that were rolled back.", |of| of.rolled_back),
     OfCheckBack("check_back_unknown_verdicts", Counter, "Verdicts for an unknown id.", |of| of.unknown_verdicts),

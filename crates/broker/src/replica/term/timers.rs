@@ -40,12 +40,13 @@ impl Default for Timers {
 }
 
 impl Timers {
-    /// Notes that a prepared record has a new timer.
+    /// Notes that a half message or a prepared record has a new timer.
     pub(super) fn timer_set(&self, kind: TimerKind, time: TimestampMs) {
         match kind {
             TimerKind::InDoubt => self.in_doubt.lower_to(time),
             TimerKind::Publication => self.publications.lower_to(time),
-            TimerKind::Delivery | TimerKind::CheckBack | TimerKind::Expiry | TimerKind::Parked => {}
+            TimerKind::CheckBack => self.check_backs.lower_to(time),
+            TimerKind::Delivery | TimerKind::Expiry | TimerKind::Parked => {}
         }
     }
 

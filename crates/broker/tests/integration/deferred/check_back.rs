@@ -161,6 +161,13 @@ fn overdue_record_is_checked_and_not_parked_while_expiry_is_paused() {
     assert_eq!(overdue, [((OverdueKind::HalfMessages, TOPIC.to_owned()), 1)].into());
     node.runtime.block_on(node.broker.set_expiry_paused(false)).unwrap();
     until("it is parked", || counts(&node).parked == 1);
+
+    set(&node, "duolog.check.park.ms", "600000");
+    let handle = node.broker.deferred().transactions(None, 1, |half| half.handle).unwrap()[0];
+    let checks = counts(&node).checks;
+    node.runtime.block_on(node.broker.deferred().resume_checks(handle)).unwrap();
+    until("it is checked again", || counts(&node).checks > checks);
+    assert_eq!((counts(&node).in_doubt, counts(&node).parked), (1, 0));
 }
 
 #[scenario]

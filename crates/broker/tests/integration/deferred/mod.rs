@@ -196,9 +196,9 @@ fn producer_is_checked_once_per_scan() {
     assert!(is_invalid(node.end(handle, Resolution::Commit)));
 }
 
-/// A message without a reachable producer expires by age.
+/// A message without a reachable producer is parked by age.
 #[scenario]
-fn old_half_message_expires() {
+fn old_half_message_is_parked_and_its_age_restarts_with_its_checks() {
     let node = Node::start_with_topic(&[]);
     let hour = 3_600_000;
     let half = |age_hours: i64| {
@@ -209,8 +209,43 @@ fn old_half_message_expires() {
     wait_applied(&node, old);
     let found: Vec<DeferredHandle> = node.due_checks().iter().map(|orphan| orphan.handle).collect();
     assert_eq!(found, [young]);
-    wait_invalid(|| node.end(old, Resolution::Commit));
-    assert_eq!(node.end(young, Resolution::Commit), Ok(()));
+    assert!(is_parked(&node, old));
+    assert_eq!(node.runtime.block_on(node.broker.deferred().resume_checks(old)), Ok(()));
+    until("it is checked", || node.due_checks().iter().any(|check| check.handle == old));
+    assert_eq!(node.end(old, Resolution::Commit), Ok(()));
+}
+
+fn is_parked(node: &Node, half: DeferredHandle) -> bool {
+    let state = node.broker.deferred().transaction(half).unwrap().map(|half| half.state);
+    matches!(state, Some(duolog_broker::TransactionState::Parked { .. }))
+}
+
+#[scenario]
+fn half_message_is_parked_after_its_checks_and_can_still_end_either_way() {
+    let configs = [("duolog.transaction.check.interval.ms", "200"), ("duolog.transaction.check.max", "3")];
+    let node = Node::start_with_topic(&configs);
+    let parked_count =
+        |node: &Node| node.broker.deferred().check_back_counts().iter().map(|(_, counts)| counts.parked).sum::<u64>();
+    let halves =
+        ["committed", "rolled back", "resumed"].map(|value| node.hide(value, Delivery::OnCommit { check_at: now() }));
+    let mut checks = 0;
+    until("all are parked", || {
+        checks += node.due_checks().iter().inspect(|check| node.record_checks(check)).count();
+        parked_count(&node) == 3
+    });
+    assert_eq!(checks, 9);
+
+    let node = node.restart_small();
+    let [committed, rolled_back, resumed] = halves;
+    let resume = |half| node.runtime.block_on(node.broker.deferred().resume_checks(half));
+    assert_eq!(node.end(committed, Resolution::Commit), Ok(()));
+    assert_eq!(node.end(rolled_back, Resolution::Rollback), Ok(()));
+    assert!(node.due_checks().is_empty() && is_parked(&node, resumed));
+    assert_eq!([resume(resumed), resume(resumed)], [Ok(()), Ok(())]);
+    assert_eq!((node.checks(resumed), parked_count(&node)), (0, 0));
+    assert!(is_invalid(resume(committed)) && is_invalid(resume(rolled_back)));
+    until("it is checked again", || node.due_checks().iter().any(|check| check.handle == resumed));
+    assert_eq!(node.fetch(0, 0).iter().map(value).collect::<Vec<_>>(), ["committed"]);
 }
 
 #[scenario]

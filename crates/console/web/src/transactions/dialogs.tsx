@@ -17,7 +17,6 @@ const idPath = (id: string) => ({ params: { path: { id: segment(id) } } });
 
 export function HalfMessageStatus({ message }: { message: HalfMessage }) {
   if (message.state === "parked") return <Badge tone="bad">Parked</Badge>;
-  if (message.state === "given_up") return <Badge tone="bad">Given up</Badge>;
   if (message.state === "rolled_back") return <Badge>Rolled back</Badge>;
   return (message.checks ?? 0) >= CHECKS_STUCK ? <Badge tone="warn">Stuck</Badge> : <Badge tone="info">Open</Badge>;
 }
@@ -58,10 +57,28 @@ function Resolve({ message, commits }: { message: HalfMessage; commits: boolean 
   );
 }
 
+function Resume({ message }: { message: HalfMessage }) {
+  async function submit() {
+    await call(api.POST("/api/v1/transactions/half/{id}/resume", idPath(message.id)));
+    closeDialogs();
+    return "Resumed the checks of the message";
+  }
+  return (
+    <FormDialog title="Check the message again?" action="Resume checks" onSubmit={submit}>
+      <p>A running producer is asked for the outcome. Without one, the message is parked again after its checks.</p>
+    </FormDialog>
+  );
+}
+
 export function ResolveButtons({ message, size = "" }: { message: HalfMessage; size?: string }) {
   if (message.state !== "open" && message.state !== "parked") return null;
   return (
     <>
+      {message.state === "parked" && (
+        <DialogButton class={size} dialog={<Resume message={message} />}>
+          Resume
+        </DialogButton>
+      )}
       <DialogButton class={size} dialog={<Resolve message={message} commits />}>
         Commit
       </DialogButton>

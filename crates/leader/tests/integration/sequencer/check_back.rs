@@ -117,7 +117,7 @@ fn only_committed_records_are_published_and_in_the_order_of_their_verdicts() {
     assert_eq!(committed(&cluster), [first.0, second.0]);
     let publish = |after| DeferredEnd::Publish { after };
     let too_early = cluster.end(0, second, publish(Some(first.0)));
-    let ends = [publish(None), DeferredEnd::Commit, DeferredEnd::GiveUp, DeferredEnd::Recall];
+    let ends = [publish(None), DeferredEnd::Commit, DeferredEnd::RollBack, DeferredEnd::Recall];
     let without_verdict = ends.map(|end| cluster.end(0, in_doubt, end));
     cluster.end(0, first, publish(None));
     cluster.end(0, second, publish(Some(first.0)));

@@ -11,8 +11,8 @@ use proptest::prelude::*;
 
 use super::cluster::*;
 
-pub const ENDS: [DeferredEnd; 5] =
-    [DeferredEnd::Commit, DeferredEnd::RollBack, DeferredEnd::GiveUp, DeferredEnd::Deliver, DeferredEnd::Recall];
+pub const ENDS: [DeferredEnd; 4] =
+    [DeferredEnd::Commit, DeferredEnd::RollBack, DeferredEnd::Deliver, DeferredEnd::Recall];
 
 const OTHERWISE: Option<ProduceError> = Some(ProduceError::ConflictingEnd);
 
@@ -65,7 +65,7 @@ fn repeated_end_is_idempotent_and_conflicting_end_is_rejected() {
     cluster.run_until_idle();
     assert!(matches!(cluster.outcomes[&applied[0]], ItemOutcome::Done(produced) if produced.base_offset.0 == 0));
     let rejections = applied.map(|waiter| cluster.rejection(waiter));
-    assert_eq!(rejections, [None, OTHERWISE, OTHERWISE, OTHERWISE, OTHERWISE]);
+    assert_eq!(rejections, [None, OTHERWISE, OTHERWISE, OTHERWISE]);
     assert_eq!(cluster.references(0).len(), 1);
 }
 

@@ -193,12 +193,13 @@ fn changed_partitions(command: &Command) -> Vec<TopicPartition> {
         Command::PartitionsBatch(commands) => commands.iter().flat_map(of_one).collect(),
         Command::Pop(updates) => updates.iter().map(|update| update.partition).collect(),
         Command::Locks(changes) => changes.iter().map(|change| change.partition).collect(),
-        Command::Deferred(DeferredCommand::CheckBack { due } | DeferredCommand::Claim { due }) => {
-            due.iter().map(|check| check.partition).collect()
-        }
+        Command::Deferred(
+            DeferredCommand::CheckBack { due } | DeferredCommand::Claim { due } | DeferredCommand::Park { due },
+        ) => due.iter().map(|check| check.partition).collect(),
         Command::Deferred(DeferredCommand::RecordChecks { checks }) => {
             checks.iter().map(|(check, _)| check.partition).collect()
         }
+        Command::Deferred(DeferredCommand::Resume { partition, .. }) => vec![*partition],
         Command::Rewrite(rewrite) => vec![rewrite.partition],
         Command::Tier(TierCommand::AdvanceLocalStart { partition, .. }) => vec![*partition],
         Command::Tier(TierCommand::CommitUpload { runs } | TierCommand::ReplaceRuns { runs, .. }) => {

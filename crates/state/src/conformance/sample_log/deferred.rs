@@ -72,8 +72,7 @@ impl SampleLog {
         let closing = match (row.state.waiting(), self.below(4)) {
             (_, 0..=1) => None,
             (Some(DeferredReason::Delayed), _) => Some(Closing::Recalled),
-            (_, 2) => Some(Closing::RolledBack),
-            _ => Some(Closing::GivenUp),
+            _ => Some(Closing::RolledBack),
         };
         match closing {
             None => self.push_reference(builder, partition, row.payload(address), row),
@@ -83,7 +82,6 @@ impl SampleLog {
                 let state = match closing {
                     Closing::Recalled => None,
                     Closing::RolledBack => Some(DeferredState::RolledBack { keep_until }),
-                    Closing::GivenUp => Some(DeferredState::GivenUp { keep_until }),
                 };
                 match state {
                     Some(state) => self.deferred.insert((partition, address), DeferredRow { state, ..row }),
@@ -114,13 +112,17 @@ impl SampleLog {
         if self.below(3) == 0 {
             let now = TimestampMs((self.next_index * 10).cast_signed());
             let is_over = |state: &DeferredState| match state {
-                DeferredState::RolledBack { keep_until } | DeferredState::GivenUp { keep_until } => *keep_until <= now,
+                DeferredState::RolledBack { keep_until } => *keep_until <= now,
                 _ => false,
             };
             self.deferred.retain(|_, row| !is_over(&row.state));
             return Command::Deferred(DeferredCommand::Expire { now });
         }
         let keys: Vec<_> = self.deferred.keys().copied().collect();
+        if !keys.is_empty() && self.below(2) == 0 {
+            let key = keys[self.below(keys.len() as u64) as usize];
+            return Command::Deferred(self.park_or_resume(key));
+        }
         let is_check = self.below(2) == 0;
         let mut due = Vec::new();
         for (partition, address) in keys {
@@ -129,7 +131,7 @@ impl SampleLog {
             due.push(CheckBack { partition, address, checks, next });
             let row = self.deferred.get_mut(&(partition, address)).expect("it was listed");
             match &mut row.state {
-                DeferredState::Half { check_at, checks: count } if *count == checks => {
+                DeferredState::Half { check_at, checks: count, .. } if *count == checks => {
                     (*check_at, *count) = (next, checks + u32::from(is_check));
                 }
                 DeferredState::Visible { reason: DeferredReason::Half, checks: count, .. } if *count == checks => {
@@ -139,5 +141,18 @@ impl SampleLog {
             }
         }
         Command::Deferred(if is_check { DeferredCommand::CheckBack { due } } else { DeferredCommand::Claim { due } })
+    }
+
+    fn park_or_resume(&mut self, (partition, address): (TopicPartition, Address)) -> DeferredCommand {
+        let now = self.clock();
+        let state = &mut self.deferred.get_mut(&(partition, address)).expect("it was listed").state;
+        if let DeferredState::Half { checks, .. } = *state {
+            *state = DeferredState::ParkedHalf { parked_at: now, checks };
+            return DeferredCommand::Park { due: vec![CheckBack { partition, address, checks, next: now }] };
+        }
+        if let DeferredState::ParkedHalf { .. } = state {
+            *state = DeferredState::Half { check_at: now, checks: 0, resumed_at: Some(now) };
+        }
+        DeferredCommand::Resume { partition, address, now }
     }
 }

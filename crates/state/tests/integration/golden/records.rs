@@ -106,9 +106,12 @@ pub fn half_and_delayed(script: &mut Script) {
     let due = |next| vec![CheckBack { partition: PLAIN, address, checks: 0, next: TimestampMs(next) }];
     script
         .all(Command::Deferred, [DeferredCommand::Claim { due: due(73) }, DeferredCommand::CheckBack { due: due(74) }]);
+    let park = |checks| DeferredCommand::Park { due: vec![CheckBack { checks, ..due(74)[0] }] };
+    let resume = DeferredCommand::Resume { partition: PLAIN, address, now: TimestampMs(74) };
+    script.all(Command::Deferred, [park(1), resume, park(0)]);
     publish(script, address);
     publish(script, delayed);
-    for (reason, closing) in [(Half, Closing::RolledBack), (Half, Closing::GivenUp), (Delayed, Closing::Recalled)] {
+    for (reason, closing) in [(Half, Closing::RolledBack), (Delayed, Closing::Recalled)] {
         let close = Close { address: defer(script, reason), closing, keep_until: TimestampMs(75) };
         let meta = BatchMeta { base_offset: NO_OFFSET, ..at_end(script, PLAIN) };
         script.batches(|entry| entry.push_close(meta, close));
