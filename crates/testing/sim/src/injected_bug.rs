@@ -128,6 +128,8 @@ pub enum InjectedBug {
     LostChecks,
     /// A decided id is forgotten at once, so a late prepare publishes its record again.
     ForgottenIds,
+    /// A parked half message stays parked after its end, so it can end again.
+    EndlessParking,
     /// A fetch session misses the wakeups between two of its fetches.
     LostWakeup,
     /// A witness reports that it has discarded nothing, so a loss report says "none".
@@ -202,6 +204,7 @@ impl InjectedBug {
             Self::EarlyPublication | Self::LostPublications | Self::LostChecks | Self::ForgottenIds => {
                 Some(Extra::CheckBack)
             }
+            Self::EndlessParking => Some(Extra::ParkedMessages),
             _ => None,
         }
     }
@@ -429,6 +432,26 @@ pub fn change_check_back_rows(bug: InjectedBug, changes: &WriteSet) -> WriteSet 
             );
             let timer = keys::timer(TimerKind::Publication, TimestampMs(position), address);
             changed.put(TableId::Timers, timer, codec::encode(&TimerRow(tp), FeatureLevel::LATEST));
+        }
+    }
+    changed
+}
+
+/// Keeps the half messages parked whose parking a write set ends.
+pub fn keep_parked(changes: &WriteSet) -> WriteSet {
+    let mut changed = changes.clone();
+    let deleted_timers = changes.rows().filter(|(table, _, value)| *table == TableId::Timers && value.is_none());
+    let parked_timer = |key: &[u8]| {
+        keys::split_timer(key).ok().filter(|&(time, address)| key == keys::timer(TimerKind::Parked, time, address))
+    };
+    let ended: Vec<_> = deleted_timers.filter_map(|(_, key, _)| parked_timer(key)).collect();
+    for (_, key, value) in changes.rows().filter(|(table, ..)| *table == TableId::DeferredMessages) {
+        if let (Ok((_, address)), Some(Ok(row))) = (keys::split_deferred(key), value.map(codec::decode::<DeferredRow>))
+            && let Some(&(parked_at, _)) = ended.iter().find(|(_, ended)| *ended == address)
+            && row.state.waiting().is_none()
+        {
+            let row = DeferredRow { state: DeferredState::ParkedHalf { parked_at, checks: 0 }, ..row };
+            changed.put(TableId::DeferredMessages, key.to_owned(), codec::encode(&row, FeatureLevel::LATEST));
         }
     }
     changed

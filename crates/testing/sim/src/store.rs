@@ -260,6 +260,7 @@ impl TableWriter for SimTables {
             Some(bug) if bug.extra() == Some(Extra::ShareGroup) => {
                 self.tables.write(&injected_bug::change_share_rows(bug, changes))?
             }
+            Some(InjectedBug::EndlessParking) => self.tables.write(&injected_bug::keep_parked(changes))?,
             Some(bug) if bug.extra() == Some(Extra::CheckBack) => {
                 self.tables.write(&injected_bug::change_check_back_rows(bug, changes))?
             }

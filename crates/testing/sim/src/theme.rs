@@ -88,8 +88,10 @@ pub enum Extra {
     ShareGroup,
     CheckBack,
     OffsetsTopic,
+    ParkedMessages,
 }
 
 impl Extra {
-    pub const ALL: [Self; 4] = [Self::LiteTopics, Self::ShareGroup, Self::CheckBack, Self::OffsetsTopic];
+    pub const ALL: [Self; 5] =
+        [Self::LiteTopics, Self::ShareGroup, Self::CheckBack, Self::OffsetsTopic, Self::ParkedMessages];
 }

@@ -18,6 +18,7 @@ mod lite;
 pub mod lost_quorum;
 mod messages;
 pub mod neighbours;
+mod parked;
 mod records;
 mod replicas;
 mod shares;
@@ -227,6 +228,7 @@ async fn run_extra(clients: Clients, mut random: Random) {
         Extra::LiteTopics => lite::run(&clients, random).await,
         Extra::ShareGroup => shares::run(&clients, random).await,
         Extra::CheckBack => check_back::run(&clients, random).await,
+        Extra::ParkedMessages => parked::run(&clients, random).await,
         Extra::OffsetsTopic => topics::offsets_topic::run(&clients, random).await,
     }
     clients.has_extra_clients.set(false);
