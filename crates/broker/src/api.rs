@@ -118,6 +118,7 @@ pub mod queues {
 pub mod search {
     //! The search for messages by id, key or value.
 
+    pub use crate::deferred::HalfSearch;
     pub use crate::partition::read::search::{Criterion, Search, Searched};
 }
 

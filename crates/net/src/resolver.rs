@@ -4,13 +4,14 @@
 //! because `getaddrinfo` cannot be cancelled, and must not hold a runtime's blocking threads.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// How long a lookup may delay a connection to a host that has known addresses.
 const LOOKUP_WAIT: Duration = Duration::from_millis(50);
@@ -53,6 +54,12 @@ struct State {
     running: Vec<Instant>,
 }
 
+impl fmt::Debug for Resolver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Resolver").finish_non_exhaustive()
+    }
+}
+
 impl Default for Resolver {
     fn default() -> Self {
         Self { lookup: Arc::new(|host| Ok((host, 0).to_socket_addrs()?.collect())), names: Arc::default() }
@@ -65,6 +72,19 @@ impl Resolver {
         let name = self.names().get(host).cloned();
         let is_due = |name: &Arc<Name>| name.state.borrow().result_of.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL);
         name.filter(is_due).inspect(|name| name.start_lookup());
+    }
+
+    /// The last good address of a host name, preferring IPv4 as Java does. Only the first lookup of a name is awaited, for at most a
+    /// second. `None` if no lookup has succeeded, or if the host is an IP address.
+    pub async fn last_address(&self, host: &str) -> Option<IpAddr> {
+        let name = self.name(host)?;
+        let is_new = |state: &State| state.result_of.is_none() && state.failure().is_none();
+        if is_new(&name.state.borrow()) {
+            // The state has the outcome.
+            let _ = timeout(LOOKUP_OVERDUE, name.addresses()).await;
+        }
+        self.refresh(host);
+        name.state.borrow().addresses.iter().map(SocketAddr::ip).min_by_key(IpAddr::is_ipv6)
     }
 
     /// Why the lookups of a host fail; `None` if they work or were never tried.

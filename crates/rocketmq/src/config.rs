@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use duolog_net::Resolver;
+
 /// Settings of signatures and permission checks. The listener decides whether a signature is required.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessConfig {
@@ -81,10 +83,12 @@ pub struct RemotingConfig {
     pub cluster_name: String,
     /// Maximum open connections of all ports; further ones are closed immediately. Default 10,000.
     pub connections_max: usize,
+    /// Resolves the advertised host names for offset ids. Default: none, as on a simulated network.
+    pub resolver: Option<Resolver>,
 }
 
 impl Default for RemotingConfig {
     fn default() -> Self {
-        Self { cluster_name: String::new(), connections_max: 10_000 }
+        Self { cluster_name: String::new(), connections_max: 10_000, resolver: None }
     }
 }

@@ -211,7 +211,7 @@ impl DeferredService {
         Ok(found.filter(|found| found.handle == handle))
     }
 
-    fn transaction_at(
+    pub(super) fn transaction_at(
         &self,
         replica: &Arc<Replica>,
         partition: TopicPartition,

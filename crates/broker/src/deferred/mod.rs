@@ -18,6 +18,7 @@ pub(crate) mod end_transaction;
 pub(crate) mod light_admission;
 mod publication;
 mod resume;
+mod search;
 pub(crate) mod send;
 pub(crate) mod transaction_check;
 
@@ -40,6 +41,7 @@ pub(crate) use cleanup::clean_up;
 pub(crate) use delivery::deliver;
 pub use describe::{Delayed, Transaction, TransactionState};
 pub(crate) use publication::publish;
+pub use search::HalfSearch;
 
 /// Maximum decompressed size of a record.
 const RECORD_BYTES_MAX: usize = 64 << 20;

@@ -1,15 +1,18 @@
 //! State shared by all connections and handlers.
 
 use std::collections::HashSet;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::{Broker, CallService};
+use duolog_types::Endpoint;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::clients::Clients;
+use super::convert::Store;
 use super::protocol::error::RemotingError;
 use crate::config::RemotingConfig;
 use crate::metrics::RemotingMetrics;
@@ -39,6 +42,22 @@ pub(super) struct ServerState {
     pub(super) clients: Clients,
     /// Cancelled on shutdown, which ends long polls.
     pub(super) stop: CancellationToken,
+}
+
+impl Server {
+    /// This broker, as its messages name it.
+    pub(super) fn store(&self, host: SocketAddr) -> Store<'_> {
+        Store { cluster: &self.config.cluster_name, host }
+    }
+
+    /// The address of an endpoint in an offset id, which cannot hold a host name. `None` if this node cannot resolve the name.
+    pub(super) async fn resolve(&self, endpoint: &Endpoint) -> Option<SocketAddr> {
+        let ip = match endpoint.host.trim_matches(['[', ']']).parse::<IpAddr>() {
+            Ok(ip) => ip,
+            Err(_) => self.config.resolver.as_ref()?.last_address(&endpoint.host).await?,
+        };
+        Some(SocketAddr::new(ip.to_canonical(), endpoint.port))
+    }
 }
 
 impl CallService for Server {

@@ -294,7 +294,11 @@ fn rocketmq_config(config: &NodeConfig, limits: ConnectionLimits) -> RocketmqCon
 }
 
 fn remoting_config(config: &NodeConfig, limits: ConnectionLimits) -> RemotingConfig {
-    RemotingConfig { cluster_name: config.remoting_cluster_name(), connections_max: limits.rocketmq }
+    RemotingConfig {
+        cluster_name: config.remoting_cluster_name(),
+        connections_max: limits.rocketmq,
+        resolver: Some(Default::default()),
+    }
 }
 
 fn bootstrap_user(config: &NodeConfig) -> Option<BootstrapUser> {

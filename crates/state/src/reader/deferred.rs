@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use duolog_record::entry::Address;
-use duolog_types::{Offset, TimestampMs, TopicId, TopicPartition};
+use duolog_types::{LogIndex, Offset, TimestampMs, TopicId, TopicPartition};
 
 use super::for_each;
 use crate::keys::TimerKind;
@@ -54,6 +54,24 @@ pub fn deferred_of_topic(
             let (tp, address) = keys::split_deferred(key)?;
             found.push((tp, address, row));
         }
+        Ok(())
+    })?;
+    Ok(found)
+}
+
+/// The deferred messages that one log entry holds for a partition.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn deferred_in_entry(
+    tables: &dyn TableReader,
+    tp: TopicPartition,
+    index: LogIndex,
+) -> Result<Vec<(Address, DeferredRow)>, StateError> {
+    let [from, end] = [index, LogIndex(index.0 + 1)].map(|index| keys::deferred(tp, Address { index, slot: 0 }));
+    let mut found = Vec::new();
+    for_each(tables, TableId::DeferredMessages, from, Some(&end), |key, value| {
+        found.push((keys::split_deferred(key)?.1, codec::decode(value)?));
         Ok(())
     })?;
     Ok(found)

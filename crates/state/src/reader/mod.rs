@@ -30,7 +30,9 @@ pub use catalog::{
 };
 pub use check_back::{check_back_counts, expiring_ids, prepared_id};
 pub use consumer_groups::{consumer_groups, has_consumer_members, is_share_group};
-pub use deferred::{Timer, deferred, deferred_of_topic, reference_behind, references, timers, timers_from};
+pub use deferred::{
+    Timer, deferred, deferred_in_entry, deferred_of_topic, reference_behind, references, timers, timers_from,
+};
 pub use epochs::{CurrentEpoch, EpochEnd, epoch_end_offset, epoch_of, leader_epochs};
 pub(crate) use epochs::{first_above, last_epoch};
 pub use groups::{

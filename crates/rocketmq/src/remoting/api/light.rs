@@ -125,12 +125,13 @@ impl Light {
 ///
 /// Its queue offset is that in the light message queue, because a push consumer commits it.
 pub(super) fn to_message<'a>(
-    server: &Server,
+    server: &'a Server,
     topic: &'a str,
     found: &'a LightMessage,
     host: SocketAddr,
 ) -> Option<Message<'a>> {
-    let mut message = convert::to_message(&found.record, &server.broker.metadata().queue_of(found.partition)?, host);
+    let mut message =
+        convert::to_message(&found.record, &server.broker.metadata().queue_of(found.partition)?, server.store(host));
     message.queue_offset = found.queue_offset.0;
     let names = message.properties.entry(LIGHT_QUEUES_HEADER.into()).or_insert_with(|| topic.into());
     let offset_in = |name: &str| if name == topic { found.queue_offset.to_string() } else { "-1".to_owned() };

@@ -5,6 +5,7 @@
 mod admin;
 #[cfg(test)]
 mod fixtures;
+mod half_topics;
 mod heartbeat;
 mod light;
 mod locks;
@@ -96,6 +97,7 @@ requests! {
     310 SEND_MESSAGE_V2 => send::send;
     320 SEND_BATCH_MESSAGE => send::send;
     37 END_TRANSACTION => transaction::end_transaction;
+    323 RESUME_CHECK_HALF_MESSAGE => half_topics::resume, audited;
     370 RECALL_MESSAGE => recall::recall;
     324 SEND_REPLY_MESSAGE => reply::reply;
     325 SEND_REPLY_MESSAGE_V2 => reply::reply;

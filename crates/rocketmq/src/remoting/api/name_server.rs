@@ -1,11 +1,14 @@
 //! The name server: routes, brokers and topics. Every port serves these requests.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use duolog_broker::BrokerError;
-use duolog_types::{AclOperation, BrokerGroupId, Protocol, QueueSettings, TopicPermission, limits};
+use duolog_broker::api::NodeView;
+use duolog_types::{AclOperation, BrokerGroupId, Endpoint, Protocol, QueueSettings, TopicPermission, limits};
 use serde_json::{Value, json};
 
+use super::half_topics::{HALF_TOPIC, PARKED_TOPIC, is_half_topic};
 use crate::remoting::access;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
@@ -110,7 +113,7 @@ fn queues_of_virtual_topic(server: &Server, topic: &str) -> Option<u32> {
         return server.broker.settings().auto_create_topics.then_some(TEMPLATE_QUEUES);
     }
     let is_of_cluster = topic.strip_suffix(REPLY_TOPIC_SUFFIX).unwrap_or(topic) == cluster;
-    (is_of_cluster || topic.starts_with(limits::RETRY_TOPIC_PREFIX)).then_some(1)
+    (is_of_cluster || is_half_topic(topic) || topic.starts_with(limits::RETRY_TOPIC_PREFIX)).then_some(1)
 }
 
 fn broker_named(server: &Server, name: &str) -> Option<BrokerGroupId> {
@@ -122,7 +125,7 @@ pub(super) async fn system_topics(server: &Server, _: &Request) -> Result<Comman
     let cluster = &server.config.cluster_name;
     let mut topics: Vec<String> = server.broker.metadata().brokers()?.into_iter().map(broker_name).collect();
     topics.extend([cluster.clone(), format!("{cluster}{REPLY_TOPIC_SUFFIX}")]);
-    topics.extend([TEMPLATE_TOPIC, limits::TRACE_TOPIC].map(str::to_owned));
+    topics.extend([TEMPLATE_TOPIC, limits::TRACE_TOPIC, HALF_TOPIC, PARKED_TOPIC].map(str::to_owned));
     Ok(Command::success().with_json(&json!({ "topicList": topics })))
 }
 
@@ -138,33 +141,41 @@ pub(super) async fn topic_list(server: &Server, request: &Request) -> Result<Com
     Ok(Command::success().with_json(&json!({ "topicList": topics })))
 }
 
-/// The `BrokerData` of broker groups, by name. A broker's address is at its leader, or at this node if the client cannot
-/// reach one. A node that is cut off names a voter beyond the cut, which forwards to the leader.
+/// The `BrokerData` of broker groups, by name.
 fn brokers(
     server: &Server,
     request: &Request,
     groups: impl IntoIterator<Item = BrokerGroupId>,
 ) -> Result<BTreeMap<String, Value>> {
     let nodes = server.broker.metadata().cluster().nodes;
-    let listener = &request.origin.session.listener;
-    let endpoint = |id| nodes.iter().find(|node| node.id == id)?.endpoint(Protocol::Remoting, listener);
-    let own = endpoint(server.broker.node_id());
     let broker = |group| {
-        let leader = server
-            .broker
-            .metadata()
-            .group_leader(group)
-            .filter(|leader| server.broker.metadata().is_reachable(*leader));
-        let nodes = server.broker.metadata().voters_beyond_cut(group);
-        let endpoint = nodes.into_iter().chain(leader).find_map(endpoint).or(own).ok_or_else(|| {
+        let endpoint = endpoint_of(server, request, &nodes, group).ok_or_else(|| {
             RemotingError::new(codes::SERVICE_NOT_AVAILABLE, "the cluster does not know this node's address yet")
         })?;
         let data = json!({
             "cluster": server.config.cluster_name,
             "brokerName": broker_name(group),
-            "brokerAddrs": { "0": endpoint.of_broker_group(group).address() },
+            "brokerAddrs": { "0": endpoint.address() },
         });
         Ok((broker_name(group), data))
     };
     groups.into_iter().map(broker).collect()
+}
+
+/// A broker's address is at its leader, or at this node if the client cannot reach one. A node that is cut off names a voter
+/// beyond the cut, which forwards to the leader.
+fn endpoint_of(server: &Server, request: &Request, nodes: &[NodeView], group: BrokerGroupId) -> Option<Endpoint> {
+    let metadata = server.broker.metadata();
+    let listener = &request.origin.session.listener;
+    let endpoint = |id| nodes.iter().find(|node| node.id == id)?.endpoint(Protocol::Remoting, listener);
+    let leader = metadata.group_leader(group).filter(|leader| metadata.is_reachable(*leader));
+    let mut candidates = metadata.voters_beyond_cut(group).into_iter().chain(leader).chain([server.broker.node_id()]);
+    Some(candidates.find_map(endpoint)?.of_broker_group(group))
+}
+
+/// The address that routes give for a broker, as a message names it.
+pub(super) async fn store_host(server: &Server, request: &Request, group: BrokerGroupId) -> SocketAddr {
+    let nodes = server.broker.metadata().cluster().nodes;
+    let Some(endpoint) = endpoint_of(server, request, &nodes, group) else { return request.origin.store_host };
+    server.resolve(&endpoint).await.unwrap_or(request.origin.store_host)
 }

@@ -228,7 +228,8 @@ async fn read(
     };
     let expected_bytes = |record: &Record| record.value.as_ref().map_or(0, Bytes::len) + MESSAGE_OVERHEAD_BYTES;
     let body = BytesMut::with_capacity(pulled.records.iter().map(expected_bytes).sum());
-    let messages = pulled.records.iter().map(|record| convert::to_message(record, queue, request.origin.store_host));
+    let messages =
+        pulled.records.iter().map(|record| convert::to_message(record, queue, server.store(request.origin.store_host)));
     let retained = pulled.log_start_offset..pulled.last_stable_offset;
     Ok(encode_response(server, body, messages, offset..pulled.next_offset, retained))
 }

@@ -1,7 +1,6 @@
 //! Queries for messages: by key, by unique key, and by commit-log offset.
 
 use std::cmp::Reverse;
-use std::net::SocketAddr;
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
@@ -11,18 +10,21 @@ use duolog_broker::api::queues::Queue;
 use duolog_broker::api::search::{Criterion, Search};
 use duolog_broker::{Boundary, Call, CallOptions, CallResult, Traffic};
 use duolog_record::Record;
-use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
+use duolog_types::{AclOperation, BrokerGroupId, Offset, TimestampMs, TopicPartition};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::Semaphore;
 
+use super::half_topics::{self, HalfQuery, is_half_topic};
+use super::name_server;
+use crate::remoting::convert::Store;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::message::property;
 use crate::remoting::protocol::offset_id::Position;
-use crate::remoting::request::Request;
+use crate::remoting::request::{Origin, Request};
 use crate::remoting::routing::{at_leader, by_host, call_host, poll_at_leader};
 use crate::remoting::server_state::Server;
 use crate::remoting::{access, convert, quotas};
@@ -43,8 +45,11 @@ static SEARCHES: Semaphore = Semaphore::const_new(4);
 pub(super) async fn query(server: &Server, request: &Request) -> Result<Command> {
     let topic = request.command.text("topic")?;
     let broker_group = request.broker_group();
-    access::require_topic(server, request, AclOperation::Read, topic)?;
-    let mut queues = server.broker.metadata().queues(topic)?;
+    let mut queues = Vec::new();
+    if !is_half_topic(topic) {
+        access::require_topic(server, request, AclOperation::Read, topic)?;
+        queues = server.broker.metadata().queues(topic)?;
+    }
     queues.retain(|queue| queue.broker == broker_group);
     let search = search_of(&request.command, queues.iter().map(|queue| queue.partition).collect())?;
     admit(server, request).await?;
@@ -80,8 +85,14 @@ async fn find(server: &Server, request: &Request, search: &Search) -> Result<Com
     let mut calls = Vec::new();
     let mut messages = Vec::new();
     let mut is_late = false;
-    for (host, partitions) in by_host(server, &search.partitions)? {
-        let call = FindMessages { query: request.command.clone(), store_host: request.origin.store_host, partitions };
+    let mut hosts = by_host(server, &search.partitions)?;
+    if is_half_topic(request.command.text("topic")?) {
+        hosts.extend(
+            server.broker.metadata().hosts_of(request.broker_group()).into_iter().map(|host| (host, Vec::new())),
+        );
+    }
+    for (host, partitions) in hosts {
+        let call = FindMessages { query: request.command.clone(), origin: request.origin.clone(), host, partitions };
         calls.push(call_host(server, host, call));
     }
     for matches in try_join_all(calls).await? {
@@ -114,7 +125,8 @@ async fn find(server: &Server, request: &Request, search: &Search) -> Result<Com
 #[derive(Serialize, Deserialize)]
 pub(super) struct FindMessages {
     query: Command,
-    store_host: SocketAddr,
+    origin: Origin,
+    host: BrokerGroupId,
     partitions: Vec<TopicPartition>,
 }
 
@@ -142,13 +154,20 @@ impl Call for FindMessages {
         let queues: Vec<Queue> =
             self.partitions.iter().filter_map(|at| server.broker.metadata().queue_of(*at)).collect();
         let search = search_of(&self.query, self.partitions)?;
+        let topic = self.query.text("topic")?;
+        let store_host = self.origin.store_host;
+        if is_half_topic(topic) {
+            let query = HalfQuery { topic, host: self.host, session: &self.origin.session, store_host };
+            let (messages, is_late) = query.run(server, search).await?;
+            return Ok(Matches { messages, is_late });
+        }
         let mut found = server.broker.partitions().search(&search).await?;
         if let (Criterion::Id(id), true) = (&search.criterion, found.records.is_empty()) {
             found.records.extend(find_derived(server, &queues, id).await?);
         }
         let messages = found.records.iter().filter_map(|(partition, record)| {
             let queue = queues.iter().find(|queue| queue.partition == *partition)?;
-            Some((record.arrival, encode(record, queue, self.store_host)))
+            Some((record.arrival, encode(record, queue, server.store(store_host))))
         });
         Ok(Matches { messages: messages.collect(), is_late: found.is_late })
     }
@@ -206,12 +225,21 @@ fn unknown_offset(number: i64) -> RemotingError {
 /// Any broker serves any commit-log offset.
 pub(super) async fn view(server: &Server, request: &Request) -> Result<Command> {
     let number: i64 = request.command.field("offset")?;
-    let (queue, offset) = locate(server, request, number)?;
     let unknown = || unknown_offset(number);
+    let position = Position::decode(number).ok_or_else(unknown)?;
+    let (Position::Visible { partition_number, .. } | Position::Deferred { partition_number, .. }) = position;
+    let queue = server.broker.metadata().queue_by_number(partition_number).ok_or_else(unknown)?;
+    access::require_topic(server, request, AclOperation::Read, &queue.topic)?;
     admit(server, request).await?;
     let serve_locally = || async {
+        // Tools find the message's broker by comparing this address with the routes.
+        let store_host = name_server::store_host(server, request, queue.broker).await;
+        let offset = match position {
+            Position::Visible { offset, .. } => offset,
+            Position::Deferred { index, .. } => return half_topics::view(server, &queue, index, store_host).await,
+        };
         let record = server.broker.partitions().message_at(queue.partition, offset).await?.ok_or_else(unknown)?;
-        Ok(Command::success().with_body(encode(&record, &queue, request.origin.store_host)))
+        Ok(Command::success().with_body(encode(&record, &queue, server.store(store_host))))
     };
     let response = at_leader(server, request, queue.partition, serve_locally).await?;
     quotas::charge_poll(server, request, response.body.len());
@@ -237,7 +265,7 @@ async fn queue_entries(server: &Server, request: &Request, queue: &Queue) -> Res
             entries.push(json!({ "physicOffset": -1, "msg": "no message is at this offset" }));
             continue;
         };
-        let message = convert::to_message(&record, queue, request.origin.store_host);
+        let message = convert::to_message(&record, queue, server.store(request.origin.store_host));
         let mut encoded = BytesMut::new();
         let tag_hash = message.properties.get(property::TAGS).map_or(0, |tag| java_hash(tag));
         message.encode(&mut encoded);
@@ -260,9 +288,9 @@ async fn admit(server: &Server, request: &Request) -> Result<()> {
     }
 }
 
-fn encode(record: &Record, queue: &Queue, store_host: SocketAddr) -> Bytes {
+fn encode(record: &Record, queue: &Queue, store: Store<'_>) -> Bytes {
     let mut body = BytesMut::new();
-    convert::to_message(record, queue, store_host).encode(&mut body);
+    convert::to_message(record, queue, store).encode(&mut body);
     body.freeze()
 }
 

@@ -10,17 +10,19 @@ use duolog_broker::api::messages::{DeferredHandle, Resolution, TransactionCheck}
 use duolog_broker::api::properties::CHECK_TIMES;
 use duolog_broker::api::queues::Queue;
 use duolog_broker::{Call, CallResult};
+use duolog_record::Record;
 use duolog_types::AclOperation;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 
 use crate::common::transaction_checks::Producers;
+use crate::remoting::convert::Store;
 use crate::remoting::protocol::codes::to_client;
 use crate::remoting::protocol::command::{Command, Kind};
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::broker_name;
-use crate::remoting::protocol::message::property;
+use crate::remoting::protocol::message::{Message, property};
 use crate::remoting::protocol::offset_id::{Position, deferred_handle, deferred_queue_offset};
 use crate::remoting::request::Request;
 use crate::remoting::routing::{at_leader, call_until_accepted};
@@ -55,6 +57,24 @@ pub(super) async fn end_transaction(server: &Server, request: &Request) -> Resul
     at_leader(server, request, queue.partition, serve_locally).await
 }
 
+/// A half message, with the two numbers that name it.
+pub(super) fn half_message<'a>(
+    record: &'a Record,
+    handle: DeferredHandle,
+    queue: &Queue,
+    store: Store<'a>,
+) -> Message<'a> {
+    let mut message = convert::to_message(record, queue, store);
+    // RocketMQ keeps it in a system topic until its commit.
+    message.properties.insert(property::REAL_TOPIC.into(), queue.topic.to_string().into());
+    message.properties.insert(property::REAL_QUEUE_ID.into(), queue.id.to_string().into());
+    Message {
+        commit_log_offset: Position::Deferred { partition_number: queue.number, index: handle.index }.encode(),
+        queue_offset: deferred_queue_offset(&handle),
+        ..message
+    }
+}
+
 /// The classic producers of all nodes.
 pub(in crate::remoting) struct RemotingProducers(pub(in crate::remoting) Server);
 
@@ -67,7 +87,11 @@ impl Producers for RemotingProducers {
 
 /// Returns the handle and the number of earlier checks, if the check reached a producer.
 async fn send_check(server: &Server, check: TransactionCheck) -> Option<(DeferredHandle, u32)> {
-    let call = SendCheck::new(&check, &server.broker.metadata().queue_of(check.handle.partition)?)?;
+    let call = SendCheck::new(
+        &check,
+        &server.broker.metadata().queue_of(check.handle.partition)?,
+        &server.config.cluster_name,
+    )?;
     if !call_until_accepted(server, call).await {
         tracing::debug!(topic = check.topic, checks = check.checks, "no producer for transaction check");
         return None;
@@ -88,11 +112,9 @@ pub(super) struct SendCheck {
 
 impl SendCheck {
     /// `None` if the message names no producer group.
-    fn new(check: &TransactionCheck, queue: &Queue) -> Option<Self> {
-        let mut message = convert::to_message(&check.record, queue, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
-        let position = Position::Deferred { partition_number: queue.number, index: check.handle.index };
-        message.commit_log_offset = position.encode();
-        message.queue_offset = deferred_queue_offset(&check.handle);
+    fn new(check: &TransactionCheck, queue: &Queue, cluster: &str) -> Option<Self> {
+        let store = Store { cluster, host: SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)) };
+        let mut message = half_message(&check.record, check.handle, queue, store);
         message.properties.insert(CHECK_TIMES.into(), (check.checks + 1).to_string().into());
         let id = message.properties.get(property::UNIQ_KEY)?;
         let mut body = BytesMut::new();
@@ -138,7 +160,7 @@ impl Call for SendCheck {
 mod tests {
     use duolog_broker::api::messages::MESSAGE_ID_HEADER;
     use duolog_broker::api::properties::PRODUCER_GROUP_HEADER;
-    use duolog_record::{Record, RecordHeader};
+    use duolog_record::RecordHeader;
     use duolog_types::{BrokerGroupId, LogIndex, Offset, Term, TimestampMs};
 
     use super::*;
@@ -159,7 +181,7 @@ mod tests {
         };
         let mut check = TransactionCheck { handle, topic: "t".to_owned(), record, checks: 1 };
 
-        let SendCheck { producer_group, turn, command, .. } = SendCheck::new(&check, &queue).unwrap();
+        let SendCheck { producer_group, turn, command, .. } = SendCheck::new(&check, &queue, "c").unwrap();
         assert_eq!((producer_group.as_str(), command.text("transactionId").unwrap()), ("g", "ID"));
         let position = Position::decode(command.field("commitLogOffset").unwrap());
         assert_eq!(position, Some(Position::Deferred { partition_number: queue.number, index: handle.index }));
@@ -169,8 +191,8 @@ mod tests {
         assert!(body.contains("PGROUP\u{1}g\u{2}") && body.contains("TRANSACTION_CHECK_TIMES\u{1}2\u{2}"), "{body:?}");
 
         check.checks += 1;
-        assert_eq!(SendCheck::new(&check, &queue).unwrap().turn, turn + 1);
+        assert_eq!(SendCheck::new(&check, &queue, "c").unwrap().turn, turn + 1);
         check.record.headers.pop();
-        assert!(SendCheck::new(&check, &queue).is_none());
+        assert!(SendCheck::new(&check, &queue, "c").is_none());
     }
 }

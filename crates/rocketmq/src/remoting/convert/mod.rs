@@ -7,7 +7,7 @@ mod producer_rules;
 mod to_message;
 mod to_record;
 
-pub(super) use to_message::to_message;
+pub(super) use to_message::{Store, to_message};
 pub(super) use to_record::{Arrival, Converted, reply_address, to_batch};
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ pub(super) const EMPTY: &str = "empty";
 pub(super) const OVERSIZED: &str = "oversized";
 
 /// The system properties in which a producer can send any text: by a setter, in a request, or by passing a message on.
-const FREE_TEXT: [&str; 11] = [
+const FREE_TEXT: [&str; 10] = [
     "BUYER_ID",
     "INSTANCE_ID",
     "CORRELATION_ID",
@@ -22,7 +22,6 @@ const FREE_TEXT: [&str; 11] = [
     "TRACE_ON",
     "ORIGIN_GROUP",
     "DLQ_ORIGIN_MESSAGE_ID",
-    property::CLUSTER,
     property::REPLY_TO_CLIENT,
     property::RETRY_TOPIC,
     property::ORIGIN_MESSAGE_ID,

@@ -14,7 +14,7 @@ use duolog_types::{
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
-use super::{Arrival, Converted, to_batch, to_message};
+use super::{Arrival, Converted, Store, to_batch, to_message};
 use crate::grpc::protocol::convert as grpc;
 use crate::proto;
 use crate::proto::MessageType as Kind;
@@ -52,18 +52,14 @@ fn encoded(properties: &str) -> String {
 
 /// The inverse of [`encoded`], by name, without the region that every message has.
 fn shown(message: &Message<'_>) -> String {
-    assert_eq!(message.properties["MSG_REGION"], "DefaultRegion");
-    let properties = message.properties.iter().filter(|(name, _)| *name != "MSG_REGION");
+    assert_eq!(OF_EVERY_MESSAGE.map(|name| &*message.properties[name]), ["c", "DefaultRegion"]);
+    let properties = message.properties.iter().filter(|(name, _)| !OF_EVERY_MESSAGE.contains(&&***name));
     properties.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(";")
 }
 
 fn convert(header: &SendHeader<'_>, body: &[u8], topic: Option<TopicHead>) -> Result<Converted> {
     let session = Session::new(Principal::User("ann".into()), CLIENT, "default".into());
-    to_batch(
-        header,
-        body,
-        Arrival { session: &session, cluster: "c", now: NOW, delay_levels: &Default::default(), topic },
-    )
+    to_batch(header, body, Arrival { session: &session, now: NOW, delay_levels: &Default::default(), topic })
 }
 
 fn send(properties: &str, topic: Option<TopicHead>) -> Result<Converted> {
@@ -79,8 +75,11 @@ fn stored(properties: &str, topic: Option<TopicHead>) -> Record {
     records(send(properties, topic).unwrap().batch).remove(0)
 }
 
+const OF_EVERY_MESSAGE: [&str; 2] = ["CLUSTER", "MSG_REGION"];
+const STORE: Store<'_> = Store { cluster: "c", host: SocketAddr::new(CLIENT, 9) };
+
 fn received(record: &Record) -> Message<'_> {
-    to_message(record, &queue(MessageType::Mixed), SocketAddr::new(CLIENT, 9))
+    to_message(record, &queue(MessageType::Mixed), STORE)
 }
 
 fn received_by_grpc(record: &Record) -> proto::Message {
@@ -175,7 +174,7 @@ fn kafka_record_has_the_id_that_grpc_consumers_see() {
 /// A record as it is in the bytes of a response, without the properties that every message has.
 fn on_the_wire(record: &Record) -> (Bytes, BTreeMap<String, String>) {
     let (body, _, mut properties) = as_received(&received(record));
-    properties.retain(|name, _| name != "UNIQ_KEY" && name != "MSG_REGION");
+    properties.retain(|name, _| name != "UNIQ_KEY" && !OF_EVERY_MESSAGE.contains(&&**name));
     (body, properties)
 }
 
@@ -215,7 +214,7 @@ fn every_header_is_sent_as_a_property_that_a_producer_accepts() {
 fn key_in_fifo_topic_is_only_ever_a_message_group() {
     let fifo = queue(MessageType::Fifo);
     let record = of_kafka(Some("key"), Vec::new());
-    let message = to_message(&record, &fifo, SocketAddr::new(CLIENT, 9));
+    let message = to_message(&record, &fifo, STORE);
     assert_eq!((&*message.properties["__SHARDINGKEY"], message.properties.get("KEYS")), ("key", None));
     assert_eq!(stored("KEYS=k1 k2", Some(fifo.head)).key, None);
     assert_eq!(stored("KEYS=k1 k2", mixed()).key, Some(Bytes::from("k1")));
@@ -257,15 +256,19 @@ fn properties_determine_the_delivery() {
 #[test]
 fn consumer_gets_the_system_properties_that_it_needs() {
     for (sent, topic, expected) in [
-        ("DELAY=1;MAX_OFFSET=4;POP_CK=old", mixed(), "DELAY=1;UNIQ_KEY=ID"),
-        ("DELAY=30;TIMER_DELAY_SEC=7", mixed(), "DELAY=18;UNIQ_KEY=ID"),
-        ("TIMER_DELAY_SEC=7", mixed(), "TIMER_DELAY_SEC=7;TIMER_OUT_MS=1007000;UNIQ_KEY=ID"),
-        ("TIMER_DELAY_MS=8", mixed(), "TIMER_DELAY_MS=8;TIMER_OUT_MS=1000008;UNIQ_KEY=ID"),
-        ("TIMER_DELIVER_MS=1000009", mixed(), "TIMER_DELIVER_MS=1000009;TIMER_OUT_MS=1000009;UNIQ_KEY=ID"),
+        ("DELAY=1;MAX_OFFSET=4;POP_CK=old", mixed(), "DELAY=1;REAL_QID=2;REAL_TOPIC=t;UNIQ_KEY=ID"),
+        ("DELAY=30;TIMER_DELAY_SEC=7", mixed(), "DELAY=18;REAL_QID=2;REAL_TOPIC=t;UNIQ_KEY=ID"),
+        ("TIMER_DELAY_SEC=7", mixed(), "REAL_QID=2;REAL_TOPIC=t;TIMER_DELAY_SEC=7;TIMER_OUT_MS=1007000;UNIQ_KEY=ID"),
+        ("TIMER_DELAY_MS=8", mixed(), "REAL_QID=2;REAL_TOPIC=t;TIMER_DELAY_MS=8;TIMER_OUT_MS=1000008;UNIQ_KEY=ID"),
+        (
+            "TIMER_DELIVER_MS=1000009",
+            mixed(),
+            "REAL_QID=2;REAL_TOPIC=t;TIMER_DELIVER_MS=1000009;TIMER_OUT_MS=1000009;UNIQ_KEY=ID",
+        ),
         ("TRAN_MSG=true;PGROUP=p", mixed(), "PGROUP=p;TRAN_MSG=true;UNIQ_KEY=ID;__transactionId__=ID"),
         ("TRAN_MSG=true", mixed(), "PGROUP=g;TRAN_MSG=true;UNIQ_KEY=ID;__transactionId__=ID"),
-        ("REPLY_TO_CLIENT=app@1;TTL=3", mixed(), "CLUSTER=c;REPLY_TO_CLIENT=User:ann/app@1;TTL=3;UNIQ_KEY=ID"),
-        ("REPLY_TO_CLIENT=User:bob/x;CLUSTER=old", mixed(), "CLUSTER=c;REPLY_TO_CLIENT=User:bob/x;UNIQ_KEY=ID"),
+        ("REPLY_TO_CLIENT=app@1;TTL=3", mixed(), "REPLY_TO_CLIENT=User:ann/app@1;TTL=3;UNIQ_KEY=ID"),
+        ("REPLY_TO_CLIENT=User:bob/x;CLUSTER=old", mixed(), "REPLY_TO_CLIENT=User:bob/x;UNIQ_KEY=ID"),
         ("RETRY_TOPIC=o;DELAY=3;RECONSUME_TIME=1", None, "ORIGIN_MESSAGE_ID=ID;RETRY_TOPIC=o;UNIQ_KEY=ID"),
         ("RETRY_TOPIC=o;ORIGIN_MESSAGE_ID=1", None, "ORIGIN_MESSAGE_ID=1;RETRY_TOPIC=o;UNIQ_KEY=ID"),
         ("RETRY_TOPIC=o", mixed(), "RETRY_TOPIC=o;UNIQ_KEY=ID"),
@@ -282,7 +285,7 @@ fn retry_in_a_topic_with_a_long_name_shows_its_origin() {
     let record = records(convert(&header, b"body", None).unwrap().batch).remove(0);
     for (group, topic) in [("g".to_owned(), "%RETRY%g"), ("g".repeat(121), "orders")] {
         let retries = Queue { topic: format!("%RETRY%{group}").into(), ..queue(MessageType::Mixed) };
-        let message = to_message(&record, &retries, SocketAddr::new(CLIENT, 9));
+        let message = to_message(&record, &retries, STORE);
         assert_eq!((message.topic.as_str(), message.reconsume_times), (topic, 2));
     }
 }
@@ -324,7 +327,7 @@ proptest! {
         let record = records(convert(&header, &body, mixed()).unwrap().batch).remove(0);
 
         let mut message = received(&record);
-        message.properties.retain(|name, _| name != "UNIQ_KEY" && name != "MSG_REGION");
+        message.properties.retain(|name, _| name != "UNIQ_KEY" && !OF_EVERY_MESSAGE.contains(&&**name));
         prop_assert_eq!((message.body.to_vec(), message.properties), (body.clone(), owned(sent.clone())));
         let message = received_by_grpc(&record);
         let properties: BTreeMap<String, String> = message.user_properties.into_iter().collect();

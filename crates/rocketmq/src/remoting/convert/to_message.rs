@@ -60,10 +60,20 @@ struct OwnHeaders<'a> {
     producer_group: Option<&'a str>,
 }
 
-/// Converts a record of a queue. `store_host` becomes part of the message's offset id.
-pub(in crate::remoting) fn to_message<'a>(record: &'a Record, queue: &Queue, store_host: SocketAddr) -> Message<'a> {
+/// The broker that delivers a message.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::remoting) struct Store<'a> {
+    pub(in crate::remoting) cluster: &'a str,
+    /// It becomes part of the message's offset id.
+    pub(in crate::remoting) host: SocketAddr,
+}
+
+/// Converts a record of a queue.
+pub(in crate::remoting) fn to_message<'a>(record: &'a Record, queue: &Queue, store: Store<'a>) -> Message<'a> {
     let (own, mut properties) = split_headers(record);
     add_system_properties(&mut properties, &own, record, queue);
+    // A responder derives the reply topic from it, and fails without it.
+    properties.insert(property::CLUSTER.into(), store.cluster.into());
     let mut body = record.value.clone();
     if own.encoding == Some(Encoding::Gzip.as_str_name()) {
         match BodyCodec::Gzip.decompress(body.as_deref().unwrap_or_default(), PLAIN_BODY_BYTES_MAX) {
@@ -97,7 +107,7 @@ pub(in crate::remoting) fn to_message<'a>(record: &'a Record, queue: &Queue, sto
         born_timestamp: parsed(own.born_time).unwrap_or(record.timestamp.0),
         born_host: SocketAddr::new(born_address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), 0),
         store_timestamp: store_time(record).0,
-        store_host,
+        store_host: store.host,
         reconsume_times: parsed::<i32>(own.retries).unwrap_or(0).clamp(0, RETRIES_MAX),
         properties,
         body,
@@ -187,6 +197,11 @@ fn add_system_properties<'a>(properties: &mut Properties<'a>, own: &OwnHeaders<'
     if let Some(group) = group.filter(|group| !group.is_empty()) {
         let text = text_of(group).filter(|text| is_representable(text));
         properties.insert(SHARDING_KEY.into(), text.map_or_else(|| Cow::Owned(STANDARD.encode(group)), Cow::Borrowed));
+    }
+    // RocketMQ keeps these messages in a system topic, and notes their real queue.
+    if own.deliver_at.or(own.delay_level).is_some() {
+        properties.insert(property::REAL_TOPIC.into(), queue.topic.to_string().into());
+        properties.insert(property::REAL_QUEUE_ID.into(), queue.id.to_string().into());
     }
     if is_first_copy {
         properties.insert(property::ORIGIN_MESSAGE_ID.into(), id.clone());

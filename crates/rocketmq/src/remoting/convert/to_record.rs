@@ -27,7 +27,7 @@ use crate::remoting::protocol::message::{PROPERTIES_BYTES_MAX, SentMessage, deco
 use crate::remoting::protocol::send_header::{SendHeader, check_size};
 
 /// Properties that describe one transfer or delivery. An application that sends a received message again includes them.
-const TRANSIENT: [&str; 16] = [
+const TRANSIENT: [&str; 17] = [
     "WAIT",
     "MIN_OFFSET",
     "MAX_OFFSET",
@@ -35,9 +35,10 @@ const TRANSIENT: [&str; 16] = [
     "1ST_POP_TIME",
     "RECONSUME_TIME",
     "MAX_RECONSUME_TIMES",
-    "REAL_TOPIC",
-    "REAL_QID",
     "__CRC32#",
+    property::CLUSTER,
+    property::REAL_TOPIC,
+    property::REAL_QUEUE_ID,
     property::POP_RECEIPT,
     property::REGION,
     property::LIGHT_QUEUE_OFFSETS,
@@ -56,7 +57,6 @@ type Header<'a> = (Cow<'a, str>, Cow<'a, str>);
 #[derive(Debug, Clone, Copy)]
 pub(in crate::remoting) struct Arrival<'a> {
     pub(in crate::remoting) session: &'a Session,
-    pub(in crate::remoting) cluster: &'a str,
     pub(in crate::remoting) now: TimestampMs,
     pub(in crate::remoting) delay_levels: &'a DelayLevels,
     /// The target topic; `None` for a retry topic.
@@ -141,8 +141,6 @@ fn push(
         (ORIGIN_TOPIC_HEADER, system.origin_topic),
         (PRODUCER_GROUP_HEADER, producer_group),
         (BORN_HOST_HEADER, Some(&*arrival.session.host)),
-        // The responder derives the reply topic from it.
-        (property::CLUSTER, system.reply_to.map(|_| arrival.cluster)),
     ];
     headers.extend(texts.into_iter().filter_map(|(name, text)| Some((Cow::from(name), Cow::from(text?)))));
     let numbers = [

@@ -45,6 +45,8 @@ pub(crate) mod property {
     pub(crate) const ORIGIN_MESSAGE_ID: &str = "ORIGIN_MESSAGE_ID";
     pub(crate) const REPLY_TO_CLIENT: &str = "REPLY_TO_CLIENT";
     pub(crate) const CLUSTER: &str = "CLUSTER";
+    pub(crate) const REAL_TOPIC: &str = "REAL_TOPIC";
+    pub(crate) const REAL_QUEUE_ID: &str = "REAL_QID";
     pub(crate) const REGION: &str = "MSG_REGION";
     pub(crate) const BORN_HOST: &str = "__BORNHOST";
     pub(crate) const POP_RECEIPT: &str = "POP_CK";

@@ -15,7 +15,7 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -119,7 +119,7 @@ async fn open(
                 session: Session::new(principal.unwrap_or(Principal::Anonymous), peer.ip(), listener.name.clone()),
                 client: SocketAddr::new(peer.ip().to_canonical(), peer.port()),
                 broker_group: listener.broker_group,
-                store_host: store_host(server, listener, local),
+                store_host: store_host(server, listener, local).await,
             };
             return Some((stream, origin, requires_signature));
         }
@@ -136,8 +136,8 @@ async fn open(
     None
 }
 
-/// The broker's advertised address. An offset id cannot hold a host name, so the socket's address replaces one.
-fn store_host(server: &Server, listener: &ListenerConfig, local: SocketAddr) -> SocketAddr {
+/// The broker's advertised address. The socket's IP address replaces a host name that this node cannot resolve.
+async fn store_host(server: &Server, listener: &ListenerConfig, local: SocketAddr) -> SocketAddr {
     let nodes = server.broker.metadata().cluster().nodes;
     let own = server.broker.node_id();
     let advertised = nodes
@@ -145,8 +145,8 @@ fn store_host(server: &Server, listener: &ListenerConfig, local: SocketAddr) -> 
         .find(|node| node.id == own)
         .and_then(|node| node.endpoint(Protocol::Remoting, &listener.name))
         .map(|endpoint| endpoint.of_broker_group(listener.broker_group));
-    let ip = advertised.as_ref().and_then(|endpoint| endpoint.host.parse::<IpAddr>().ok()).unwrap_or(local.ip());
-    SocketAddr::new(ip.to_canonical(), advertised.map_or(local.port(), |endpoint| endpoint.port))
+    let Some(endpoint) = advertised else { return SocketAddr::new(local.ip().to_canonical(), local.port()) };
+    server.resolve(&endpoint).await.unwrap_or(SocketAddr::new(local.ip().to_canonical(), endpoint.port))
 }
 
 /// What a connection's task borrows.

@@ -54,7 +54,7 @@ impl LocalClients for Server {
 
     fn encode(&self, record: &Record, queue: &Queue, store_host: SocketAddr) -> Bytes {
         let mut message = BytesMut::new();
-        convert::to_message(record, queue, store_host).encode(&mut message);
+        convert::to_message(record, queue, self.store(store_host)).encode(&mut message);
         message.freeze()
     }
 

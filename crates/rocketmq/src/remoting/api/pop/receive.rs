@@ -188,7 +188,7 @@ async fn deliver(server: &Server, request: &Request, receive: &Receive, until: I
     let (body, count) = encode_fitting(&delivered, |delivered, body| {
         // The topic may have been deleted meanwhile.
         let Some(queue) = server.broker.metadata().queue_of(delivered.partition) else { return };
-        let mut message = convert::to_message(&delivered.record, &queue, request.origin.store_host);
+        let mut message = convert::to_message(&delivered.record, &queue, server.store(request.origin.store_host));
         // The retries of a dead letter do not count: the client discards a message with too many.
         message.reconsume_times = i32::try_from(delivered.attempt.saturating_sub(1)).unwrap_or(i32::MAX);
         let text = checkpoint::write(&queue, &delivered.receipt, invisibility);

@@ -163,7 +163,6 @@ fn retries(header: &SendHeader<'_>) -> u32 {
 fn convert(server: &Server, request: &Request, header: &SendHeader<'_>, topic: Option<TopicHead>) -> Result<Converted> {
     let arrival = Arrival {
         session: &request.origin.session,
-        cluster: &server.config.cluster_name,
         now: server.broker.clock().now(),
         delay_levels: &server.broker.settings().delay_levels,
         topic,

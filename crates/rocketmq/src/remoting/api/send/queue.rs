@@ -15,6 +15,7 @@ use duolog_broker::api::{CreatedTopic, ItemResult, NewTopic};
 use duolog_types::{AclOperation, BrokerGroupId, MessageType, PlaceBy, TopicPartition, limits};
 
 use crate::remoting::access;
+use crate::remoting::api::half_topics::is_half_topic;
 use crate::remoting::api::name_server::{REPLY_TOPIC_SUFFIX, TEMPLATE_QUEUES, TEMPLATE_TOPIC};
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::error::{RemotingError, Result};
@@ -140,6 +141,7 @@ fn new_topic(header: &SendHeader<'_>, brokers: usize) -> NewTopic {
 /// Whether a send never creates a topic of this name. The first dead letter creates a dead-letter topic.
 fn is_reserved(topic: &str, cluster: &str) -> bool {
     topic == TEMPLATE_TOPIC
+        || is_half_topic(topic)
         || topic.starts_with(limits::DEAD_LETTER_TOPIC_PREFIX)
         || topic.strip_suffix(REPLY_TOPIC_SUFFIX) == Some(cluster)
 }
