@@ -146,6 +146,7 @@ requests! {
 
     // Administration.
     17 UPDATE_AND_CREATE_TOPIC => admin::topics::update, audited;
+    513 UPDATE_AND_CREATE_STATIC_TOPIC => admin::topics::update_static, audited;
     18 UPDATE_AND_CREATE_TOPIC_LIST => admin::topics::update_list, audited;
     215 DELETE_TOPIC_IN_BROKER => admin::topics::delete, audited;
     216 DELETE_TOPIC_IN_NAMESRV => admin::topics::delete_from_name_server;
@@ -159,12 +160,16 @@ requests! {
     207 DELETE_SUBSCRIPTIONGROUP => admin::groups::delete, audited;
     201 GET_ALL_SUBSCRIPTIONGROUP_CONFIG => admin::groups::all_configs;
     300 QUERY_TOPIC_CONSUME_BY_WHO => admin::groups::of_topic;
+    343 QUERY_TOPICS_BY_CONSUMER => admin::progress::topics_of_group;
+    303 QUERY_CONSUME_TIME_SPAN => admin::progress::time_spans;
     202 GET_TOPIC_STATS_INFO => admin::progress::topic_stats;
     208 GET_CONSUME_STATS => admin::progress::consume_stats;
     317 GET_BROKER_CONSUME_STATS => admin::progress::broker_consume_stats;
     222 INVOKE_BROKER_TO_RESET_OFFSET => admin::reset::reset, audited;
     314 CLONE_GROUP_OFFSET => admin::reset::clone_offsets, audited;
     203 GET_CONSUMER_CONNECTION_LIST => admin::connections::consumers;
+    345 QUERY_SUBSCRIPTION_BY_CONSUMER => admin::connections::subscription;
+    223 INVOKE_BROKER_TO_GET_CONSUMER_STATUS => admin::connections::consumer_status;
     204 GET_PRODUCER_CONNECTION_LIST => admin::connections::producers;
     328 GET_ALL_PRODUCER_INFO => admin::connections::all_producers;
     307 GET_CONSUMER_RUNNING_INFO => admin::connections::running_info;

@@ -4,6 +4,7 @@
 pub(crate) mod to_client {
     pub(crate) const CHECK_TRANSACTION_STATE: i32 = 39;
     pub(crate) const NOTIFY_CONSUMER_IDS_CHANGED: i32 = 40;
+    pub(crate) const GET_CONSUMER_STATUS_FROM_CLIENT: i32 = 221;
     pub(crate) const GET_CONSUMER_RUNNING_INFO: i32 = 307;
     pub(crate) const CONSUME_MESSAGE_DIRECTLY: i32 = 309;
     pub(crate) const PUSH_REPLY_MESSAGE_TO_CLIENT: i32 = 326;

@@ -88,6 +88,22 @@ pub(crate) fn queue_map<V: Serialize>(entries: impl IntoIterator<Item = (Message
     format!("{{{}}}", entries.join(","))
 }
 
+/// Reads a [`queue_map`] of offsets from a field of a client's body. `None` if the field is missing or malformed.
+pub(crate) fn queue_offsets(body: &[u8], field: &str) -> Option<Vec<(MessageQueue, i64)>> {
+    let (_, rest) = std::str::from_utf8(body).ok()?.split_once(&format!("\"{field}\":{{"))?;
+    let mut entries = Vec::new();
+    let mut rest = rest;
+    while !rest.starts_with('}') {
+        let mut queues = serde_json::Deserializer::from_str(rest).into_iter();
+        let queue = queues.next()?.ok()?;
+        let value = rest[queues.byte_offset()..].strip_prefix(':')?;
+        let (offset, after) = value.split_at(value.find([',', '}'])?);
+        entries.push((queue, offset.parse().ok()?));
+        rest = after.strip_prefix(',').unwrap_or(after);
+    }
+    Some(entries)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -99,6 +115,11 @@ mod tests {
             queue_map([(queue(0), 7), (queue(1), 8)]),
             r#"{{"brokerName":"broker-2","queueId":0,"topic":"t"}:7,{"brokerName":"broker-2","queueId":1,"topic":"t"}:8}"#
         );
+        for entries in [vec![], vec![(queue(0), 7), (queue(1), -1)]] {
+            let body = format!(r#"{{"other":{{}},"table":{}}}"#, queue_map(entries.clone()));
+            assert_eq!(queue_offsets(body.as_bytes(), "table"), Some(entries));
+            assert_eq!(queue_offsets(&body.as_bytes()[..body.len() - 2], "table"), None);
+        }
         assert_eq!(["broker-2", "broker-a", "2"].map(broker_group_of), [Some(BrokerGroupId(2)), None, None]);
     }
 }

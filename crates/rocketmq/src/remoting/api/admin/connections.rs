@@ -8,6 +8,7 @@ use duolog_broker::clients::{self, CLIENT_WAIT, ConnectedClient, DirectMessage, 
 use duolog_broker::{Call, CallOptions, CallResult, Traffic};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, Protocol};
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -16,7 +17,7 @@ use crate::remoting::clients::{Client, Consumption, Identity, Member};
 use crate::remoting::protocol::codes::{self, to_client};
 use crate::remoting::protocol::command::{Command, Kind};
 use crate::remoting::protocol::error::{RemotingError, Result};
-use crate::remoting::protocol::json::{SQL92, Subscription};
+use crate::remoting::protocol::json::{SQL92, Subscription, queue_map, queue_offsets};
 use crate::remoting::protocol::offset_id::commit_log_offset;
 use crate::remoting::protocol::version;
 use crate::remoting::request::Request;
@@ -32,9 +33,7 @@ const GRPC_VERSION: i32 = 413;
 pub(in crate::remoting) async fn consumers(server: &Server, request: &Request) -> Result<Command> {
     let group = request.group("consumerGroup")?;
     access::require_group(server, request, AclOperation::Describe, &group)?;
-    let all = clients::list(&server.broker, Selection::Consumers(Some(group.clone())));
-    let (mut members, (all, _)) = tokio::join!(members::list(server, &group), all);
-    members.extend(all.iter().filter(|client| client.protocol == Protocol::Rocketmq).map(grpc_member));
+    let members = all_members(server, &group).await;
     let Some(first) = members.first() else {
         let remark = format!("consumer group {group} has no RocketMQ members");
         return Err(RemotingError::new(codes::CONSUMER_NOT_ONLINE, remark));
@@ -50,6 +49,55 @@ pub(in crate::remoting) async fn consumers(server: &Server, request: &Request) -
         "messageModel": first.consumption.message_model,
         "consumeFromWhere": first.consumption.consume_from_where,
     })))
+}
+
+/// The classic and the gRPC consumers of a group.
+async fn all_members(server: &Server, group: &GroupId) -> Vec<Member> {
+    let all = clients::list(&server.broker, Selection::Consumers(Some(group.clone())));
+    let (mut members, (all, _)) = tokio::join!(members::list(server, group), all);
+    members.extend(all.iter().filter(|client| client.protocol == Protocol::Rocketmq).map(grpc_member));
+    members
+}
+
+/// The newest subscription of a group to a topic. It is null if no member has one.
+pub(in crate::remoting) async fn subscription(server: &Server, request: &Request) -> Result<Command> {
+    let group = request.group("group")?;
+    let topic = request.command.text("topic")?;
+    access::require_group(server, request, AclOperation::Describe, &group)?;
+    access::require_topic(server, request, AclOperation::Describe, topic)?;
+    let members = all_members(server, &group).await;
+    let data = subscription_table(members.iter().flat_map(|member| &member.consumption.subscriptions)).remove(topic);
+    Ok(Command::success().with_json(&json!({ "group": group.0, "topic": topic, "subscriptionData": data })))
+}
+
+/// The offsets that the classic consumers of a group hold in memory. As in RocketMQ, one that does not respond is left out.
+pub(in crate::remoting) async fn consumer_status(server: &Server, request: &Request) -> Result<Command> {
+    let group = request.group("group")?;
+    let topic = request.command.text("topic")?;
+    access::require_group(server, request, AclOperation::Describe, &group)?;
+    access::require_topic(server, request, AclOperation::Describe, topic)?;
+    let (mut members, _) = clients::list(&server.broker, Selection::Consumers(Some(group.clone()))).await;
+    members.retain(|member| member.protocol == Protocol::Remoting);
+    if members.is_empty() {
+        return Err(RemotingError::new(codes::SYSTEM_ERROR, format!("consumer group {group} has no classic members")));
+    }
+    let selected = request.command.optional_text("clientAddr").filter(|id| !id.is_empty());
+    members.retain(|member| selected.is_none_or(|id| member.client_id == id));
+    let query = Command::new(Kind::Request, to_client::GET_CONSUMER_STATUS_FROM_CLIENT)
+        .with("topic", topic)
+        .with("group", &group.0);
+    let call = |member: ConnectedClient| {
+        let consumer = Consumer { group: group.clone(), client_id: member.client_id.clone() };
+        let call = CallConsumer { consumer, request: query.clone() };
+        async move {
+            let response = server.broker.calls().call(*member.nodes.first()?, call).await.ok()?;
+            let offsets =
+                queue_offsets(&response.body, "messageQueueTable").filter(|_| response.code == codes::SUCCESS)?;
+            Some(format!("{}:{}", Value::from(member.client_id), queue_map(offsets)))
+        }
+    };
+    let entries: Vec<String> = join_all(members.into_iter().map(call)).await.into_iter().flatten().collect();
+    Ok(Command::success().with_body(format!("{{\"consumerTable\":{{{}}}}}", entries.join(","))))
 }
 
 /// A gRPC consumer in the terms of the remoting protocol.

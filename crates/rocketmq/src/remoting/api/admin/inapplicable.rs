@@ -12,7 +12,7 @@ pub(in crate::remoting) fn reason(code: i32) -> Option<&'static str> {
             "there is no plain_acl.yml; use createUser and createAcl of mqadmin 5, or `duolog user` and `duolog acl`"
         }
         // updateOrderConf
-        101 => {
+        101 | 219 => {
             "the name server stores no key-value configs; a route keeps its queues while a node is down, see topicRoute"
         }
         // wipeWritePerm, addWritePerm
@@ -27,8 +27,12 @@ pub(in crate::remoting) fn reason(code: i32) -> Option<&'static str> {
         354 => "there is only one consume queue store; `duolog verify` compares the replicas",
         // rocksDBConfigToJson
         355 => "topics and groups are not in config files; use exportMetadata, or `duolog backup create`",
-        // updateStaticTopic, remappingStaticTopic
-        513 => "every topic keeps its queues when nodes come and go, so none needs to be static; use updateTopic",
+        // The admin API's queryCorrectionOffset
+        308 => "there are no filter groups to correct; consumerProgress shows a group's offsets",
+        // The admin API's lists of unit topics
+        311..=313 => "topics have no unit flags; use topicList",
+        // The admin API's updateAndGetGroupReadForbidden
+        353 => "a group has no switch per topic; use `duolog group pause`, or an ACL that denies READ",
         // addBroker, removeBroker, cleanBrokerMetadata
         902 | 903 | 1011 => {
             "brokers are fixed, and only their nodes change; use `duolog cluster add-node` or `duolog cluster remove-node`"

@@ -85,9 +85,7 @@ async fn group_table(
     let committed: BTreeMap<TopicPartition, Offset> =
         server.broker.groups().fetch_at_coordinator(group, None).await?.into_iter().collect();
     if topics.is_empty() {
-        let ids: BTreeSet<TopicId> = committed.keys().map(|partition| partition.topic).collect();
-        topics.extend(ids.into_iter().filter_map(|id| server.broker.metadata().topic_name(id).ok()));
-        topics.retain(|topic| access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic));
+        topics = visible_topics(server, request, &committed);
     }
     let mut entries = Vec::new();
     let mut subjects = Vec::new();
@@ -111,6 +109,65 @@ async fn group_table(
         }
     }
     Ok(table_with_rate(entries, "consumeTps", statistics::message_rate(server, broker_group, subjects).await))
+}
+
+/// The topics with a committed offset that the client may describe.
+fn visible_topics(
+    server: &Server,
+    request: &Request,
+    committed: &BTreeMap<TopicPartition, Offset>,
+) -> BTreeSet<String> {
+    let ids: BTreeSet<TopicId> = committed.keys().map(|partition| partition.topic).collect();
+    let names = ids.into_iter().filter_map(|id| server.broker.metadata().topic_name(id).ok());
+    names
+        .filter(|topic| access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic))
+        .collect()
+}
+
+/// The topics in which a group has offsets. Every broker lists them all.
+pub(in crate::remoting) async fn topics_of_group(server: &Server, request: &Request) -> Result<Command> {
+    let group = request.group("group")?;
+    access::require_group(server, request, AclOperation::Describe, &group)?;
+    let committed = server.broker.groups().fetch_at_coordinator(&group, None).await?.into_iter().collect();
+    Ok(Command::success().with_json(&json!({ "topicList": visible_topics(server, request, &committed) })))
+}
+
+/// The store times of the first, the last and the last consumed message of each of a broker's queues.
+pub(in crate::remoting) async fn time_spans(server: &Server, request: &Request) -> Result<Command> {
+    let topic = request.command.text("topic")?;
+    let group = request.group("group")?;
+    access::require_group(server, request, AclOperation::Describe, &group)?;
+    access::require_topic(server, request, AclOperation::Describe, topic)?;
+    let broker_group = data_group(server, request)?;
+    let serve_locally = || async {
+        let committed: BTreeMap<_, _> =
+            server.broker.groups().fetch_at_coordinator(&group, None).await?.into_iter().collect();
+        let mut spans = Vec::new();
+        for queue in queues_in(server, topic, broker_group)? {
+            spans.push(time_span(server, &queue, committed.get(&queue.partition).copied()).await?);
+        }
+        Ok(Command::success().with_json(&json!({ "consumeTimeSpanSet": spans })))
+    };
+    at_leader(server, request, broker_group, serve_locally).await
+}
+
+/// A queue's `QueueTimeSpan`. A missing time is −1. The delay is the age of the first message that is not consumed.
+async fn time_span(server: &Server, queue: &Queue, committed: Option<Offset>) -> Result<Value> {
+    let first = server.broker.partitions().boundary(queue, Boundary::First).await?;
+    let end = server.broker.partitions().boundary(queue, Boundary::End).await?;
+    let time_before = async |next: Offset| -> Result<Option<i64>> {
+        let time_ms = ReadStoreTime { partition: queue.partition, next, is_end: next == end }.call(server).await?;
+        Ok(Some(time_ms).filter(|time_ms| *time_ms > 0))
+    };
+    let consumed = committed.unwrap_or(first).max(first);
+    let oldest_waiting_ms = if consumed < end { time_before(consumed.plus(1)).await? } else { None };
+    Ok(json!({
+        "messageQueue": MessageQueue::from(queue),
+        "minTimeStamp": time_before(first.plus(1)).await?.unwrap_or(-1),
+        "maxTimeStamp": time_before(end).await?.unwrap_or(-1),
+        "consumeTimeStamp": time_before(consumed.max(first.plus(1))).await?.unwrap_or(-1),
+        "delayTime": oldest_waiting_ms.map_or(0, |time_ms| (server.broker.clock().now().0 - time_ms).max(0)),
+    }))
 }
 
 /// The progress of all groups in a broker's queues, as far as the client may describe them.

@@ -119,6 +119,17 @@ pub(in crate::remoting) async fn update(server: &Server, request: &Request) -> R
     Ok(Command::success())
 }
 
+/// As [`update`], for a broker's part of a static topic. Every topic keeps its queues when nodes come and go, so the mapping of
+/// logical queues in the body is not needed. The tool also sends the request to the brokers that get no queue.
+pub(in crate::remoting) async fn update_static(server: &Server, request: &Request) -> Result<Command> {
+    let spec = TopicSpec::of(&request.command)?;
+    match spec.queues.open_count() {
+        0 => require_on_topic_or_cluster(server, request, AclOperation::Create, &spec.name)?,
+        _ => put(server, request, spec).await?,
+    }
+    Ok(Command::success())
+}
+
 /// As [`update`], for the topics of `mqadmin updateTopicList`. It stops at the first error.
 pub(in crate::remoting) async fn update_list(server: &Server, request: &Request) -> Result<Command> {
     /// The default of RocketMQ's `TopicConfig`.
