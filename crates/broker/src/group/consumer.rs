@@ -6,6 +6,7 @@ use duolog_leader::groups::{
 use duolog_record::group::{GroupId, MemberId};
 use futures_util::future::BoxFuture;
 
+use super::client_id_conflict::ConflictWait;
 use super::{GroupCoordinator, coordinator};
 use crate::error::{BrokerError, ItemResult};
 
@@ -18,9 +19,14 @@ impl GroupCoordinator {
         if request.member_epoch == 0 && self.metadata.is_behind(&self.metadata.catalog()) {
             return Err(BrokerError::CoordinatorLoading);
         }
-        match coordinator.send_event(|reply_to| Event::ConsumerHeartbeat { reply_to, request }).await? {
-            ReplyBody::ConsumerHeartbeat(result) => Ok(result?),
-            other => unreachable!("expected a ConsumerGroupHeartbeat response, found {other:?}"),
+        let mut conflict = ConflictWait::new();
+        loop {
+            let attempt = request.clone();
+            match coordinator.send_event(|reply_to| Event::ConsumerHeartbeat { reply_to, request: attempt }).await? {
+                ReplyBody::ConsumerHeartbeat(Ok(reply)) => return Ok(reply),
+                ReplyBody::ConsumerHeartbeat(Err(error)) => conflict.on_error(&request.group, error).await?,
+                other => unreachable!("expected a ConsumerGroupHeartbeat response, found {other:?}"),
+            }
         }
     }
 

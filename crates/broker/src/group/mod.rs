@@ -11,6 +11,7 @@
 mod admin;
 mod calls;
 mod catalog;
+mod client_id_conflict;
 mod consumer;
 pub(crate) mod driver;
 mod epoch_check;
@@ -38,6 +39,7 @@ use duolog_resources::Reservation;
 use duolog_types::BrokerGroupId;
 use tokio::sync::{Notify, oneshot};
 
+use self::client_id_conflict::ConflictWait;
 use crate::error::{BrokerError, ItemResult};
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::{PartitionLocation, TopicRef};
@@ -147,7 +149,11 @@ pub(crate) fn locate(service: &GroupCoordinator, topic: &TopicRef, partition: i3
 impl GroupCoordinator {
     /// Joins a classic group. The broker chooses the request's `uuid`. Returns when the next generation begins, which
     /// may take minutes, so the memory permit `permit` is released once the coordinator accepts the request.
-    pub async fn join_group(&self, request: JoinRequest, permit: Option<Reservation>) -> Result<JoinReply, JoinError> {
+    pub async fn join_group(
+        &self,
+        request: JoinRequest,
+        mut permit: Option<Reservation>,
+    ) -> Result<JoinReply, JoinError> {
         let member_id = request.member_id.clone();
         let rejected = |error| JoinError { error, member_id };
         let coordinator = match coordinator(self, &request.group) {
@@ -155,16 +161,21 @@ impl GroupCoordinator {
             Err(error) => return Err(rejected(error)),
         };
         let request = JoinRequest { uuid: uuid::Uuid::new_v4().to_string(), ..request };
-        let event = |reply_to| {
-            drop(permit);
-            Event::Join { reply_to, request }
-        };
-        match coordinator.send_event(event).await {
-            Ok(ReplyBody::Join(result)) => {
-                result.map_err(|rejection| JoinError { error: rejection.error.into(), member_id: rejection.member_id })
-            }
-            Ok(other) => unreachable!("expected a JoinGroup response, found {other:?}"),
-            Err(error) => Err(rejected(error)),
+        let mut conflict = ConflictWait::new();
+        loop {
+            let (attempt, permit) = (request.clone(), permit.take());
+            let event = |reply_to| {
+                drop(permit);
+                Event::Join { reply_to, request: attempt }
+            };
+            let rejection = match coordinator.send_event(event).await {
+                Ok(ReplyBody::Join(Ok(reply))) => return Ok(reply),
+                Ok(ReplyBody::Join(Err(rejection))) => rejection,
+                Ok(other) => unreachable!("expected a JoinGroup response, found {other:?}"),
+                Err(error) => return Err(rejected(error)),
+            };
+            let waited = conflict.on_error(&request.group, rejection.error).await;
+            waited.map_err(|error| JoinError { error, member_id: rejection.member_id })?;
         }
     }
 

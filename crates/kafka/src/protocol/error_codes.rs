@@ -232,7 +232,10 @@ fn group_error(error: GroupError) -> ResponseError {
         GroupError::OffsetMetadataTooLarge => ResponseError::OffsetMetadataTooLarge,
         GroupError::InvalidCommitOffsetSize => ResponseError::InvalidCommitOffsetSize,
         GroupError::MemberIdRequired => ResponseError::MemberIdRequired,
-        GroupError::GroupMaxSizeReached | GroupError::TooManyShareGroups => ResponseError::GroupMaxSizeReached,
+        GroupError::GroupMaxSizeReached | GroupError::TooManyShareGroups | GroupError::ClientIdInUse => {
+            ResponseError::GroupMaxSizeReached
+        }
+        GroupError::ClientIdNotReleased { .. } => ResponseError::CoordinatorLoadInProgress,
         GroupError::FencedInstanceId => ResponseError::FencedInstanceId,
         GroupError::NonEmptyGroup => ResponseError::NonEmptyGroup,
         GroupError::GroupIdNotFound | GroupError::NotUpgradable | GroupError::OtherGroupType => {

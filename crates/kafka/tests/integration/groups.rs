@@ -5,6 +5,7 @@
 use crate::support::groups::{SUBSCRIPTION, join, member_count, simple_commit, stable_group, sync};
 use crate::support::names::{group, name, text};
 use crate::support::{Client, EPOCH, TestNode, TestServer, batch, eventually};
+use duolog_broker::api::{ConfigEdit, GroupId};
 use duolog_simulator::scenario;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
@@ -302,5 +303,30 @@ async fn committed_offsets_are_fetched_in_every_version() {
             assert_eq!(all, (0, vec![at("t", 0, 9, epoch, "mine"), at("u", 1, 9, epoch, "")]));
         }
     }
+    server.stop().await;
+}
+
+#[scenario]
+async fn a_broadcasting_consumer_waits_for_a_crashed_predecessor_and_is_rejected_beside_a_running_one() {
+    let node = TestNode::start();
+    let edit = ConfigEdit::Replacement(vec![("consumption.mode".to_owned(), "broadcasting".to_owned())]);
+    node.run(node.controller().alter_group_config(GroupId("all".to_owned()), edit, false)).unwrap();
+    let (server, mut first) = TestServer::with_client(node).await;
+    let mut second = server.client().await;
+    let request = join(3, "all", "").with_session_timeout_ms(10_000);
+    let member = first.call(3, request.clone()).await.member_id;
+    first.call(3, sync(3, "all", &member, 1)).await;
+
+    let heartbeat = async {
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        let request =
+            HeartbeatRequest::default().with_group_id(group("all")).with_generation_id(1).with_member_id(member);
+        first.call(3, request).await.error_code
+    };
+    let (rejected, heartbeat) = tokio::join!(second.call(3, request.clone()), heartbeat);
+    assert_eq!((rejected.error_code, heartbeat), (ResponseError::GroupMaxSizeReached.code(), 0));
+
+    let successor = second.call(3, request).await;
+    assert_eq!((successor.error_code, successor.members.len()), (0, 1));
     server.stop().await;
 }

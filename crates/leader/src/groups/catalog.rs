@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use duolog_record::group::GroupId;
-use duolog_types::{Acl, BrokerGroupId, GroupConfig, TopicId};
+use duolog_types::{Acl, BrokerGroupId, ConsumptionMode, GroupConfig, TopicId};
 
 /// The catalog at one version. It enters the machine as [`super::Event::Catalog`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -42,6 +42,13 @@ impl Catalog {
 
     pub(super) fn config(&self, group: &GroupId) -> GroupConfig {
         self.configs.get(group).cloned().unwrap_or_default()
+    }
+
+    /// Whether a group is `group@client id`: the own group of a consumer of a broadcasting group.
+    pub(super) fn is_own_group(&self, group: &GroupId, client_id: &str) -> bool {
+        let shared = group.0.strip_suffix(client_id).and_then(|rest| rest.strip_suffix('@'));
+        let config = shared.and_then(|name| self.configs.get(&GroupId(name.to_owned())));
+        config.is_some_and(|config| config.mode() == ConsumptionMode::Broadcasting)
     }
 
     pub(super) fn topic_names(&self) -> BTreeMap<TopicId, &str> {

@@ -91,6 +91,18 @@ pub enum GroupError {
     /// The coordinator has its maximum of share groups (81).
     #[error("the coordinator has reached its limit of share groups: delete unused ones with `duolog group delete`")]
     TooManyShareGroups,
+    /// The own group of a broadcasting consumer has another member, which may have crashed (14; retriable).
+    #[error("another consumer of the broadcasting group has used this client id: waiting for its session to expire")]
+    ClientIdNotReleased {
+        /// When that member's session expires, on the machine's clock. It moves while the member is alive.
+        session_deadline: u64,
+    },
+    /// That member is alive (81).
+    #[error(
+        "another running consumer of the broadcasting group has this client id, so each would get only a part of the records: set a \
+         distinct client.id on each consumer"
+    )]
+    ClientIdInUse,
 }
 
 /// A rejected JoinGroup.

@@ -1,6 +1,6 @@
 //! A live group of either protocol, and the requests that both protocols serve.
 
-use duolog_record::group::{GroupId, GroupRecord};
+use duolog_record::group::{GroupId, GroupRecord, InstanceId, MemberId};
 
 use super::catalog::Catalog;
 use super::classic::{ClassicGroup, Phase};
@@ -68,6 +68,24 @@ impl Group {
             Self::Classic(group) => group.subscription(),
             Self::Consumer(group) => group.subscription(catalog),
         }
+    }
+
+    /// Checks that the group has no member but the one with this id or instance id.
+    pub fn check_only_member(&self, id: Option<&MemberId>, instance: Option<&InstanceId>) -> Result<(), GroupError> {
+        let is_other = |member: &MemberId, member_instance: &Option<InstanceId>| {
+            Some(member) != id && (instance.is_none() || member_instance.as_ref() != instance)
+        };
+        let deadline = match self {
+            Self::Classic(group) => {
+                let others = group.members.iter().filter(|(id, member)| is_other(id, &member.durable.instance_id));
+                others.map(|(_, member)| member.session_deadline().unwrap_or(u64::MAX)).max()
+            }
+            Self::Consumer(group) => {
+                let others = group.members().filter(|member| is_other(&member.id, &member.instance_id));
+                others.filter_map(|member| group.session_deadline(&member.id)).max()
+            }
+        };
+        deadline.map_or(Ok(()), |session_deadline| Err(GroupError::ClientIdNotReleased { session_deadline }))
     }
 
     pub fn join(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, request: JoinRequest) {

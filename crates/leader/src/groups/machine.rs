@@ -304,7 +304,7 @@ impl GroupMachine {
         });
     }
 
-    /// Validation that needs only the type of the group.
+    /// Validation that changes no group.
     fn check_request(&self, event: &Event, group: &GroupId) -> Result<(), GroupError> {
         if !self.leads {
             return Err(GroupError::NotCoordinator);
@@ -324,8 +324,20 @@ impl GroupMachine {
                 return Err(GroupError::InvalidSessionTimeout);
             }
         }
-        if self.live.contains_key(group) {
-            return check_type(event, self.share_group(group).is_some());
+        if let Some(live) = self.live.get(group) {
+            check_type(event, self.share_group(group).is_some())?;
+            // Two members would divide the partitions, and share their offsets.
+            let (client_id, id, instance) = match event {
+                Event::Join { request, .. } => (&request.client_id, request.member_id.as_ref(), &request.instance_id),
+                Event::ConsumerHeartbeat { request, .. } if request.member_epoch == 0 => {
+                    (&request.client_id, Some(&request.member_id), &request.instance_id)
+                }
+                _ => return Ok(()),
+            };
+            return match self.catalog.is_own_group(group, client_id) {
+                true => live.check_only_member(id, instance.as_ref()),
+                false => Ok(()),
+            };
         }
         match event {
             Event::Join { request: JoinRequest { member_id: None, .. }, .. } => Ok(()),

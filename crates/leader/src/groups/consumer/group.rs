@@ -147,6 +147,10 @@ impl ConsumerGroup {
         self.members.values()
     }
 
+    pub fn session_deadline(&self, id: &MemberId) -> Option<u64> {
+        self.deadlines.get(id).map(|deadlines| deadlines.session)
+    }
+
     pub fn member(&self, id: &MemberId) -> Option<&ConsumerMember> {
         self.members.get(id)
     }
