@@ -121,6 +121,7 @@ mod records;
 mod security;
 mod topics;
 mod transactions;
+pub mod units;
 mod upgrade;
 mod usage;
 

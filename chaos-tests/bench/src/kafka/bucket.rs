@@ -303,7 +303,14 @@ impl BucketBench<'_> {
 
     /// The cleaner must not free the local files during the next read.
     fn move_to_bucket(&self) -> Result<()> {
-        self.cluster.topic_command(&["alter", TOPIC, "--config", TIERED[0], "--config", TIERED[1]])?;
+        self.cluster.topic_command(&[
+            "alter",
+            TOPIC,
+            "--config",
+            TIERED[0],
+            "--config",
+            &format!("{}ms", TIERED[1]),
+        ])?;
         self.wait_until_tiered()?;
         self.cluster.clean()
     }

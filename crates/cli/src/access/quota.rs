@@ -2,6 +2,7 @@
 
 use anyhow::ensure;
 use clap::{Args, Subcommand};
+use duolog_admin_api::units::parse_size;
 use duolog_admin_api::{QuotaEntity, QuotaList, QuotaName, QuotaUpdate};
 
 use crate::connection::ConnectionArgs;
@@ -15,8 +16,8 @@ use crate::terminal::run;
 pub enum QuotaCommand {
     /// Sets rates for a user, a client id or both. Each node enforces them separately.
     #[command(after_help = "Examples:
-  duolog quota set --for-user shop --produce 10485760 --consume 20971520
-  duolog quota set --for-each-user --produce 1048576")]
+  duolog quota set --for-user shop --produce 10MiB --consume 20MiB
+  duolog quota set --for-each-user --produce 1MiB")]
     Set(SetCommand),
     /// Lists all quotas.
     #[command(after_help = "Examples:
@@ -73,11 +74,11 @@ pub struct SetCommand {
     common: CommonArgs,
     #[command(flatten)]
     entity: EntityArgs,
-    /// Bytes per second that each node accepts (producer_byte_rate).
-    #[arg(long, value_name = "BYTES")]
+    /// Bytes per second that each node accepts, such as 10MiB (producer_byte_rate).
+    #[arg(long, value_name = "RATE", value_parser = byte_rate)]
     produce: Option<u64>,
     /// Bytes per second that each node delivers (consumer_byte_rate).
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "RATE", value_parser = byte_rate)]
     consume: Option<u64>,
     /// Percent of one thread's time that Kafka requests may take on each node (request_percentage).
     #[arg(long, value_name = "PERCENT", value_parser = positive)]
@@ -85,6 +86,16 @@ pub struct SetCommand {
     /// Partitions per second that may be created or deleted through each node (controller_mutation_rate).
     #[arg(long, value_name = "PARTITIONS", value_parser = positive)]
     mutations: Option<f64>,
+}
+
+fn byte_rate(text: &str) -> anyhow::Result<u64> {
+    let amount = text.strip_suffix("/s").unwrap_or(text);
+    let rate = parse_size(amount)?;
+    ensure!(
+        rate >= 1_024 || amount.ends_with('B'),
+        "the unit is bytes per second; write a unit, such as {rate}MiB, or {rate}B if you mean it"
+    );
+    Ok(rate)
 }
 
 fn positive(text: &str) -> Result<f64, &'static str> {

@@ -7,13 +7,14 @@ use duolog_admin_api::StopCheck;
 
 use super::CommonArgs;
 use crate::terminal::exit::Exit;
+use crate::terminal::time::parse_duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog cluster can-stop --id 2 && sudo systemctl restart duolog
-  duolog cluster can-stop --id 2 --wait 600      # in a rolling restart: waits for the previous node
+  duolog cluster can-stop --id 2 --wait 10m      # in a rolling restart: waits for the previous node
 
 A node can stop if every broker group keeps a quorum of other voters that are in sync and accept writes. The command
 reserves nothing, so check and stop one node at a time.")]
@@ -24,8 +25,8 @@ pub struct CanStopCommand {
     #[arg(long)]
     id: u64,
     /// Wait up to this long until the node can stop.
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
-    wait: u64,
+    #[arg(long, value_name = "TIME", default_value = "0s", value_parser = parse_duration)]
+    wait: Duration,
 }
 
 pub async fn run(CanStopCommand { common, id, wait }: CanStopCommand) -> anyhow::Result<Exit> {
@@ -34,7 +35,7 @@ pub async fn run(CanStopCommand { common, id, wait }: CanStopCommand) -> anyhow:
     let started = Instant::now();
     let mut check: StopCheck = api.get(&path).await?;
     let mut reported = Vec::new();
-    while !check.can_stop && started.elapsed().as_secs() < wait {
+    while !check.can_stop && started.elapsed() < wait {
         if check.reasons != reported {
             crate::note!("waiting: {}\n", check.reasons.join("; "));
             reported = check.reasons;

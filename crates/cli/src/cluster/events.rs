@@ -8,7 +8,7 @@ use duolog_admin_api::{ClusterEvent, EventList, EventQuery};
 
 use super::CommonArgs;
 use crate::terminal::output::{Out, printable, warn, word};
-use crate::terminal::time::{format_ms, now, parse_duration, parse_ms};
+use crate::terminal::time::{format_ms, parse_ms};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -18,10 +18,10 @@ use crate::terminal::time::{format_ms, now, parse_duration, parse_ms};
   duolog cluster events --data-dir /var/lib/duolog")]
 pub struct EventsCommand {
     /// The earliest time, such as 2026-11-23T10:00:00Z, or an age, such as 30m or 7d.
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_ms)]
     since: Option<i64>,
     /// The latest time, in the same form.
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_ms)]
     until: Option<i64>,
     /// One of node, health, election, placement, config, loss and hole.
     #[arg(long)]
@@ -66,14 +66,6 @@ pub async fn run(command: EventsCommand) -> anyhow::Result<()> {
     }
     warn(&list.warnings);
     Ok(())
-}
-
-fn parse_time(text: &str) -> anyhow::Result<i64> {
-    if let Ok(time_ms) = parse_ms(text) {
-        return Ok(time_ms);
-    }
-    let age = parse_duration(text).context("expected a time such as 2026-11-23T10:00:00Z, or an age such as 30m")?;
-    Ok((now()? - age).0)
 }
 
 /// An event is one line, so that grep finds all of it.

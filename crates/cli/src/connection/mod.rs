@@ -23,6 +23,7 @@ use duolog_kafka_client::{Address, Client, ClientError, Security};
 use kafka_protocol::ResponseError;
 
 use crate::terminal::output::list;
+use crate::terminal::time::parse_duration;
 use address::Seed;
 use discovery::Nodes;
 use settings::HEADING;
@@ -36,6 +37,7 @@ pub(crate) use settings::Settings;
 /// The ports of `duolog dev`. Those of its first node are the usual ones of any node.
 const LOCAL_HTTP: &str = "127.0.0.1:8090,127.0.0.1:8190,127.0.0.1:8290";
 const LOCAL_KAFKA: &str = "127.0.0.1:9092,127.0.0.1:9192,127.0.0.1:9292";
+const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
 /// The time for finding out from Kafka's metadata why a request failed.
 const DIAGNOSIS_LIMIT: Duration = Duration::from_secs(2);
 
@@ -47,14 +49,20 @@ pub(crate) struct ConnectionArgs {
     /// The saved profile to use, or `none`. Default: the current one; see `duolog profile`.
     #[arg(long, help_heading = HEADING, env = "DUOLOG_CLIENT_PROFILE", value_name = "NAME")]
     profile: Option<String>,
-    /// Timeout of each operation in seconds, including retries.
+    /// Timeout of each operation, including retries, such as 30s or 5m.
     #[arg(
         long, help_heading = HEADING,
-        value_name = "SECONDS",
-        default_value_t = 30,
-        value_parser = clap::value_parser!(u64).range(1..=3600)
+        value_name = "TIME",
+        default_value = "30s",
+        value_parser = timeout
     )]
-    timeout: u64,
+    timeout: Duration,
+}
+
+fn timeout(text: &str) -> anyhow::Result<Duration> {
+    let timeout = parse_duration(text)?;
+    ensure!(!timeout.is_zero() && timeout <= TIMEOUT_MAX, "expected more than 0s, and at most 1h");
+    Ok(timeout)
 }
 
 /// A cluster of which one node has responded.
@@ -102,7 +110,7 @@ impl ConnectionArgs {
         if seeds.is_empty() {
             seeds = address::seeds(local)?;
         }
-        let timeout = Duration::from_secs(self.timeout);
+        let timeout = self.timeout;
         let nodes = discovery::discover(&seeds, &security, timeout).await.map_err(|mut error| {
             match &profile {
                 Some((name, _)) if error.code == ErrorCode::Unauthenticated => {

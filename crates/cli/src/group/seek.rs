@@ -44,7 +44,7 @@ pub struct SeekCommand {
     /// To this offset.
     #[arg(long, value_name = "OFFSET")]
     to_offset: Option<i64>,
-    /// To the first record at or after this time, or to the end if there is none: RFC 3339, or milliseconds since 1970.
+    /// To the first record at or after this time, or to the end if there is none: RFC 3339, an age such as 2h, or milliseconds since 1970.
     #[arg(long, alias = "to-datetime", value_name = "TIME")]
     to_time: Option<String>,
     /// Shift the committed offset by this many records; a negative number moves it back.

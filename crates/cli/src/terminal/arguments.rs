@@ -3,6 +3,7 @@
 use anyhow::Context;
 use clap::Args;
 use duolog_admin_api::AlterConfigs;
+use duolog_admin_api::units::parse_size;
 use serde::Serialize;
 
 use crate::terminal::output::{Out, OutputFormat};
@@ -86,10 +87,8 @@ pub(crate) fn pairs(option: &str, given: &[String]) -> anyhow::Result<Vec<(Strin
 /// A rate needs its unit, because a bare 50 that was meant as MiB would halt all copying.
 pub(crate) fn parse_rate(text: &str) -> anyhow::Result<u64> {
     let amount = text.strip_suffix("/s").unwrap_or(text);
-    let in_unit =
-        |(unit, shift): (&str, u32)| amount.strip_suffix(unit)?.trim().parse::<u64>().ok()?.checked_mul(1 << shift);
-    let rate = [("KiB", 10), ("MiB", 20), ("GiB", 30)].into_iter().find_map(in_unit);
-    rate.or((text == "0").then_some(0)).context("expected a rate such as 512KiB, 50MiB or 1GiB, or 0 for no limit")
+    let rate = parse_size(amount).ok().filter(|rate| *rate == 0 || amount.ends_with('B'));
+    rate.context("expected a rate such as 512KiB, 50MiB or 1GiB, or 0 for no limit")
 }
 
 #[cfg(test)]

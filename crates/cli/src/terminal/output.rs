@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use clap::ValueEnum;
 use comfy_table::{CellAlignment, ColumnConstraint, ContentArrangement, Width, presets};
+pub(crate) use duolog_admin_api::units::format_size as size;
 use serde::Serialize;
 
 /// Formats text to standard error. Unlike `eprint!`, it does not panic if the stream is closed or full.
@@ -228,17 +229,6 @@ pub(crate) fn count(number: u64, what: &str) -> String {
     format!("{number} {what}{end}")
 }
 
-/// `512 B`, `1.5 KiB`, `20.0 GiB`.
-pub(crate) fn size(bytes: u64) -> String {
-    match bytes.checked_ilog(1_024).unwrap_or(0).min(4) {
-        0 => format!("{bytes} B"),
-        power => {
-            let unit = ["KiB", "MiB", "GiB", "TiB"][power as usize - 1];
-            format!("{:.1} {unit}", bytes as f64 / 1_024_u64.pow(power) as f64)
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -278,7 +268,5 @@ mod tests {
         assert_eq!((count(1, "record"), count(0, "record")), ("1 record".to_owned(), "0 records".to_owned()));
         assert_eq!((list([1, 2]), list([0_u8; 0])), ("1,2".to_owned(), "-".to_owned()));
         assert_eq!((or_dash(Some(3)), or_dash(None::<u8>)), ("3".to_owned(), "-".to_owned()));
-        let sizes = [0, 1_023, 1_536, 20 << 30, 1 << 50].map(size);
-        assert_eq!(sizes, ["0 B", "1023 B", "1.5 KiB", "20.0 GiB", "1024.0 TiB"]);
     }
 }

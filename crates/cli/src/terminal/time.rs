@@ -1,34 +1,15 @@
-//! Durations and points in time on the command line. A point is in RFC 3339, or milliseconds since the epoch.
+//! Durations and points in time on the command line. A point is in RFC 3339, milliseconds since the epoch, or an age.
 
+use std::ops::Range;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
+pub(crate) use duolog_admin_api::units::{format_duration, parse_duration};
 use duolog_types::TimestampMs;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 
-const DAY: Duration = Duration::from_secs(86_400);
-
-/// Parses `500ms`, `30s`, `1h 30m` or `7d`. A number without a unit counts seconds.
-pub(crate) fn parse_duration(text: &str) -> anyhow::Result<Duration> {
-    // jiff has no days in a duration, because a calendar day does not always have 24 hours.
-    if let Some((Ok(days), rest)) = text.split_once('d').map(|(days, rest)| (days.parse::<u32>(), rest.trim())) {
-        let rest = if rest.is_empty() { Duration::ZERO } else { parse_duration(rest)? };
-        return Ok((DAY * days).saturating_add(rest));
-    }
-    let parsed = text.parse::<SignedDuration>().or_else(|_| format!("{text}s").parse()).ok();
-    parsed.and_then(|time| Duration::try_from(time).ok()).context("expected a time such as 30s, 15m or 2h")
-}
-
-/// The inverse of [`parse_duration`].
-pub(crate) fn format_duration(duration: Duration) -> String {
-    let days = duration.as_secs() / DAY.as_secs();
-    let rest = SignedDuration::try_from(duration - Duration::from_secs(days * DAY.as_secs())).expect("less than a day");
-    match (days, rest.is_zero()) {
-        (0, _) => format!("{rest:#}"),
-        (_, true) => format!("{days}d"),
-        (_, false) => format!("{days}d {rest:#}"),
-    }
-}
+/// The years 1973 to 5138. Another number most likely counts seconds or microseconds.
+const PLAUSIBLE_MS: Range<i64> = 100_000_000_000..100_000_000_000_000;
 
 /// The time between two points, in at most two units. A negative one is `0s`.
 pub(crate) fn format_elapsed(from_ms: i64, to_ms: i64) -> String {
@@ -41,17 +22,26 @@ pub(crate) fn now() -> anyhow::Result<TimestampMs> {
     Ok(TimestampMs(i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?))
 }
 
-/// Milliseconds since the epoch of `2026-11-23T10:00:00Z`, `2026-11-23T11:00:00.5+01:00` or `1795428000000`.
+/// Milliseconds since the epoch of `2026-11-23T10:00:00Z`, `2026-11-23T11:00:00.5+01:00`, `1795428000000`, or an age such as `30m`.
 ///
 /// # Errors
-/// The text is in neither format.
+/// The text is in none of these formats.
 pub(crate) fn parse_ms(text: &str) -> anyhow::Result<i64> {
     if let Ok(ms) = text.parse::<i64>() {
-        ensure!(ms >= 0, "{text:?}: expected milliseconds since 1970, at least 0");
+        ensure!(
+            ms == 0 || PLAUSIBLE_MS.contains(&ms),
+            "{text:?}: expected milliseconds since 1970, which have 13 digits; for an age, write a unit, such as 30m"
+        );
         return Ok(ms);
     }
-    rfc3339_ms(text)
-        .with_context(|| format!("{text:?}: expected a time such as 2026-11-23T10:00:00Z, or milliseconds since 1970"))
+    if let Ok(age) = parse_duration(text) {
+        return Ok((now()? - age).0.max(0));
+    }
+    rfc3339_ms(text).with_context(|| {
+        format!(
+            "{text:?}: expected a time such as 2026-11-23T10:00:00Z, an age such as 30m, or milliseconds since 1970"
+        )
+    })
 }
 
 fn rfc3339_ms(text: &str) -> Option<i64> {
@@ -106,10 +96,19 @@ mod tests {
     }
 
     #[test]
+    fn an_age_counts_back_from_now() {
+        let (before, parsed, after) = (now().unwrap().0, parse_ms("1d 2h").unwrap(), now().unwrap().0);
+        assert!((before..=after).contains(&(parsed + 26 * 3_600_000)));
+    }
+
+    #[test]
     fn invalid_time_is_rejected_with_example() {
         for text in [
             "",
             "-1",
+            "30",
+            "1795428000",
+            "1795428000000000",
             "yesterday",
             "2026-11-23",
             "2026-11-23T10:00:00",

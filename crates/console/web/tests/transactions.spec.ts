@@ -30,7 +30,7 @@ test("stuck transactions are resolved, and a delayed message waits", async ({ pa
 
 test("a parked record of a Kafka producer is committed", async ({ page, cluster }) => {
   await cluster.api("POST", "/topics", { name: "checks", partitions: 1 });
-  const configs = { "duolog.check.topic": "checks", "duolog.check.interval.ms": "100", "duolog.check.park.ms": "1000" };
+  const configs = { "duolog.check.topic": "checks", "duolog.check.interval.ms": "100", "duolog.check.park.ms": "1s" };
   await cluster.api("POST", "/topics", { name: "bookings", partitions: 1, configs });
   const producer = kafka(cluster).producer();
   await producer.connect();

@@ -33,7 +33,7 @@ fn any_node_creates_verifies_restores_and_deletes() {
     // Node 0 is the preferred leader of the system group.
     let mut commands = Commands::of(&cluster);
     commands.bootstrap = cluster.node(2).http_address();
-    commands.run(&words("topic create t --partitions 1 -c remote.storage.enable=true -c local.retention.ms=1"));
+    commands.run(&words("topic create t --partitions 1 -c remote.storage.enable=true -c local.retention.ms=1ms"));
     assert!(commands.produce(&["t"], "a\nb\nc\n").status.success());
     let topic = wait_for_some("the records leave the disk", || {
         let details = commands.json(&words("topic describe t"));

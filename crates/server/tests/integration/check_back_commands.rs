@@ -14,9 +14,7 @@ fn operator_finds_and_decides_prepared_records() {
         assert!(refusal.contains("its own duolog.check.topic"), "{refusal}");
     }
     run("topic create slow -p 1 -c duolog.check.topic=checks");
-    run(
-        "topic create t -p 1 -c duolog.check.topic=checks -c duolog.check.interval.ms=100 -c duolog.check.park.ms=1000",
-    );
+    run("topic create t -p 1 -c duolog.check.topic=checks -c duolog.check.interval.ms=100 -c duolog.check.park.ms=1s");
     for (topic, header) in
         [("slow", "duolog.prepare=try-1"), ("t", "duolog.prepare=try-2"), ("t", "duolog.commit=unknown")]
     {

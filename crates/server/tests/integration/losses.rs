@@ -123,7 +123,7 @@ fn lost_records_are_reported_exported_and_replayed_with_their_permissions() {
         admin.prints("cluster events --category loss", &format!("{id} into {target}: 50 written"));
     }
 
-    admin.run("quota set --for-user ann --produce 1").unwrap();
+    admin.run("quota set --for-user ann --produce 1B").unwrap();
     let mut targets = (0..).map(|number| format!("{replay} --topic demo-async --to demo-again-{number}"));
     wait_for("the quota rejects a replay", || {
         ann.run(&targets.next().unwrap()).is_err_and(|error| error.contains("producer_byte_rate"))

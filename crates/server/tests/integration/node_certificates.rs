@@ -156,7 +156,7 @@ fn subject_is_the_user_of_acls_quotas_and_super_users() {
     wait_for("the user is denied", || get(&own.user, "acls").0 == 403);
     run("acl create --operation describe --cluster --user");
     wait_for("the ACL applies", || get(&own.user, "acls").0 == 200);
-    run("quota set --produce 1000 --for-user");
+    run("quota set --produce 1000B --for-user");
     assert_eq!(get(&own.user, "quotas").0, 403);
     run("user create --type super");
     wait_for(

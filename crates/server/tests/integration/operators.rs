@@ -152,7 +152,7 @@ fn missing_message_error_shows_valid_range() {
         (&["message", "query", "t", "--id", id], FAILURE, &["--since TIME to start earlier"]),
         (&["message", "query", "nothing", "--key", "d"], FAILURE, &["\"nothing\"", "topic list"]),
         (
-            &["message", "query", "t", "--key", "b", "--since", "2000", "--until", "1000"],
+            &["message", "query", "t", "--key", "b", "--since", "1970-01-01T00:00:02Z", "--until", "0"],
             FAILURE,
             &["--since 1970-01-01T00:00:02", "expected the earlier time first"],
         ),

@@ -45,7 +45,7 @@ fn nothing_expires_by_time_until_the_operator_resumes() {
     let commands = Commands::of(&new);
     let read = |topic| commands.run(&["consume", topic, "--from-beginning", "--until-end"]);
     let overdue = || commands.json(&words("cluster expiry status"))["overdue"].take();
-    commands.run(&words("topic create small -p 1 -c retention.bytes=1"));
+    commands.run(&words("topic create small -p 1 -c retention.bytes=1B"));
     assert_eq!(["a", "b"].map(|value| new.produce("small", value).error_code), [0, 0]);
     let is_trimmed = |topic| new.node(0).client().fetch(topic, 0, Duration::ZERO).unwrap().error_code == 1;
     wait_for("a check has applied the size limit", || is_trimmed("small"));

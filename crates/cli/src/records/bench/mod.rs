@@ -60,8 +60,8 @@ pub struct BenchCommand {
     /// The time under load before each measurement.
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = duration)]
     warm_up: Duration,
-    /// The size of a record's value.
-    #[arg(long, value_name = "BYTES", default_value_t = 1_000, value_parser = value_parser!(u64).range(1..=BATCH_BYTES_MAX))]
+    /// The size of a record's value, such as 100 or 4KiB.
+    #[arg(long, value_name = "SIZE", default_value_t = 1_000, value_parser = record_size)]
     record_size: u64,
     /// Records per batch.
     #[arg(long, value_name = "RECORDS", default_value_t = 16, value_parser = value_parser!(u64).range(1..=100_000))]
@@ -306,6 +306,12 @@ fn mode(text: &str) -> anyhow::Result<Durability> {
 }
 
 /// A number without a unit counts seconds.
+fn record_size(text: &str) -> anyhow::Result<u64> {
+    let bytes = duolog_admin_api::units::parse_size(text)?;
+    anyhow::ensure!((1..=BATCH_BYTES_MAX).contains(&bytes), "expected 1 to {BATCH_BYTES_MAX} bytes");
+    Ok(bytes)
+}
+
 fn duration(text: &str) -> anyhow::Result<Duration> {
     let duration = parse_duration(text).ok().filter(|time| *time <= DURATION_MAX);
     duration.context("expected a time such as 500ms, 30s or 2m, at most 24h")

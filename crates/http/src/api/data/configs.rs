@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use duolog_admin_api::units::config_value;
 use duolog_admin_api::{self as api, AlterConfigs, Config, Configs};
 use duolog_broker::api::{ConfigChange, ConfigEdit, GroupId, TopicRef};
 use duolog_types::{
@@ -68,7 +69,7 @@ pub(super) fn describe(context: &Context, owner: Owner<'_>) -> ApiResult<Configs
 pub(super) async fn alter(context: &Context, owner: Owner<'_>, request: AlterConfigs) -> ApiResult<Configs> {
     context.caller.authorize(owner.action(AclOperation::AlterConfigs))?;
     let AlterConfigs { durability, set, mut delete } = request;
-    let set = with_durability(set, durability.as_deref())?;
+    let set = expand(set, durability.as_deref())?;
     for action in set.iter().filter_map(|(key, value)| TopicConfig::action_to_set(key, value)) {
         context.caller.authorize(action)?;
     }
@@ -117,11 +118,14 @@ fn is_superseded(config: &Config, set: &BTreeMap<String, String>) -> bool {
     set.get(key).is_some_and(|mode| (config.value == "1") != (mode == mode_of_one))
 }
 
-/// Adds the configs that a durability such as `sync/async` stands for.
-pub(super) fn with_durability(
+/// Converts values with units, and adds the configs that a durability such as `sync/async` stands for.
+pub(super) fn expand(
     mut configs: BTreeMap<String, String>,
     durability: Option<&str>,
 ) -> ApiResult<BTreeMap<String, String>> {
+    for (key, value) in &mut configs {
+        *value = config_value(key, value).map_err(|error| ApiError::invalid(error.to_string()))?;
+    }
     let Some(durability) = durability else { return Ok(configs) };
     let Some(mode) = Durability::ALL.into_iter().find(|mode| mode.to_string() == durability) else {
         let modes = Durability::ALL.map(|mode| mode.to_string()).join(", ");
@@ -154,9 +158,9 @@ mod tests {
 
     #[test]
     fn durability_expands_to_two_configs_and_rejects_duplicates() {
-        let configs = with_durability(BTreeMap::new(), Some("async/sync")).unwrap();
+        let configs = expand(BTreeMap::new(), Some("async/sync")).unwrap();
         assert_eq!((configs[REPLICATION_KEY].as_str(), configs[FLUSH_KEY].as_str()), ("async", "sync"));
-        assert!(with_durability(configs, Some("sync/sync")).unwrap_err().message.contains(REPLICATION_KEY));
-        assert!(with_durability(BTreeMap::new(), Some("sync")).unwrap_err().message.contains("async/async"));
+        assert!(expand(configs, Some("sync/sync")).unwrap_err().message.contains(REPLICATION_KEY));
+        assert!(expand(BTreeMap::new(), Some("sync")).unwrap_err().message.contains("async/async"));
     }
 }

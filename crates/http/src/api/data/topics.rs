@@ -8,7 +8,7 @@ use duolog_broker::{Controller, MutationQuota, Ranges};
 use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, OFFSETS_TOPIC, ROCKETMQ_NAME_CHARACTERS, TRACE_TOPIC};
 use duolog_types::{AclOperation, Action, MessageType, PartitionAccess, QuotaKind, TopicConfig};
 
-use super::configs::{durability_of, with_durability};
+use super::configs::{durability_of, expand};
 use super::{CHANGE_TIMEOUT, Context, authorize_or, only, page_of, quota, topic};
 use crate::error::{ApiError, ApiResult};
 
@@ -91,7 +91,7 @@ fn controller(context: &Context) -> Controller {
 pub(super) async fn create(context: &Context, request: CreateTopic) -> ApiResult<CreatedTopic> {
     let CreateTopic { name, partitions, replication_factor, durability, configs } = request;
     authorize_or(context, Action::on_topic(AclOperation::Create, &name), Action::on_cluster(AclOperation::Create))?;
-    let mut configs = with_durability(configs, durability.as_deref())?;
+    let mut configs = expand(configs, durability.as_deref())?;
     for action in configs.iter().filter_map(|(key, value)| TopicConfig::action_to_set(key, value)) {
         context.caller.authorize(action)?;
     }

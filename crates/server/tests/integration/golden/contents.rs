@@ -62,7 +62,7 @@ pub fn write_older(cluster: &Cluster) {
     for line in [
         "topic defaults --config retention.ms=-1",
         "topic create t -p 1",
-        "topic create tiered -p 1 -c remote.storage.enable=true -c local.retention.ms=1",
+        "topic create tiered -p 1 -c remote.storage.enable=true -c local.retention.ms=1ms",
         "topic create compacted -p 1 -c cleanup.policy=compact -c max.compaction.lag.ms=1",
         "topic create transfers -p 1",
         "topic create idempotent -p 1",

@@ -1,0 +1,186 @@
+//! Times and sizes with units, as people write them in options and config values.
+
+use std::time::Duration;
+
+use duolog_types::topic_config_name;
+use jiff::SignedDuration;
+
+const DAY: Duration = Duration::from_secs(86_400);
+const MINUTE_MS: i64 = 60_000;
+const SIZE_UNITS: [(&str, u64); 9] = [
+    ("KiB", 1 << 10),
+    ("MiB", 1 << 20),
+    ("GiB", 1 << 30),
+    ("TiB", 1 << 40),
+    ("KB", 1_000),
+    ("MB", 1_000_000),
+    ("GB", 1_000_000_000),
+    ("TB", 1_000_000_000_000),
+    ("B", 1),
+];
+
+/// A rejected time or size. The message names the accepted forms.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct UnitError(String);
+
+/// Parses `500ms`, `30s`, `1h 30m` or `7d`. A number without a unit counts seconds.
+///
+/// # Errors
+/// Any other text, or a negative time.
+pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
+    // jiff has no days in a duration, because a calendar day does not always have 24 hours.
+    if let Some((Ok(days), rest)) = text.split_once('d').map(|(days, rest)| (days.parse::<u32>(), rest.trim())) {
+        let rest = if rest.is_empty() { Duration::ZERO } else { parse_duration(rest)? };
+        return Ok((DAY * days).saturating_add(rest));
+    }
+    let parsed = text.parse::<SignedDuration>().or_else(|_| format!("{text}s").parse()).ok();
+    let duration = parsed.and_then(|time| Duration::try_from(time).ok());
+    duration.ok_or_else(|| UnitError("expected a time such as 30s, 15m, 2h or 7d".to_owned()))
+}
+
+/// The inverse of [`parse_duration`].
+#[must_use]
+pub fn format_duration(duration: Duration) -> String {
+    let days = duration.as_secs() / DAY.as_secs();
+    let rest = SignedDuration::try_from(duration - Duration::from_secs(days * DAY.as_secs())).expect("less than a day");
+    match (days, rest.is_zero()) {
+        (0, _) => format!("{rest:#}"),
+        (_, true) => format!("{days}d"),
+        (_, false) => format!("{days}d {rest:#}"),
+    }
+}
+
+/// Parses `512B`, `1.5GiB` or `20MB` into bytes. A number without a unit counts bytes.
+///
+/// # Errors
+/// Any other text, or a size above `i64::MAX`.
+pub fn parse_size(text: &str) -> Result<u64, UnitError> {
+    let with_unit = SIZE_UNITS.into_iter().find_map(|(unit, bytes)| Some((text.strip_suffix(unit)?.trim(), bytes)));
+    let (number, unit_bytes) = with_unit.unwrap_or((text, 1));
+    let bytes = match number.parse::<u64>() {
+        Ok(whole) => whole.checked_mul(unit_bytes),
+        Err(_) => {
+            let fraction = number.parse::<f64>().ok().filter(|fraction| *fraction > 0.0 && unit_bytes > 1);
+            fraction.map(|fraction| (fraction * unit_bytes as f64) as u64)
+        }
+    };
+    let bytes = bytes.filter(|bytes| i64::try_from(*bytes).is_ok());
+    bytes.ok_or_else(|| UnitError("expected a size such as 512B, 64KiB, 50MiB or 10GiB".to_owned()))
+}
+
+/// `512 B`, `1.5 KiB`, `20.0 GiB`.
+#[must_use]
+pub fn format_size(bytes: u64) -> String {
+    match bytes.checked_ilog(1_024).unwrap_or(0).min(4) {
+        0 => format!("{bytes} B"),
+        power => {
+            let (unit, unit_bytes) = SIZE_UNITS[power as usize - 1];
+            format!("{:.1} {unit}", bytes as f64 / unit_bytes as f64)
+        }
+    }
+}
+
+/// The value of a config as the broker takes it. A config of milliseconds or bytes may have a unit, in each item of a list.
+///
+/// # Errors
+/// An unknown unit, or a number without a unit that is most likely meant in a larger one.
+pub fn config_value(key: &str, value: &str) -> Result<String, UnitError> {
+    let name = topic_config_name(key).unwrap_or(key);
+    let convert = match name.rsplit('.').next() {
+        _ if value.trim().is_empty() => return Ok(value.to_owned()),
+        Some("ms") => milliseconds,
+        Some("bytes") => bytes,
+        _ => return Ok(value.to_owned()),
+    };
+    let items = value.split(',').map(|item| convert(name, item.trim()).map(|number| number.to_string()));
+    let items: Result<Vec<String>, UnitError> = items.collect();
+    items.map(|items| items.join(",")).map_err(|error| UnitError(format!("invalid value {value:?} for {key}: {error}")))
+}
+
+fn milliseconds(name: &str, text: &str) -> Result<i64, UnitError> {
+    let Ok(ms) = text.parse::<i64>() else {
+        let time = parse_duration(text)?;
+        // `parse_duration` would read `1.5` as seconds.
+        let is_exact = time.subsec_nanos() % 1_000_000 == 0 && text.ends_with(char::is_alphabetic);
+        let ms = i64::try_from(time.as_millis()).ok().filter(|_| is_exact);
+        return ms.ok_or_else(|| UnitError("expected whole milliseconds, or a time such as 30s or 7d".to_owned()));
+    };
+    let is_long_period = name.ends_with("retention.ms") || name == "duolog.check.park.ms";
+    let is_days_in_seconds = ms % DAY.as_secs().cast_signed() == 0 && ms % MINUTE_MS != 0;
+    if is_long_period && ms > 0 && (ms < MINUTE_MS || is_days_in_seconds) {
+        let time = format_duration(Duration::from_millis(ms.unsigned_abs()));
+        return Err(UnitError(format!(
+            "the unit is milliseconds, so this is only {time}; write a unit, such as 7d or 12h, or {ms}ms if you mean it"
+        )));
+    }
+    Ok(ms)
+}
+
+fn bytes(name: &str, text: &str) -> Result<i64, UnitError> {
+    let Ok(bytes) = text.parse::<i64>() else { return parse_size(text).map(u64::cast_signed) };
+    let plausible_min = match name {
+        "retention.bytes" | "local.retention.bytes" => 1_000_000,
+        "max.message.bytes" | "max.decompressed.message.bytes" => 1_000,
+        _ => 0,
+    };
+    if (1..plausible_min).contains(&bytes) {
+        return Err(UnitError(format!(
+            "the unit is bytes; write a unit, such as {bytes}MiB or {bytes}GiB, or {bytes}B if you mean it"
+        )));
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn config_values_take_units() {
+        for (key, value, expected) in [
+            ("retention.ms", "7d", "604800000"),
+            ("retention.ms", "1h 30m", "5400000"),
+            ("retention.ms", "7ms", "7"),
+            ("retention.ms", "-1", "-1"),
+            ("retention.ms", "0", "0"),
+            ("retention.ms", "90000", "90000"),
+            ("retention.ms", "86400000", "86400000"),
+            ("flush.ms", "7", "7"),
+            ("duolog.share.backoff.ms", "1s, 500,1m", "1000,500,60000"),
+            ("duolog.share.backoff.ms", "", ""),
+            ("log.retention.bytes", "1.5GiB", "1610612736"),
+            ("retention.bytes", "10 GB", "10000000000"),
+            ("retention.bytes", "1B", "1"),
+            ("message.max.bytes", "8MiB", "8388608"),
+            ("lite.bind.topic", "7d", "7d"),
+        ] {
+            assert_eq!(config_value(key, value).as_deref(), Ok(expected), "{key}={value}");
+        }
+    }
+
+    #[test]
+    fn a_likely_mistake_of_units_is_rejected_with_the_remedy() {
+        for (key, value, remedy) in [
+            ("retention.ms", "7", "7ms if you mean it"),
+            ("log.retention.ms", "604800", "only 10m 4s 800ms"),
+            ("local.retention.ms", "3600", "write a unit"),
+            ("retention.bytes", "100", "100GiB"),
+            ("message.max.bytes", "10", "10MiB"),
+            ("retention.ms", "1.5", "whole milliseconds"),
+            ("retention.ms", "1week", "7d"),
+            ("flush.ms", "500us", "whole milliseconds"),
+            ("retention.bytes", "10G", "10GiB"),
+            ("retention.bytes", "1e30GiB", "10GiB"),
+        ] {
+            let error = config_value(key, value).expect_err(value).to_string();
+            assert!(error.contains(key) && error.contains(remedy), "{error}");
+        }
+    }
+
+    #[test]
+    fn sizes_are_formatted_in_binary_units() {
+        let sizes = [0, 1_023, 1_536, 20 << 30, 1 << 50].map(format_size);
+        assert_eq!(sizes, ["0 B", "1023 B", "1.5 KiB", "20.0 GiB", "1024.0 TiB"]);
+    }
+}
