@@ -156,11 +156,24 @@ pub enum ConfigSource {
 pub struct AlterConfigs {
     /// `REPLICATION/FLUSH`, for a topic or the defaults. It stands for the configs `duolog.replication` and `duolog.flush`.
     pub durability: Option<String>,
+    /// A value in milliseconds or bytes may have a unit, such as `7d` or `10GiB`.
     #[serde(default)]
     pub set: BTreeMap<String, String>,
     /// The keys to reset to their defaults.
     #[serde(default)]
     pub delete: Vec<String>,
+    /// Whether to validate the change and report its effects, without making it.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The result of a change of configs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AlteredConfigs {
+    /// As in [`Configs`]; unchanged after a dry run. Empty if the user may not describe them.
+    pub configs: Vec<Config>,
+    /// How the change weakens durability, deletes records or moves consumers. Empty if it does none of these.
+    pub effects: Vec<String>,
 }
 
 #[cfg(test)]

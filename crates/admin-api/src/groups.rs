@@ -136,6 +136,9 @@ pub struct ResetOffsets {
     /// Whether to commit the new offsets. Default: false, which is a preview.
     #[serde(default)]
     pub execute: bool,
+    /// Whether a group that does not exist gets offsets. Default: false, so that a misspelt id is rejected.
+    #[serde(default)]
+    pub create: bool,
 }
 
 /// `"earliest"`, `"latest"`, `{"offset": N}`, `{"time_ms": N}` or `{"by": N}`.

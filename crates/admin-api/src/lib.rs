@@ -69,8 +69,8 @@
 //! | `DELETE /topics/{topic}` | | |
 //! | `GET /topics/{topic}/lite-topics` | ?[`LiteTopicQuery`] | [`LiteTopics`] |
 //! | `POST /topics/{topic}/partitions` | [`GrowTopic`] | |
-//! | `GET`, `PATCH /topics/{topic}/configs` | [`AlterConfigs`] | [`Configs`] |
-//! | `GET`, `PATCH /topic-defaults` | [`AlterConfigs`] | [`Configs`], by their names as topic configs |
+//! | `GET`, `PATCH /topics/{topic}/configs` | [`AlterConfigs`] | [`Configs`] or [`AlteredConfigs`] |
+//! | `GET`, `PATCH /topic-defaults` | [`AlterConfigs`] | [`Configs`] or [`AlteredConfigs`], by their names as topic configs |
 //! | `POST /topics/{topic}/records` | [`Produce`] | [`Produced`] |
 //! | `POST /topics/{topic}/records/raw` | ?[`RawRecord`]; the body is the value | [`Produced`] |
 //! | `GET /topics/{topic}/records` | ?[`ReadQuery`] | [`Records`] |
@@ -83,7 +83,7 @@
 //! | `GET /groups` | | [`GroupList`] |
 //! | `GET /groups/{group}` | ?[`Page`] | [`GroupDetails`] |
 //! | `DELETE /groups/{group}` | | |
-//! | `GET`, `PATCH /groups/{group}/configs` | [`AlterConfigs`] | [`Configs`] |
+//! | `GET`, `PATCH /groups/{group}/configs` | [`AlterConfigs`] | [`Configs`] or [`AlteredConfigs`] |
 //! | `POST /groups/{group}/offsets/reset` | [`ResetOffsets`] | [`OffsetReset`] |
 //! | `GET /groups/{group}/dead-letters` | ?[`ReadQuery`] | [`Records`]; empty if the group has none |
 //! | `GET /transactions` | ?[`ListQuery`] | [`Transactions`] |

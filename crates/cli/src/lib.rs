@@ -16,6 +16,7 @@
 mod access;
 pub mod backup;
 mod cluster;
+mod config_changes;
 mod connection;
 mod dev;
 mod group;

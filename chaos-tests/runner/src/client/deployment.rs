@@ -56,7 +56,7 @@ impl Deployment {
     pub fn alter_group(&self, group: &str, configs: &[impl AsRef<str>]) -> Result<()> {
         let pairs = configs.iter().map(|config| config.as_ref().split_once('=').expect("a config has a value"));
         let set = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        let change = AlterConfigs { durability: None, set, delete: Vec::new() };
+        let change = AlterConfigs { set, ..AlterConfigs::default() };
         block_on(self.remote.alter_group(group, &change))
             .with_context(|| format!("cannot set the configs of group {group}"))
     }

@@ -53,6 +53,9 @@ pub struct SeekCommand {
     /// Commit the new offsets.
     #[arg(long)]
     execute: bool,
+    /// Accept a group that does not exist yet, and give it offsets before its first consumer starts.
+    #[arg(long, requires = "topics")]
+    create: bool,
 }
 
 impl SeekCommand {
@@ -78,8 +81,13 @@ pub async fn run(command: SeekCommand) -> anyhow::Result<()> {
         "--partition needs exactly one --topic, found {}",
         command.topics.len()
     );
-    let request =
-        ResetOffsets { to: target, topics: command.topics, partitions: command.partitions, execute: command.execute };
+    let request = ResetOffsets {
+        to: target,
+        topics: command.topics,
+        partitions: command.partitions,
+        execute: command.execute,
+        create: command.create,
+    };
     let api = command.connection.api().await?;
     let OffsetReset { offsets: rows, .. } =
         api.post(&format!("{}/offsets/reset", path(&command.group)), &request).await?;

@@ -2,7 +2,6 @@
 
 use anyhow::Context;
 use clap::Args;
-use duolog_admin_api::AlterConfigs;
 use duolog_admin_api::units::parse_size;
 use serde::Serialize;
 
@@ -48,29 +47,6 @@ pub(crate) struct TopicArgs {
 impl TopicArgs {
     pub(crate) fn name(&self) -> &str {
         self.name.as_deref().or(self.topic.as_deref()).expect("clap requires one of them")
-    }
-}
-
-/// Changes of configs.
-#[derive(Debug, Args)]
-pub(crate) struct ConfigChangeArgs {
-    /// A config to set, as KEY=VALUE; may be repeated.
-    #[arg(short, long = "config", aliases = ["add-config", "set"], value_name = "KEY=VALUE", num_args = 1)]
-    configs: Vec<String>,
-    /// A config to reset to its default; may be repeated.
-    #[arg(long = "delete-config", value_name = "KEY", num_args = 1)]
-    delete_configs: Vec<String>,
-}
-
-impl ConfigChangeArgs {
-    /// The request, and a description of each change in it.
-    pub(crate) fn request(&self, durability: Option<String>) -> anyhow::Result<(AlterConfigs, Vec<String>)> {
-        let set = pairs("--config", &self.configs)?;
-        let delete = self.delete_configs.clone();
-        let mut changes: Vec<String> = durability.iter().map(|mode| format!("durability {mode}")).collect();
-        changes.extend(set.iter().map(|(key, value)| format!("{key}={value}")));
-        changes.extend(delete.iter().map(|key| format!("{key} reset to default")));
-        Ok((AlterConfigs { set: set.into_iter().collect(), delete, durability }, changes))
     }
 }
 

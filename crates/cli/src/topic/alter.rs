@@ -6,13 +6,14 @@ use duolog_admin_api::{Configs, GrowTopic};
 use serde_json::json;
 
 use super::{MODES, path};
+use crate::config_changes::ConfigChangeArgs;
 use crate::connection::ConnectionArgs;
-use crate::terminal::arguments::{ConfigChangeArgs, OutputArgs, TopicArgs};
+use crate::terminal::arguments::{OutputArgs, TopicArgs};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog topic alter payments --durability sync/sync
-  duolog topic alter payments --config retention.ms=3600000 --delete-config flush.ms
+  duolog topic alter payments --config retention.ms=1h --delete-config flush.ms
   duolog topic alter payments --config duolog.deletion.protection=true
   duolog topic alter payments --config duolog.permission=read-only
   duolog topic alter payments --partitions 24")]
@@ -42,18 +43,20 @@ pub async fn run(command: AlterCommand) -> anyhow::Result<()> {
     );
     let api = command.connection.api().await?;
     let name = command.topic.name();
+    let configs_path = format!("{}/configs", path(name));
+    if !changes.is_empty() {
+        command.configs.confirm(&api, &configs_path, &request).await?;
+    }
     let mut done = Vec::new();
     if let Some(partitions) = command.partitions {
         api.post::<()>(&format!("{}/partitions", path(name)), &GrowTopic { partitions }).await?;
         done.push(format!("{partitions} partitions"));
     }
     if !changes.is_empty() {
-        api.patch::<Configs>(&format!("{}/configs", path(name)), &request).await.map_err(|error| {
-            match done.first() {
-                Some(grown) => anyhow::Error::from(error)
-                    .context(format!("the topic now has {grown}, but changing its configs failed")),
-                None => error.into(),
-            }
+        api.patch::<Configs>(&configs_path, &request).await.map_err(|error| match done.first() {
+            Some(grown) => anyhow::Error::from(error)
+                .context(format!("the topic now has {grown}, but changing its configs failed")),
+            None => error.into(),
         })?;
         done.extend(changes);
     }

@@ -6,8 +6,9 @@ use duolog_types::broker_config_name;
 use serde_json::json;
 
 use super::MODES;
+use crate::config_changes::ConfigChangeArgs;
 use crate::connection::ConnectionArgs;
-use crate::terminal::arguments::{ConfigChangeArgs, OutputArgs};
+use crate::terminal::arguments::OutputArgs;
 use crate::terminal::output::{Out, Table, or_dash};
 
 #[derive(Debug, Args)]
@@ -17,7 +18,7 @@ or Kafka's broker config for it.
 
 Examples:
   duolog topic defaults
-  duolog topic defaults --durability sync/async --config retention.ms=86400000
+  duolog topic defaults --durability sync/async --config retention.ms=1d
   duolog topic defaults --delete-config retention.ms"
 )]
 pub struct DefaultsCommand {
@@ -37,7 +38,10 @@ pub async fn run(command: DefaultsCommand) -> anyhow::Result<()> {
     let api = command.connection.api().await?;
     let Configs { configs: mut defaults } = match changes.is_empty() {
         true => api.get("/topic-defaults").await?,
-        false => api.patch("/topic-defaults", &request).await?,
+        false => {
+            command.configs.confirm(&api, "/topic-defaults", &request).await?;
+            api.patch("/topic-defaults", &request).await?
+        }
     };
     defaults.retain(|config| config.source == ConfigSource::Cluster);
     let mut out = Out::default();

@@ -16,7 +16,7 @@ use crate::terminal::run::confirm;
   duolog topic delete payments
   duolog topic delete payments orders --yes
 
-A topic with the config duolog.deletion.protection=true cannot be deleted.")]
+A topic with the config or the cluster default duolog.deletion.protection=true cannot be deleted.")]
 pub struct DeleteCommand {
     #[command(flatten)]
     connection: ConnectionArgs,
@@ -37,7 +37,7 @@ pub async fn run(command: DeleteCommand) -> anyhow::Result<()> {
         let details: TopicDetails = api.get(&format!("{}?limit=1", path(name))).await?;
         ensure!(
             !details.topic.protected,
-            "topic {name} is protected from deletion; first run: duolog topic alter {name} --delete-config duolog.deletion.protection"
+            "topic {name} is protected from deletion; first run: duolog topic alter {name} --config duolog.deletion.protection=false"
         );
     }
     if !command.yes {

@@ -12,7 +12,13 @@ test("a topic is created, configured, grown, protected and deleted", async ({ pa
 
   await tab(page, "Configuration");
   await button(page, "Edit retention.ms").click();
-  await submit(page, "Save", { Value: "7200000" });
+  await dialog(page).getByLabel("Value").fill("2");
+  await button(dialog(page), "Save").click();
+  await expect(dialog(page)).toContainText("2ms if you mean it");
+  await dialog(page).getByLabel("Value").fill("2h");
+  await button(dialog(page), "Save").click();
+  await expect(dialog(page)).toContainText("records older than 2h are deleted");
+  await submit(page, "Save anyway");
   await expect(row(page, "7200000")).toContainText("2 h");
   await button(page, "Reset retention.ms").click();
   await submit(page, "Reset");

@@ -44,7 +44,7 @@ fn durability_replaces_conflicting_kafka_configs() {
     cluster.node(0).client().create_topic("t", &[("min.insync.replicas", "2"), ("flush.messages", "1")]);
     let bootstrap = format!("127.0.0.1:{}", cluster.node(0).ports.kafka);
     for mode in ["async/async", "sync/async", "async/sync", "sync/sync"] {
-        let altered = duolog(&["topic", "alter", "t", "--durability", mode, "--bootstrap", &bootstrap]);
+        let altered = duolog(&["topic", "alter", "t", "--durability", mode, "--yes", "--bootstrap", &bootstrap]);
         assert!(altered.status.success(), "{mode}: {}", String::from_utf8_lossy(&altered.stderr));
         let listed = duolog(&["topic", "list", "--bootstrap", &bootstrap]);
         assert!(String::from_utf8_lossy(&listed.stdout).split_whitespace().any(|word| word == mode), "{mode}");

@@ -5,12 +5,8 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use crate::cli::Commands;
+use crate::cli::{Commands, words};
 use crate::common::{Cluster, Layout, duolog, wait_for, wait_for_some};
-
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
 
 fn ids(commands: &Commands) -> Vec<String> {
     let backups = commands.json(&words("backup list"));

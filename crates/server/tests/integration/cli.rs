@@ -11,6 +11,10 @@ use serde_json::{Value, json};
 const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\n[broker]\ngroup_initial_rebalance_delay_ms = 100\n";
 const USAGE: i32 = 64;
 
+pub fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
 fn start(nodes: u64) -> Cluster {
     Cluster::start(Layout { nodes, broker_groups: 2, tables: TABLES })
 }
@@ -98,7 +102,7 @@ fn topics_are_created_listed_described_altered_and_deleted() {
         "--config",
         "retention.ms=60000",
     ]);
-    assert_eq!(created, json!({"topic": "orders", "partitions": 3, "created": true}));
+    assert_eq!(created, json!({"topic": "orders", "partitions": 3, "created": true, "differences": []}));
     assert_eq!(commands.json(&["topic", "create", "orders", "--if-not-exists"])["created"], false);
     // Options may precede the name, and the durability may be given as a config.
     let output = duolog(&[
@@ -127,7 +131,16 @@ fn topics_are_created_listed_described_altered_and_deleted() {
     );
     assert!(commands.run(&["topic", "list"]).starts_with("TOPIC"));
 
-    commands.json(&["topic", "alter", "orders", "--durability", "async/sync", "--delete-config", "retention.ms"]);
+    commands.json(&[
+        "topic",
+        "alter",
+        "orders",
+        "--durability",
+        "async/sync",
+        "--delete-config",
+        "retention.ms",
+        "--yes",
+    ]);
     let described = commands.json(&["topic", "describe", "orders"]);
     assert_eq!(described["topic"]["durability"], "async/sync");
     assert_eq!(described["partitions"][2]["leader"], 0);
@@ -327,7 +340,7 @@ fn groups_are_listed_described_reset_and_deleted() {
     commands.run(&["group", "seek", "g", "--to-time", "2020-01-01T00:00:00Z", "--execute"]);
     assert_eq!(offsets("g"), [(0, 100), (0, 100)]);
     commands.run(&["group", "seek", "g", "--to-latest", "--execute"]);
-    commands.run(&["group", "seek", "new", "--topic", "t", "--to-earliest", "--execute"]);
+    commands.run(&["group", "seek", "new", "--topic", "t", "--to-earliest", "--execute", "--create"]);
     assert_eq!((offsets("g"), offsets("new")), (vec![(100, 0); 2], vec![(0, 100); 2]));
 
     let mut member = commands.command(&["consume", "t", "--group", "g"]).spawn().expect("it runs");
@@ -527,4 +540,43 @@ fn acls_are_prepared_with_a_warning_while_authorization_is_off() {
         commands.output(&["acl", "create", "--user", "guest", "--operation", "write", "--topic", "t", "--deny"]);
     assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains("not enforced"), "{output:?}");
     assert_eq!(commands.json(&["acl", "list"])[0]["principal"], "User:guest");
+}
+
+#[test]
+fn dangerous_changes_show_their_effects_and_need_a_confirmation() {
+    let cluster = start(1);
+    let commands = Commands::of(&cluster);
+    let run = |line: &str| commands.run(&words(line));
+    let fails = |line: &str, parts: &[&str]| {
+        let error = commands.fails(&words(line));
+        assert!(parts.iter().all(|part| error.contains(part)), "{line}: {error}");
+    };
+    run("topic create t -p 1");
+    run("topic create pinned -p 1 --durability sync/sync");
+    run("topic alter t -c retention.ms=30d");
+    fails("topic alter t -c retention.ms=7", &["7ms if you mean it"]);
+    fails("topic alter t -c retention.ms=1h -p 2", &["older than 1h are deleted (now up to 0 of 0 records)", "--yes"]);
+    fails(
+        "topic defaults --durability async/async",
+        &["1 existing topic (t)", "from sync/sync to async/async", "--yes"],
+    );
+    let topic = |name: &str| commands.json(&["topic", "describe", name])["topic"].clone();
+    assert_eq!((&topic("t")["durability"], &topic("t")["partitions"]), (&json!("sync/sync"), &json!(1)));
+    run("topic defaults --durability async/async --yes");
+    assert_eq!(topic("t")["durability"], "async/async");
+
+    fails("group seek misspelt -t t --to-earliest --execute", &["does not exist", "--create"]);
+    run("group seek g -t t --to-earliest --execute --create");
+    fails("group alter g -c consumption.mode=broadcasting", &["committed offsets", "--yes"]);
+    run("group alter unused -c consumption.mode=broadcasting");
+
+    let existing =
+        commands.json(&words("topic create t -p 3 --durability sync/sync -c retention.ms=30d --if-not-exists"));
+    let differences = ["partitions: 1, requested 3", "durability: async/async, requested sync/sync"];
+    assert_eq!(existing["differences"], json!(differences));
+
+    run("topic defaults -c duolog.deletion.protection=true");
+    fails("topic delete t --yes", &["duolog.deletion.protection=false"]);
+    run("topic alter t -c duolog.deletion.protection=false");
+    run("topic delete t --yes");
 }

@@ -94,7 +94,8 @@ fn cleaning_makes_a_read_only_node_writable_again() {
     assert_eq!(produce(&cluster, "refused"), STORAGE_ERROR);
 
     let bootstrap = format!("127.0.0.1:{}", node.ports.kafka);
-    let altered = duolog(&["topic", "alter", BULKY, "--config", "retention.ms=1ms", "--bootstrap", &bootstrap]);
+    let altered =
+        duolog(&["topic", "alter", BULKY, "--config", "retention.ms=1ms", "--yes", "--bootstrap", &bootstrap]);
     assert!(altered.status.success(), "{altered:?}");
     wait_for("the read-only node deletes expired records", || node.log_bytes() < 20 * 300_000);
     wait_for("the node is writable", || {
@@ -116,7 +117,8 @@ fn full_leader_hands_over_and_full_disks_still_delete() {
     wait_for("another node accepts records", || produce(&cluster, "after") == 0);
     // The full node lacks that record, and so cannot apply the change itself.
     let bootstrap = format!("127.0.0.1:{}", cluster.node(leader).ports.kafka);
-    let altered = duolog(&["topic", "alter", TOPIC, "--config", "retention.ms=1ms", "--bootstrap", &bootstrap]);
+    let altered =
+        duolog(&["topic", "alter", TOPIC, "--config", "retention.ms=1ms", "--yes", "--bootstrap", &bootstrap]);
     assert!(altered.status.success(), "{altered:?}");
 
     (0..3).for_each(|id| set_free_bytes(&cluster, id, MARK_BYTES / 4));
@@ -147,7 +149,8 @@ fn follower_with_full_disk_lags_and_catches_up() {
     assert!(code == Some(1) && text.contains("is full: it falls behind"), "{code:?} {text}");
     wait_for("the follower is not in sync", || !cluster.node(follower).is_healthy());
     let bootstrap = cluster.node(follower).http_address();
-    let altered = duolog(&["topic", "alter", TOPIC, "--config", "retention.ms=86400000", "--bootstrap", &bootstrap]);
+    let altered =
+        duolog(&["topic", "alter", TOPIC, "--config", "retention.ms=86400000", "--yes", "--bootstrap", &bootstrap]);
     assert!(altered.status.success(), "a full node does not block a change: {altered:?}");
 
     set_free_bytes(&cluster, follower, 10 * MARK_BYTES);

@@ -215,7 +215,7 @@ fn resends_dead_letters_of_share_groups(http: Http) {
 
 fn resets_and_deletes_group(http: Http) {
     let reset = |execute: bool| {
-        let request = json!({"to": {"offset": 1}, "topics": ["t"], "execute": execute});
+        let request = json!({"to": {"offset": 1}, "topics": ["t"], "execute": execute, "create": true});
         column(&http.ok("POST /groups/g/offsets/reset", &request.to_string())["offsets"], "new")
     };
     assert_eq!(reset(false), json!([1, 1]));
@@ -292,8 +292,10 @@ fn user_reaches_only_what_acls_allow() {
         admin.ok("POST /topics", &json!({"name": topic, "partitions": 1}).to_string());
         admin.ok(&format!("POST /topics/{topic}/records/raw"), topic);
     }
-    admin
-        .ok("POST /groups/g/offsets/reset", r#"{"to": "earliest", "topics": ["orders", "salaries"], "execute": true}"#);
+    admin.ok(
+        "POST /groups/g/offsets/reset",
+        r#"{"to": "earliest", "topics": ["orders", "salaries"], "execute": true, "create": true}"#,
+    );
     let allow = |resource_type: &str, name: &str| {
         let acl = json!({
             "resource_type": resource_type, "pattern": "literal", "name": name, "principal": "User:shop", "host": "*",
@@ -385,8 +387,11 @@ fn changes_are_audited_with_values_and_outcome_but_no_secret() {
     let http = Http::of(&cluster, 0);
     http.ok("POST /topics", r#"{"name": "t", "configs": {"retention.ms": "7654321"}}"#);
     http.fails("PATCH /topics/t/configs", r#"{"set": {"sasl.jaas.config": "classified"}}"#, 400, "sasl.jaas.config");
-    http.ok("POST /groups/previewed/offsets/reset", r#"{"to": "latest", "topics": ["t"]}"#);
-    http.ok("POST /groups/billing/offsets/reset", r#"{"to": "latest", "topics": ["t"], "execute": true}"#);
+    http.ok("POST /groups/previewed/offsets/reset", r#"{"to": "latest", "topics": ["t"], "create": true}"#);
+    http.ok(
+        "POST /groups/billing/offsets/reset",
+        r#"{"to": "latest", "topics": ["t"], "execute": true, "create": true}"#,
+    );
     for words in
         [["POST", "7654321", "succeeded"], ["PATCH", "sasl.jaas.config", "failed"], ["billing", "latest", "succeeded"]]
     {

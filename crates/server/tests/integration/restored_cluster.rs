@@ -4,15 +4,11 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::cli::Commands;
+use crate::cli::{Commands, words};
 use crate::common::{Cluster, Layout, duolog, wait_for};
 use crate::monitoring::commit_offset;
 
 const LAYOUT: Layout = Layout { nodes: 1, broker_groups: 2, tables: "" };
-
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
 
 #[test]
 fn restore_keeps_and_names_the_replication_factor() {

@@ -9,6 +9,7 @@ const NAMES: &[(&str, &str)] = &[
     ("compression.zstd.level", "compression.zstd.level"),
     ("delete.retention.ms", "log.cleaner.delete.retention.ms"),
     ("duolog.check.park.ms", "duolog.check.park.ms"),
+    ("duolog.deletion.protection", "duolog.deletion.protection"),
     ("duolog.flush", "duolog.flush"),
     ("duolog.replication", "duolog.replication"),
     ("duolog.transaction.check.interval.ms", "duolog.transaction.check.interval.ms"),

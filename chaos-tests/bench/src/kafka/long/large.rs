@@ -103,7 +103,7 @@ fn add_replica(cluster: &Duolog, topic: &mut LoadProcess) -> Result<Figures> {
 /// The time until both logs are empty. It includes a restart that shortens the interval of the retention check.
 fn expire(cluster: &Duolog) -> Result<Figures> {
     let begin = Instant::now();
-    cluster.topic_command(&["alter", TOPIC, "--config", "retention.ms=1s"])?;
+    cluster.topic_command(&["alter", TOPIC, "--config", "retention.ms=1s", "--yes"])?;
     let restart = cluster.restart_all(&[("DUOLOG_BROKER_RETENTION_CHECK_INTERVAL_MS", "1000")])?;
     let brokers = cluster.pids();
     let before = Sample::take(&brokers, None);

@@ -187,9 +187,13 @@ impl BenchCommand {
             name,
             partitions: Some(self.partitions),
             durability: Some(durability.to_string()),
-            configs: [("retention.ms", RETENTION_MS), ("cleanup.policy", "delete")]
-                .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .into(),
+            configs: [
+                ("retention.ms", RETENTION_MS),
+                ("cleanup.policy", "delete"),
+                ("duolog.deletion.protection", "false"),
+            ]
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
             ..CreateTopic::default()
         };
         let created = api.post::<CreatedTopic>("/topics", &request).await;

@@ -57,7 +57,7 @@ export function CreateTopic() {
         label="Configs"
         name="configs"
         rows={3}
-        placeholder="retention.ms=86400000"
+        placeholder="retention.ms=7d"
         hint="Optional. One name=value per line."
       />
     </FormDialog>
@@ -90,8 +90,8 @@ export function GrowTopic({ topic }: { topic: Topic }) {
 
 export function ProtectTopic({ topic }: { topic: Topic }) {
   async function submit() {
-    const key = "duolog.deletion.protection";
-    const body = topic.protected ? { delete: [key] } : { set: { [key]: "true" } };
+    // Deleting the config would leave a cluster default in force.
+    const body = { set: { "duolog.deletion.protection": String(!topic.protected) } };
     await call(api.PATCH("/api/v1/topics/{topic}/configs", { params: topicPath(topic.name), body }));
     return `The topic ${topic.name} is ${topic.protected ? "no longer" : "now"} protected`;
   }

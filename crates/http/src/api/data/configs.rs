@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use duolog_admin_api::units::config_value;
-use duolog_admin_api::{self as api, AlterConfigs, Config, Configs};
+use duolog_admin_api::{self as api, AlterConfigs, AlteredConfigs, Config, Configs};
 use duolog_broker::api::{ConfigChange, ConfigEdit, GroupId, TopicRef};
 use duolog_types::{
     AclOperation, Action, ConfigSource, ConfigValue, ConsumptionMode, Durability, TopicConfig, broker_config_name,
     topic_config_name,
 };
 
-use super::Context;
+use super::{Context, config_effects};
 use crate::error::{ApiError, ApiResult};
 
 const REPLICATION_KEY: &str = "duolog.replication";
@@ -32,6 +32,34 @@ impl<'a> Owner<'a> {
             Self::Group(name) => Action::on_group(operation, name),
             Self::Defaults => Action::on_cluster(operation),
         }
+    }
+
+    /// A default may be given by its broker config.
+    fn own_name(self, key: &str) -> &str {
+        topic_config_name(key).filter(|_| matches!(self, Self::Defaults)).unwrap_or(key)
+    }
+
+    async fn change(
+        self,
+        context: &Context,
+        changes: &config_effects::Changes<'_>,
+        validate_only: bool,
+    ) -> ApiResult<()> {
+        let change = |&(key, value): &(&str, Option<&str>)| {
+            let key = broker_config_name(key).filter(|_| matches!(self, Self::Defaults)).unwrap_or(key).to_owned();
+            match value {
+                Some(value) => ConfigChange::Set(key, value.to_owned()),
+                None => ConfigChange::Delete(key),
+            }
+        };
+        let edit = ConfigEdit::Changes(changes.iter().map(change).collect());
+        let controller = context.node.broker.controller();
+        match self {
+            Self::Topic(topic) => controller.alter_topic_config(topic.to_owned(), edit, validate_only).await?,
+            Self::Group(group) => controller.alter_group_config(GroupId(group.to_owned()), edit, validate_only).await?,
+            Self::Defaults => controller.alter_topic_defaults(edit, validate_only).await?,
+        }
+        Ok(())
     }
 
     fn configs(self, context: &Context) -> ApiResult<Vec<Config>> {
@@ -66,9 +94,10 @@ pub(super) fn describe(context: &Context, owner: Owner<'_>) -> ApiResult<Configs
 }
 
 /// Changes configs, and returns them if the caller may describe them.
-pub(super) async fn alter(context: &Context, owner: Owner<'_>, request: AlterConfigs) -> ApiResult<Configs> {
+pub(super) async fn alter(context: &Context, owner: Owner<'_>, request: AlterConfigs) -> ApiResult<AlteredConfigs> {
+    context.caller.set_preview(request.dry_run);
     context.caller.authorize(owner.action(AclOperation::AlterConfigs))?;
-    let AlterConfigs { durability, set, mut delete } = request;
+    let AlterConfigs { durability, set, mut delete, dry_run } = request;
     let set = expand(set, durability.as_deref())?;
     for action in set.iter().filter_map(|(key, value)| TopicConfig::action_to_set(key, value)) {
         context.caller.authorize(action)?;
@@ -81,31 +110,24 @@ pub(super) async fn alter(context: &Context, owner: Owner<'_>, request: AlterCon
     let mut superseded = owner.configs(context)?;
     superseded.retain(|config| config.source == own && !is_named(&config.name) && is_superseded(config, &set));
     delete.extend(superseded.into_iter().map(|config| config.name));
-    let starts_broadcasting = set.get("consumption.mode").is_some_and(|mode| mode != "clustering");
-    let name = |key: String| match (owner, broker_config_name(&key)) {
-        (Owner::Defaults, Some(name)) => name.to_owned(),
-        _ => key,
-    };
-    let set = set.into_iter().map(|(key, value)| ConfigChange::Set(name(key), value));
-    let edit = ConfigEdit::Changes(set.chain(delete.into_iter().map(|key| ConfigChange::Delete(name(key)))).collect());
-    match owner {
-        Owner::Topic(topic) => {
-            context.node.broker.controller().alter_topic_config(topic.to_owned(), edit, false).await?
-        }
-        Owner::Defaults => context.node.broker.controller().alter_topic_defaults(edit, false).await?,
-        Owner::Group(group) => {
-            let group = GroupId(group.to_owned());
-            // A broadcasting group takes over every group named `group@…`, and its ACLs replace theirs.
-            if starts_broadcasting
-                && context.node.broker.metadata().group_config(&group).mode() != ConsumptionMode::Broadcasting
-            {
-                context.caller.authorize(Action::on_cluster(AclOperation::AlterConfigs))?;
-            }
-            context.node.broker.controller().alter_group_config(group, edit, false).await?;
-        }
+    // A broadcasting group takes over every group named `group@…`, and its ACLs replace theirs.
+    if let Owner::Group(group) = owner
+        && set.get("consumption.mode").is_some_and(|mode| mode != "clustering")
+        && context.node.broker.metadata().group_config(&GroupId(group.to_owned())).mode()
+            != ConsumptionMode::Broadcasting
+    {
+        context.caller.authorize(Action::on_cluster(AclOperation::AlterConfigs))?;
+    }
+    let changes = set.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
+    let changes = changes.chain(delete.iter().map(|key| (key.as_str(), None)));
+    let changes: Vec<_> = changes.map(|(key, value)| (owner.own_name(key), value)).collect();
+    owner.change(context, &changes, true).await?;
+    let effects = config_effects::describe(context, owner, &changes, dry_run).await?;
+    if !dry_run {
+        owner.change(context, &changes, false).await?;
     }
     let may_describe = context.caller.may(owner.action(AclOperation::DescribeConfigs));
-    Ok(Configs { configs: if may_describe { owner.configs(context)? } else { Vec::new() } })
+    Ok(AlteredConfigs { configs: if may_describe { owner.configs(context)? } else { Vec::new() }, effects })
 }
 
 /// Whether a Kafka config contradicts the replication or flush mode that is being set.

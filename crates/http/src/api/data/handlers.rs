@@ -3,9 +3,9 @@
 use axum::response::{NoContent, Response};
 use bytes::Bytes;
 use duolog_admin_api::{
-    AlterConfigs, Configs, CreateTopic, CreatedTopic, Deliver, Delivered, GroupDetails, GroupList, GrowTopic,
-    LiteTopicQuery, LiteTopics, OffsetReset, Page, Produce, Produced, ProducerList, RawRecord, ReadQuery, Records,
-    Resend, Resent, ResetOffsets, SearchQuery, SearchResult, TopicDetails, TopicList, Trace,
+    AlterConfigs, AlteredConfigs, Configs, CreateTopic, CreatedTopic, Deliver, Delivered, GroupDetails, GroupList,
+    GrowTopic, LiteTopicQuery, LiteTopics, OffsetReset, Page, Produce, Produced, ProducerList, RawRecord, ReadQuery,
+    Records, Resend, Resent, ResetOffsets, SearchQuery, SearchResult, TopicDetails, TopicList, Trace,
 };
 use duolog_record::Record;
 use duolog_types::AclOperation::{Delete, Describe, Read, Write};
@@ -118,13 +118,13 @@ async fn topic_configs(context: Context, Path(Name(topic)): Path<Name>) -> ApiRe
     patch,
     path = "/topics/{topic}/configs",
     request_body = AlterConfigs,
-    responses((status = 200, body = Configs))
+    responses((status = 200, body = AlteredConfigs))
 )]
 async fn alter_topic_configs(
     context: Context,
     Path(Name(topic)): Path<Name>,
     Json(body): Json<AlterConfigs>,
-) -> ApiResult<Json<Configs>> {
+) -> ApiResult<Json<AlteredConfigs>> {
     configs::alter(&context, Owner::Topic(&topic), body).await.map(Json)
 }
 
@@ -135,8 +135,8 @@ async fn default_configs(context: Context) -> ApiResult<Json<Configs>> {
 }
 
 /// Changes the cluster's defaults for topics. The response is empty without DESCRIBE_CONFIGS.
-#[utoipa::path(patch, path = "/topic-defaults", request_body = AlterConfigs, responses((status = 200, body = Configs)))]
-async fn alter_default_configs(context: Context, Json(body): Json<AlterConfigs>) -> ApiResult<Json<Configs>> {
+#[utoipa::path(patch, path = "/topic-defaults", request_body = AlterConfigs, responses((status = 200, body = AlteredConfigs)))]
+async fn alter_default_configs(context: Context, Json(body): Json<AlterConfigs>) -> ApiResult<Json<AlteredConfigs>> {
     configs::alter(&context, Owner::Defaults, body).await.map(Json)
 }
 
@@ -293,13 +293,13 @@ async fn group_configs(context: Context, Path(Name(group)): Path<Name>) -> ApiRe
     patch,
     path = "/groups/{group}/configs",
     request_body = AlterConfigs,
-    responses((status = 200, body = Configs))
+    responses((status = 200, body = AlteredConfigs))
 )]
 async fn alter_group_configs(
     context: Context,
     Path(Name(group)): Path<Name>,
     Json(body): Json<AlterConfigs>,
-) -> ApiResult<Json<Configs>> {
+) -> ApiResult<Json<AlteredConfigs>> {
     configs::alter(&context, Owner::Group(&group), body).await.map(Json)
 }
 

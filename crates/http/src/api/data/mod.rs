@@ -3,6 +3,7 @@
 //! Each operation needs the permissions of the matching Kafka request. A topic's permission is checked before its existence.
 
 mod clients;
+mod config_effects;
 mod configs;
 mod cursor;
 mod fields;

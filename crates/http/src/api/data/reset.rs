@@ -48,6 +48,19 @@ pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) ->
     let state = memberless(context, id).await?;
     let group = GroupId(id.to_owned());
     let members = clients::members(context, id).await;
+    let is_unknown = state.progress.committed.is_empty()
+        && members.is_empty()
+        && context.node.broker.metadata().group_config(&group).is_empty();
+    if is_unknown
+        && !request.create
+        && !request.topics.is_empty()
+        && context.node.broker.group_overview(&group).await?.is_none()
+    {
+        let message = format!(
+            "consumer group {id:?} does not exist: check its id with `duolog group list`, or prepare a new group with --create"
+        );
+        return Err(ApiError::new(ErrorCode::NotFound, message));
+    }
     let is_share = state.protocol == GroupProtocol::Share;
     let is_rocketmq = !is_share && (!members.is_empty() || state.progress.is_rocketmq || state.progress.is_pulled);
     let names: BTreeSet<&String> = match request.topics.is_empty() {
@@ -166,7 +179,7 @@ async fn changes(
 }
 
 /// The first offset of each partition whose record has this timestamp or a later one.
-async fn at_timestamp(
+pub(super) async fn at_timestamp(
     context: &Context,
     view: &TopicView,
     partitions: &BTreeSet<u32>,

@@ -6,12 +6,8 @@ use serde_json::{Value, json};
 
 use super::client::{Frame, SUCCESS};
 use super::setup::{broker, send_first, start};
-use crate::cli::Commands;
+use crate::cli::{Commands, words};
 use crate::common::Cluster;
-
-fn words(line: &str) -> Vec<&str> {
-    line.split_whitespace().collect()
-}
 
 /// A cluster with one Kafka record in the last of six partitions of `inbox`. Its key belongs elsewhere.
 fn with_record(message_type: &str, header: &str) -> (Cluster, PulledMessage) {
