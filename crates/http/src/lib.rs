@@ -90,7 +90,7 @@ struct NodeHandles {
     node_id: NodeId,
     is_accepting: Arc<AtomicBool>,
     authenticator: Arc<Authenticator>,
-    /// `auth.init_user`, until the catalog is known to have users.
+    /// `auth.init_user`, until the catalog is known to have a super user.
     awaited_user: Arc<Mutex<Option<String>>>,
 }
 

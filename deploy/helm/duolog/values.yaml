@@ -32,7 +32,7 @@ plaintext: false
 auth:
   # A Secret with the keys admin-password and secrets-key, and optionally admin-signing-secret for RocketMQ clients.
   existingSecret: ""
-  # The super user that is created when the cluster has no users.
+  # The super user that is created when the cluster has none.
   adminUser: admin
 
 tls:

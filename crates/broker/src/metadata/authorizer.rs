@@ -7,7 +7,7 @@ use duolog_security::audit;
 use duolog_security::secrets::WrongKey;
 use duolog_types::{
     Acl, AclFilter, AclOperation, AclResourceType, Action, EncryptedSecret, PatternType, Principal, Secret, Session,
-    User, UserStatus, UserType, is_allowed_on_any,
+    User, UserStatus, is_allowed_on_any,
 };
 
 use crate::config::Settings;
@@ -40,7 +40,7 @@ impl Authorizer {
     pub fn user(&self, name: &str) -> ItemResult<Option<User>> {
         let catalog = self.metadata.catalog();
         let is_bootstrap_user = self.settings.bootstrap_user.as_ref().is_some_and(|first| first.name == name);
-        let is_pending = is_bootstrap_user && catalog.users().next().is_none();
+        let is_pending = is_bootstrap_user && !catalog.has_administrator();
         match catalog.user(name).map(|row| row.user.clone()) {
             None if is_pending || self.metadata.is_behind(&catalog) => Err(BrokerError::LeaderNotAvailable),
             found => Ok(found),
@@ -78,8 +78,7 @@ impl Authorizer {
     /// ACLs are enforced, and this is the only enabled super user.
     pub async fn keep_a_super_user(&self, name: &str) -> Result<(), LastSuperUser> {
         let catalog = self.metadata.loaded_catalog().await;
-        let is_super = |user: &User| user.user_type == UserType::Super && user.status == UserStatus::Enabled;
-        let super_users = catalog.users().filter(|(_, row)| is_super(&row.user)).map(|(name, _)| name.as_str());
+        let super_users = catalog.users().filter(|(_, row)| row.user.is_administrator()).map(|(name, _)| name.as_str());
         if super_users.eq([name]) && self.enforces_acls() {
             return Err(LastSuperUser(name.to_owned()));
         }
@@ -144,7 +143,7 @@ impl Authorizer {
         }
         let catalog = self.metadata.catalog();
         match catalog.user(session.principal.name()).map(|row| &row.user) {
-            Some(user) if user.user_type == UserType::Super && user.status != UserStatus::Disabled => Ok(true),
+            Some(user) if user.is_administrator() => Ok(true),
             _ if self.metadata.is_behind(&catalog) => Err(BrokerError::LeaderNotAvailable),
             Some(user) if user.status == UserStatus::Disabled => Ok(false),
             _ => Ok(by_acls(&catalog)),

@@ -441,6 +441,10 @@ impl MetadataImage {
         self.users.iter()
     }
 
+    pub(crate) fn has_administrator(&self) -> bool {
+        self.users.values().any(|row| row.user.is_administrator())
+    }
+
     /// All ACLs.
     pub(crate) fn acls(&self) -> impl Iterator<Item = &Acl> {
         self.acls.values().flatten()

@@ -13,7 +13,7 @@ use crate::backup::BucketService;
 use crate::clock::wall_time;
 use crate::config::Settings;
 use crate::controller::Controller;
-use crate::controller::access::create_bootstrap_user;
+use crate::controller::access::{create_bootstrap_user, warn_without_administrator};
 use crate::controller::hosting::WaitReconciled;
 use crate::deferred::DeferredService;
 use crate::deferred::send::SendCopy;
@@ -209,6 +209,8 @@ impl Broker {
         compaction::start(replicas, settings);
         if let Some(user) = settings.bootstrap_user.clone() {
             tasks.spawn("bootstrap-user", None, create_bootstrap_user(controller.clone(), user));
+        } else if settings.authorization_enabled {
+            tasks.spawn("bootstrap-user", None, warn_without_administrator(controller.clone()));
         }
         let starter = broker.clone();
         broker.replication().tasks().spawn("replica-starter", None, async move {

@@ -78,7 +78,8 @@ pub struct Auth {
     /// Whether ACLs are enforced, on every port. What no ACL allows is denied. If false, every user has all permissions.
     /// Requires `auth.authentication_enabled`.
     pub authorization_enabled: bool,
-    /// Name of a super user that is created when the cluster has no users (RocketMQ's `initAuthenticationUser`).
+    /// Name of a super user that is created when the cluster has no enabled super user (RocketMQ's `initAuthenticationUser`).
+    /// It then replaces a user of the same name.
     pub init_user: Option<String>,
     /// Password of `auth.init_user`, used only to create that user. Prefer the environment variable to the file.
     #[schemars(with = "Option<String>", extend("writeOnly" = true))]

@@ -13,10 +13,11 @@ use crate::tables::TableId;
 use crate::{StateError, keys, reader};
 
 pub(super) fn init_user(context: &mut Context<'_>, name: &str, user: User) -> Result<Response, StateError> {
-    if !reader::users(&context.tables)?.is_empty() {
+    if reader::users(&context.tables)?.iter().any(|(_, row)| row.user.is_administrator()) {
         return Ok(Response::Unchanged);
     }
-    put_user(context, name, user, 0)
+    let version = reader::user(&context.tables, name)?.map_or(0, |row| row.version);
+    put_user(context, name, user, version)
 }
 
 pub(super) fn put_user(

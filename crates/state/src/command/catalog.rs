@@ -74,7 +74,7 @@ pub enum CatalogCommand {
         /// The row version that the new configs are based on; 0 if there was no row.
         expected_version: u64,
     },
-    /// Creates the first user, unless there are users already.
+    /// Creates or replaces a user, unless an enabled super user exists.
     InitUser {
         /// Its name.
         name: String,

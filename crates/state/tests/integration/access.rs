@@ -72,10 +72,12 @@ fn user_update_requires_expected_version() {
 }
 
 #[test]
-fn bootstrap_user_is_created_only_without_users() {
+fn bootstrap_user_is_created_only_without_a_super_user() {
     let mut catalog = Catalog::new();
-    let init = |name: &str| CatalogCommand::InitUser { name: name.to_owned(), user: user("a-secret") };
-    assert_eq!(catalog.apply(init("root")), changed(1));
+    catalog.put("root", "prepared", 0);
+    let user = User { user_type: duolog_types::UserType::Super, ..user("a-secret") };
+    let init = |name: &str| CatalogCommand::InitUser { name: name.to_owned(), user: user.clone() };
+    assert_eq!(catalog.apply(init("root")), changed(2));
     assert_eq!(catalog.apply(init("other")), Response::Unchanged);
     assert_eq!(catalog.apply(init("root")), Response::Unchanged);
     assert_eq!(catalog.users().len(), 1);

@@ -160,6 +160,12 @@ pub struct User {
 }
 
 impl User {
+    /// Whether it is an enabled super user.
+    #[must_use]
+    pub fn is_administrator(&self) -> bool {
+        self.user_type == UserType::Super && self.status == UserStatus::Enabled
+    }
+
     /// Validates the user and its name.
     ///
     /// # Errors

@@ -12,12 +12,12 @@ use crate::controller::Controller;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Creates the user once the catalog is ready, unless users exist. Every node tries; the first one wins.
+/// Creates the user once the catalog is ready, unless an enabled super user exists. Every node tries; the first one wins.
 pub(crate) async fn create(controller: Controller, first: BootstrapUser) {
     let command = CatalogCommand::InitUser { name: first.name.clone(), user: first.user };
     loop {
         if controller.metadata.unready().is_empty() {
-            if controller.metadata.catalog().users().next().is_some() {
+            if controller.metadata.catalog().has_administrator() {
                 return;
             }
             let deadline = Instant::now() + TIMEOUT;
@@ -35,5 +35,17 @@ pub(crate) async fn create(controller: Controller, first: BootstrapUser) {
             }
         }
         sleep(PAUSE).await;
+    }
+}
+
+/// Logs a warning if ACLs are enforced, and no user can be sure to change them.
+pub(crate) async fn warn_without_administrator(controller: Controller) {
+    while !controller.metadata.unready().is_empty() {
+        sleep(PAUSE).await;
+    }
+    if !controller.metadata.catalog().has_administrator() {
+        tracing::warn!(
+            "the cluster enforces ACLs and has no enabled super user: set auth.init_user, and restart a node"
+        );
     }
 }

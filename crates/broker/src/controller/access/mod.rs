@@ -6,5 +6,5 @@ pub(crate) mod acls;
 mod bootstrap_user;
 pub(crate) mod users;
 
-pub(crate) use bootstrap_user::create as create_bootstrap_user;
+pub(crate) use bootstrap_user::{create as create_bootstrap_user, warn_without_administrator};
 pub use users::UserEdit;
