@@ -219,9 +219,11 @@ class Tests:
         assert (pending := cluster.pending()) == (["soon", "late"], ["open"]), pending
 
         cluster.command("topic", "delete", ORDERS, "--yes")
-        notes = cluster.command("backup", "restore", self.backup["id"], "--topic", ORDERS, "--as", "undeleted")["notes"]
+        notes = cluster.command("backup", "restore", self.backup["id"], "--topic", ORDERS, "--as", "undeleted", "--with-commits")["notes"]
         assert f"records of aborted or open transactions, left out: {2 * ROUND * PARTITIONS}" in notes, notes
         self.check_topic("undeleted")
+        restored = cluster.client.consumer("billing").committed([TopicPartition("undeleted", each.partition) for each in offsets], LIMIT_S)
+        assert [each.offset for each in restored] == list(GROUP_OFFSETS), restored
 
     def cluster_restore(self):
         self.cluster.command("debug", "bundle", "--file", "bundle.tar.gz")

@@ -96,6 +96,9 @@ pub struct RestoreTopic {
     /// Whether to restore what exists of a partial or damaged backup. The notes of the job list the missing offsets.
     #[serde(default)]
     pub accept_loss: bool,
+    /// Whether the consumer groups without members get their committed offsets of the backup in the new topic.
+    #[serde(default)]
+    pub with_commits: bool,
 }
 
 /// A long operation. A restart of its node ends it and forgets it.

@@ -44,6 +44,8 @@ pub struct BatchBuilder {
     /// Space for the header, then the records. Empty before the first record.
     bytes: Vec<u8>,
     record_count: i32,
+    /// The offsets without a record.
+    skipped: i32,
     base_timestamp: TimestampMs,
     max_timestamp: TimestampMs,
 }
@@ -68,6 +70,7 @@ impl BatchBuilder {
             flags: 0,
             bytes: Vec::new(),
             record_count: 0,
+            skipped: 0,
             base_timestamp: TimestampMs(0),
             max_timestamp: TimestampMs(0),
         }
@@ -155,6 +158,11 @@ impl BatchBuilder {
         self.push_with_header_slices(timestamp, key, value, headers)
     }
 
+    /// Leaves the next offsets without a record, as compaction does. A batch spans at most `i32::MAX` offsets.
+    pub fn skip_offsets(&mut self, count: u16) {
+        self.skipped += i32::from(count);
+    }
+
     /// Adds a record whose headers are pairs of name and value.
     ///
     /// # Errors
@@ -169,7 +177,7 @@ impl BatchBuilder {
         let base = if self.record_count == 0 { timestamp } else { self.base_timestamp };
         let delta = timestamp.0.checked_sub(base.0).ok_or(BuildError::Timestamp { timestamp: timestamp.0 })?;
         let headers_bytes: usize = headers.clone().map(|(name, value)| blob_size(Some(name)) + blob_size(value)).sum();
-        let numbers = [delta, i64::from(self.record_count), headers.len() as i64];
+        let numbers = [delta, i64::from(self.record_count + self.skipped), headers.len() as i64];
         let numbers_bytes: usize = numbers.into_iter().map(varint::size_bytes).sum();
         // The first byte holds the attributes.
         let record_bytes = 1 + numbers_bytes + blob_size(key) + blob_size(value) + headers_bytes;
@@ -183,7 +191,7 @@ impl BatchBuilder {
         write_i32(out, record_bytes as i32);
         out.push(0);
         write_i64(out, delta);
-        write_i32(out, self.record_count);
+        write_i32(out, self.record_count + self.skipped);
         put_blob(out, key);
         put_blob(out, value);
         write_i32(out, headers.len() as i32);
@@ -228,7 +236,7 @@ impl BatchBuilder {
             producer_id: self.producer_id,
             producer_epoch: self.producer_epoch,
             base_sequence: self.base_sequence,
-            last_offset_delta: self.record_count - 1,
+            last_offset_delta: self.record_count + self.skipped - 1,
             record_count: self.record_count,
         };
         let (header, records) = bytes.split_at_mut(BATCH_HEADER_BYTES);

@@ -18,6 +18,7 @@ use crate::bucket::BackupError;
 use crate::config::Settings;
 use crate::controller::Controller;
 use crate::error::ItemResult;
+use crate::group::GroupCoordinator;
 use crate::metadata::cache::MetadataCache;
 use crate::partition::PartitionService;
 use crate::replica::manager::ReplicaManager;
@@ -84,6 +85,8 @@ pub struct RestoreTopic {
     pub new_name: String,
     /// Whether to leave out the records that the backup has lost. Otherwise they fail the restore.
     pub accept_loss: bool,
+    /// Whether the consumer groups without members get their committed offsets in the new topic.
+    pub with_commits: bool,
 }
 
 /// The result of a garbage collection.
@@ -105,6 +108,7 @@ pub struct BucketService {
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) controller: Controller,
     pub(crate) partitions: PartitionService,
+    pub(crate) groups: GroupCoordinator,
     pub(crate) local: Arc<LocalState>,
 }
 

@@ -74,7 +74,16 @@ impl GroupCoordinator {
     /// # Errors
     /// After `RequestTimedOut` and `CallError::OutcomeUnknown`, offsets may have changed. After other errors, none has.
     pub fn reset_at_coordinator(&self, group: &GroupId, offsets: Offsets) -> BoxFuture<'_, ItemResult<()>> {
-        self.call_coordinator(group, ResetOffsets { group: group.clone(), offsets, metadata: String::new() })
+        self.reset_with_metadata(group, offsets, String::new())
+    }
+
+    pub(crate) fn reset_with_metadata(
+        &self,
+        group: &GroupId,
+        offsets: Offsets,
+        metadata: String,
+    ) -> BoxFuture<'_, ItemResult<()>> {
+        self.call_coordinator(group, ResetOffsets { group: group.clone(), offsets, metadata })
     }
 
     /// As [`Self::reset_at_coordinator`], for a RocketMQ group. The reset is pending until the consumers have followed it.

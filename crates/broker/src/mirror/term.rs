@@ -215,7 +215,11 @@ impl MirrorTerm {
         let size_bytes = batches.iter().map(RecordBatch::size_bytes).sum();
         let waiter = replica.inbox().waiter();
         let arrival = replica.clock().now();
-        submit(replica, Item::Mirror(MirrorItem { waiter, partition, batches, light_flags, arrival }), size_bytes)
+        submit(
+            replica,
+            Item::Mirror(MirrorItem { waiter, partition, batches, light_flags, arrival, is_restored: false }),
+            size_bytes,
+        )
     }
 
     async fn finish(&self, Submitted { topic, volume, responses }: Submitted, started_at: Instant) -> ItemResult<()> {

@@ -170,6 +170,7 @@ impl Broker {
             metadata: metadata.clone(),
             controller: controller.clone(),
             partitions: partitions.clone(),
+            groups: groups.clone(),
             local: Arc::default(),
         };
         let services = Services {

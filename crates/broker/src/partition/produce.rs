@@ -420,7 +420,7 @@ pub(crate) async fn drain(replica: &Replica, partitions: &[TopicPartition]) -> I
     let mut responses = Vec::new();
     for partition in by_topic.into_values() {
         let waiter = replica.inbox().waiter();
-        let empty = MirrorItem { waiter, partition, batches: Vec::new(), light_flags: 0, arrival };
+        let empty = MirrorItem { waiter, partition, batches: Vec::new(), light_flags: 0, arrival, is_restored: false };
         responses.push(submit(replica, Item::Mirror(empty), 0)?);
     }
     join_all(responses).await;

@@ -182,14 +182,14 @@ fn compaction_deletes_all_empty_batches_but_the_last() {
 }
 
 #[scenario]
-fn a_restored_mirror_is_an_ordinary_topic_without_gaps() {
+fn a_restored_mirror_is_an_ordinary_topic_with_the_same_offsets() {
     let (node, partition) = start(&[("retention.ms", "-1")]);
     fill(&node, partition);
     let run = |job| node.runtime.block_on(node.broker.bucket().run_job(job)).unwrap();
     let backup_id = run(JobRequest::Backup { with_uncommitted: false }).backup.id;
     let (topic, new_name) = ("t".to_owned(), "new".to_owned());
-    run(JobRequest::RestoreTopic(RestoreTopic { backup_id, topic, new_name, accept_loss: false }));
+    run(JobRequest::RestoreTopic(RestoreTopic { backup_id, topic, new_name, accept_loss: false, with_commits: false }));
     let end = node.broker.partitions().list_offset(topic_ref("new"), 0, OffsetQuery::Latest, EpochCheck::default());
-    assert_eq!(node.runtime.block_on(end).unwrap().offset, Offset(3));
+    assert_eq!(node.runtime.block_on(end).unwrap().offset, Offset(END));
     assert_eq!(node.broker.metadata().topic(&topic_ref("new")).unwrap().config.mirror(), None);
 }

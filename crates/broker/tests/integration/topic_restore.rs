@@ -1,11 +1,12 @@
 //! Topic "t" of a backup is restored as "new", and read back.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::api::bucket::{BackupError, JobRequest, RestoreTopic};
-use duolog_broker::api::{Acks, ProducePartition};
+use duolog_broker::api::{Acks, EpochCheck, GroupId, OffsetQuery, ProducePartition};
 use duolog_broker::{Broker, BrokerError};
 use duolog_cluster::backup;
 use duolog_record::{BatchBuilder, Compression, Record, RecordBatch, RecordHeader};
@@ -35,6 +36,7 @@ fn request(backup: &BackupSummary, topic: &str, new_name: &str) -> JobRequest {
         topic: topic.to_owned(),
         new_name: new_name.to_owned(),
         accept_loss: false,
+        with_commits: true,
     })
 }
 
@@ -49,8 +51,13 @@ fn check_notes(notes: &[String], starts: &[&str]) {
     }
 }
 
+async fn range(broker: &Broker, topic: &str, partition: i32) -> Result<Range<Offset>, BrokerError> {
+    let find = |query| broker.partitions().list_offset(topic_ref(topic), partition, query, EpochCheck::default());
+    Ok(find(OffsetQuery::Earliest).await?.offset..find(OffsetQuery::Latest).await?.offset)
+}
+
 async fn read(broker: &Broker, topic: &str, partition: i32) -> Result<Vec<Record>, BrokerError> {
-    let (mut records, mut next) = (Vec::new(), Offset(0));
+    let (mut records, mut next) = (Vec::new(), range(broker, topic, partition).await?.start);
     loop {
         let mut fetch = fetch_request(partition, next.0, 1 << 20, 0);
         fetch.partitions[0].topic = topic_ref(topic);
@@ -86,7 +93,7 @@ fn key_of_pack(node: &TestNode, summary: &BackupSummary) -> String {
 }
 
 #[scenario]
-fn a_compacted_topic_keeps_its_records_and_configs_and_closes_its_gaps() {
+fn a_compacted_topic_keeps_its_records_and_offsets_and_configs() {
     let node = TestNode::start_with(&|settings, _| settings.compaction_check_interval = Duration::from_millis(100));
     let configs = [
         ("cleanup.policy", "compact"),
@@ -103,10 +110,9 @@ fn a_compacted_topic_keeps_its_records_and_configs_and_closes_its_gaps() {
     until("the first batch is rewritten", || values(&node.run(read(&node, "t", 0)).unwrap()) == ["1", "null", "3"]);
 
     let notes = node.run(back_up_and_restore(&node));
-    check_notes(&notes, &["records copied to topic new: 43", "partition 0: offsets 0 to 3 are now 0 to 2; their gaps"]);
+    check_notes(&notes, &["records copied to topic new: 43"]);
     for partition in 0..3 {
-        let mut expected = node.run(read(&node, "t", partition)).unwrap();
-        expected.iter_mut().zip(0..).for_each(|(record, offset)| record.offset = Offset(offset));
+        let expected = node.run(read(&node, "t", partition)).unwrap();
         assert_eq!(node.run(read(&node, "new", partition)).unwrap(), expected);
     }
     let restored = node.metadata().topic(&topic_ref("new")).unwrap();
@@ -123,8 +129,8 @@ fn tiered_and_local_records_are_joined_from_the_log_start() {
     node.produce("t", 0, batch("local"));
     node.run(node.partitions().delete_records(topic(), 0, Some(Offset(1)), TIMEOUT)).unwrap();
 
-    let notes = node.run(back_up_and_restore(&node));
-    check_notes(&notes, &["partition 0: offsets 1 to 3 are now 0 to 2; subtract 1"]);
+    node.run(back_up_and_restore(&node));
+    assert_eq!(node.run(range(&node, "new", 0)).unwrap(), Offset(1)..Offset(4));
     assert_eq!(values(&node.run(read(&node, "new", 0)).unwrap()), ["tiered", "in both", "local"]);
 }
 
@@ -159,7 +165,13 @@ fn an_accepted_loss_restores_every_record_that_has_a_copy_and_lists_the_others()
         assert!(error.contains("--accept-loss"), "{error}");
         std::fs::write(&lost, vec![0; intact.len()]).unwrap();
         let (backup_id, topic, new_name) = (backup.id.clone(), "t".to_owned(), name.to_owned());
-        let accepting = JobRequest::RestoreTopic(RestoreTopic { backup_id, topic, new_name, accept_loss: true });
+        let accepting = JobRequest::RestoreTopic(RestoreTopic {
+            backup_id,
+            topic,
+            new_name,
+            accept_loss: true,
+            with_commits: false,
+        });
         check_notes(&node.run(node.bucket().run_job(accepting)).unwrap().notes, &[note, "the first loss"]);
         assert_eq!(values(&node.run(read(&node, name, 0)).unwrap()).concat().replace("value ", ""), expected);
         std::fs::write(&lost, intact).unwrap();
@@ -212,6 +224,13 @@ fn only_committed_and_delivered_records_are_restored() {
     let notes = node.runtime.block_on(back_up_and_restore(&node.broker));
     assert_eq!(values(&records("new", 0)), ["delivered", "unmarked", "committed", "plain"]);
     assert_eq!(values(&records("new", 1)), ["committed"]);
+    for partition in 0..2 {
+        let old = records("t", partition);
+        let is_kept = |new: &Record| old.iter().any(|old| (old.offset, &old.value) == (new.offset, &new.value));
+        assert!(records("new", partition).iter().all(is_kept));
+        let range = |topic| node.runtime.block_on(range(&node.broker, topic, partition)).unwrap();
+        assert_eq!(range("new"), range("t"));
+    }
     check_notes(
         &notes,
         &["records of aborted or open transactions, left out: 5", "pending half and delayed messages, left out: 1"],
@@ -219,6 +238,27 @@ fn only_committed_and_delivered_records_are_restored() {
     check_notes(&notes, &["retention.ms is -1 instead of 604800000"]);
     assert_eq!(node.broker.metadata().topic(&topic_ref("new")).unwrap().config.retention_ms(), None);
     assert_eq!(std::fs::read_dir(node.dir.path().join("topic-restore")).unwrap().count(), 0);
+}
+
+#[scenario]
+fn groups_get_the_commits_of_the_backup_in_the_new_topic() {
+    let node = TestNode::start_with(&|_, _| {});
+    node.create_topic("t", 2, &[]);
+    (0..3).for_each(|_| node.produce("t", 1, batch("v")));
+    let group = GroupId("g".to_owned());
+    let partition = TopicPartition { topic: node.metadata().topic(&topic()).unwrap().id, partition: 1 };
+    let commit =
+        |offset| node.run(node.groups().reset_at_coordinator(&group, vec![(partition, Offset(offset))])).unwrap();
+    commit(2);
+    let backup = node.run(back_up(&node));
+    commit(3);
+
+    let notes = node.run(node.bucket().run_job(request(&backup, "t", "new"))).unwrap().notes;
+    check_notes(&notes, &["consumer groups whose committed offsets were restored: 1"]);
+    let partitions = vec![(topic(), 1), (topic_ref("new"), 0), (topic_ref("new"), 1)];
+    let found = node.run(node.groups().fetch_offsets(group.clone(), Some(partitions))).unwrap();
+    let offsets = Vec::from_iter(found.into_iter().map(|found| found.committed.map(|commit| commit.offset.0)));
+    assert_eq!(offsets, [Some(3), None, Some(2)]);
 }
 
 #[scenario]
@@ -274,7 +314,7 @@ fn a_batch_whose_leader_dies_before_the_response_is_restored_once_in_another_clu
 
     let result = || followers[1].run(followers[1].bucket().job(&job.id)).ok()?.result;
     until("the job has ended", || result().is_some());
-    check_notes(&result().unwrap().unwrap().notes, &["all records keep their offsets"]);
+    check_notes(&result().unwrap().unwrap().notes, &["records copied to topic new: 3"]);
     until("the new leader has each record once", || {
         followers.iter().any(|node| node.run(read(node, "new", 0)).is_ok_and(|found| found == expected))
     });

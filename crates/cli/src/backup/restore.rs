@@ -36,12 +36,15 @@ pub struct Args {
     /// The name of the restored topic. No topic may have it.
     #[arg(long = "as", value_name = "NAME", requires = "topic")]
     new_name: Option<String>,
+    /// Also restore the offsets that consumer groups had committed in the topic. Groups with members are skipped and listed.
+    #[arg(long, requires = "topic")]
+    with_commits: bool,
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<()> {
     let (topic, new_name) = args.topic.zip(args.new_name).expect("only a topic restore uses a cluster");
     let api = args.connection.api().await?;
-    let request = RestoreTopic { topic, new_name, accept_loss: args.accept_loss };
+    let request = RestoreTopic { topic, new_name, accept_loss: args.accept_loss, with_commits: args.with_commits };
     let job = api.post(&format!("{}/restore", path(&args.id)), &request).await?;
     let (backup, notes) = Progress::new("restored").follow(&api, job).await?;
     warn(&backup.warnings);

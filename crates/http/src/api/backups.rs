@@ -100,10 +100,11 @@ async fn restore_topic(
     node: NodeHandles,
     caller: Caller,
     Path(backup_id): Path<String>,
-    Json(RestoreTopic { topic, new_name, accept_loss }): Json<RestoreTopic>,
+    Json(RestoreTopic { topic, new_name, accept_loss, with_commits }): Json<RestoreTopic>,
 ) -> ApiResult<Json<BackupJob>> {
     let event = format!("started to restore topic {topic:?} of backup {backup_id:?} as {new_name:?}");
-    let request = JobRequest::RestoreTopic(bucket::RestoreTopic { backup_id, topic, new_name, accept_loss });
+    let request =
+        JobRequest::RestoreTopic(bucket::RestoreTopic { backup_id, topic, new_name, accept_loss, with_commits });
     let job = node.broker.bucket().start_job(request).await?;
     caller.changed(event);
     Ok(Json(describe_job(job)))

@@ -89,7 +89,7 @@ pub struct MarkerItem {
     pub now: TimestampMs,
 }
 
-/// Batches of a mirror, to be sequenced at their own offsets, all or none. They are always `sync/sync`.
+/// Batches of a mirror or of a topic restore, to be sequenced at their own offsets, all or none. They are always `sync/sync`.
 #[derive(Debug, Clone)]
 pub struct MirrorItem {
     /// The recipient of the reply.
@@ -102,6 +102,8 @@ pub struct MirrorItem {
     pub light_flags: u8,
     /// The leader's clock.
     pub arrival: TimestampMs,
+    /// Whether they come from a backup. The topic is then no mirror.
+    pub is_restored: bool,
 }
 
 /// The end of a deferred message, to be sequenced. The entry that carries the message is applied.

@@ -466,7 +466,7 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Appends copied batches, if they continue the log of a mirror. So a repeated item is harmless.
+    /// Appends copied batches, if they continue the log. So a repeated item is harmless.
     fn sequence_mirror(
         &mut self,
         item: &MirrorItem,
@@ -474,8 +474,9 @@ impl Sequencer {
         open_entry: &mut OpenEntry,
         output: &mut Output,
     ) -> Result<(), StateError> {
-        let &MirrorItem { waiter, partition, ref batches, light_flags: flags, arrival } = item;
-        let taken = match state.mirror(partition.topic)?.is_some_and(|mirror| !mirror.is_fenced) {
+        let &MirrorItem { waiter, partition, ref batches, light_flags: flags, arrival, is_restored } = item;
+        let taken = match state.mirror(partition.topic)?.map_or(is_restored, |mirror| !mirror.is_fenced && !is_restored)
+        {
             true => self.partitions.get_mut(&partition).expect("loaded before validation").take_offsets_of(batches),
             false => Err(ProduceError::NotCopying),
         };

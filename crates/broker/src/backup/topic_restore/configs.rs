@@ -42,7 +42,9 @@ impl Configs {
         let mut values: BTreeMap<&str, &str> = source.explicit().collect();
         for config in &described {
             let inherited = (config.source == ConfigSource::ClusterDefault).then_some(config.value.as_str());
-            if inherited != default_values.get(config.key.name).copied() {
+            // This cluster's default protection applies to every new topic.
+            let is_unprotected = config.key.name == "duolog.deletion.protection" && !source.is_protected();
+            if !is_unprotected && inherited != default_values.get(config.key.name).copied() {
                 values.entry(config.key.name).or_insert(config.value.as_str());
             }
         }
@@ -78,7 +80,8 @@ mod tests {
         let config = |values: &[(&str, &str)]| TopicConfig::new(values.iter().copied()).unwrap();
         let source = config(&[("duolog.permission", "1:none"), ("duolog.message.group.hash", "siphash")]);
         let source = source.inheriting(&config(&[("max.message.bytes", "7"), ("segment.ms", "9")])).unwrap();
-        let defaults = config(&[("cleanup.policy", "compact"), ("segment.ms", "9")]);
+        let defaults =
+            config(&[("cleanup.policy", "compact"), ("duolog.deletion.protection", "true"), ("segment.ms", "9")]);
         let configs = Configs::new(&source, &defaults, TopicEnvironment { replicas: 3, flush_ms_max: 100 }).unwrap();
         let expected = [
             ("cleanup.policy", "delete"),

@@ -1,7 +1,7 @@
 //! The progress of a topic restore, in a file of the job's node. The same request continues from it.
 //!
 //! Invariant: the new topic has every record below a saved position. It may have more. A job builds the same batches from the same
-//! position, with the same producer, so it skips those. An accepted loss may differ between two reads, so such a job saves nothing.
+//! position, so it skips those. An accepted loss may differ between two reads, so such a job saves nothing.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use duolog_cluster::{blocking, files};
-use duolog_types::{ProducerIdentity, TopicId};
+use duolog_types::TopicId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -27,7 +27,6 @@ pub(super) struct Saved {
     pub(super) request: RestoreTopic,
     /// The new topic.
     pub(super) topic: TopicId,
-    pub(super) producer: ProducerIdentity,
     /// By partition number.
     pub(super) copies: BTreeMap<u32, PartitionCopy>,
 }

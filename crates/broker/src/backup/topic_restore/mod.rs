@@ -1,4 +1,4 @@
-//! Restores one topic of a backup into this cluster, by producing its committed records to a new topic.
+//! Restores one topic of a backup into this cluster, by appending its committed records to a new topic, at their offsets.
 //!
 //! ```text
 //!  catalog of the backup ─▶ create the topic, closed ─▶ per broker group: state, tiered runs, packs ─▶ open the topic
@@ -6,10 +6,11 @@
 //!
 //! Invariant: clients can use the new topic only once it is complete. A job that cannot be continued deletes it. Any other
 //! failure leaves it closed, and the same request continues from the [`journal`].
-//! Deliberately absent: the old offsets, committed offsets, and pending deferred messages.
+//! Deliberately absent: the progress of share groups, and pending deferred messages.
 
 mod append;
 mod checkpoint;
+mod commits;
 mod configs;
 mod journal;
 mod losses;
@@ -29,7 +30,7 @@ use duolog_state::reader;
 use duolog_types::bucket::BackupSummary;
 use duolog_types::{BrokerGroupId, TopicId};
 
-use self::append::{FindEnd, Target};
+use self::append::{AppendRestored, FindEnd, SetStart, Target};
 use self::checkpoint::Checkpoint;
 use self::configs::Configs;
 use self::journal::{Journal, Saved};
@@ -48,9 +49,12 @@ const CATALOG_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a step is retried. A job may have worked for hours, so it outlasts a restart of a leader or of the store.
 const RETRY_TIME: Duration = Duration::from_secs(120);
 
-/// Registers the query, and deletes the checkpoints of jobs that the last stop has ended.
+/// Registers the calls, and deletes the checkpoints of jobs that the last stop has ended.
 pub(super) fn start(service: &BucketService) {
-    leader_query::register::<FindEnd>(&Arc::new(service.partitions.clone()));
+    let partitions = Arc::new(service.partitions.clone());
+    leader_query::register::<FindEnd>(&partitions);
+    leader_query::register::<SetStart>(&partitions);
+    service.replicas.cluster.calls().register::<AppendRestored>(&partitions);
     checkpoint::remove_leftovers(&service.replicas.data_dir);
 }
 
@@ -96,8 +100,7 @@ pub(super) async fn run(
         None => (create(service, request, source.partitions.len(), &configs).await?, false),
     };
     let id = saved.topic;
-    let mut target =
-        Target { partitions: service.partitions.clone(), topic: id, producer: saved.producer, ends: Vec::new() };
+    let mut target = Target { partitions: service.partitions.clone(), topic: id, ends: Vec::new() };
     if is_resumed {
         target.find_ends(source.partitions.len()).await?;
     }
@@ -121,6 +124,10 @@ pub(super) async fn run(
                 (0..).zip(&source.partitions).filter(|(_, host)| **host == group).map(|(number, _)| number).collect();
             restorer.restore_group(group, partitions, groups.last() == Some(&group), &mut report).await?;
         }
+        report.commit_notes = match request.with_commits {
+            true => restorer.find_offset_commits().await?.restore(&service.groups, id).await?,
+            false => vec!["committed offsets are not copied without --with-commits".to_owned()],
+        };
         let open = || service.controller.replace_or_delete(&request.new_name, id, Some(&configs.open), CATALOG_TIMEOUT);
         let is_transient =
             |error: &BrokerError| error.is_transient() || matches!(error, BrokerError::RequestTimedOut(_));
@@ -155,7 +162,6 @@ async fn create(
     partitions: usize,
     configs: &Configs,
 ) -> Result<Saved, BackupError> {
-    let producer = service.controller.init_producer_id().await?;
     let topic = NewTopic {
         name: request.new_name.clone(),
         partitions: i32::try_from(partitions).ok(),
@@ -163,7 +169,7 @@ async fn create(
         ..NewTopic::default()
     };
     let topic = service.controller.create_topics(vec![topic], CATALOG_TIMEOUT, false).await.swap_remove(0)?.id;
-    Ok(Saved { request: request.clone(), topic, producer, copies: BTreeMap::new() })
+    Ok(Saved { request: request.clone(), topic, copies: BTreeMap::new() })
 }
 
 /// Deletes the incomplete topic, and adds the outcome to the error.

@@ -1,13 +1,15 @@
 //! The copy of one partition: selects the committed records, and builds new batches of them.
+//!
+//! The records keep their offsets. Empty batches span the offsets between two batches, as in a mirror.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
-use duolog_record::{BatchBuilder, Compression, Record, RecordBatch};
+use duolog_record::{BatchBuilder, Compression, Record, RecordBatch, gap_batches};
 use duolog_state::rows::OpenTransaction;
 use duolog_state::{TableReader, reader};
-use duolog_types::{Offset, ProducerIdentity, TopicPartition, limits};
+use duolog_types::{Offset, TopicPartition, limits};
 use serde::{Deserialize, Serialize};
 
 use crate::partition::read::records::size_bytes;
@@ -34,9 +36,11 @@ pub(super) struct PartitionCopy {
     pub(super) local_start: Offset,
     /// Transactions without a marker that were not committed.
     pub(super) undecided: Vec<OpenTransaction>,
-    /// The old offsets from the first to the last copied record.
-    pub(super) copied: Option<Range<Offset>>,
-    /// The number of copied records, and so the next new offset.
+    /// From the log start to the log end of the backup.
+    pub(super) offsets: Range<Offset>,
+    /// The offset after the last copied record.
+    pub(super) written_end: Offset,
+    /// The number of copied records.
     pub(super) records: i64,
     /// The records of aborted and undecided transactions.
     pub(super) uncommitted_records: i64,
@@ -46,25 +50,26 @@ pub(super) struct PartitionCopy {
 
 impl PartitionCopy {
     pub(super) fn new(tables: &dyn TableReader, source: TopicPartition) -> io::Result<Self> {
+        let start = reader::log_start(tables, source)?;
         Ok(Self {
             source,
-            next: reader::log_start(tables, source)?,
+            next: start,
+            offsets: start..reader::log_end(tables, source)?.unwrap_or(start),
             local_start: reader::local_start(tables, source)?,
             undecided: reader::open_transactions(tables, source)?,
-            copied: None,
+            written_end: Offset(0),
             records: 0,
             uncommitted_records: 0,
             missing: Vec::new(),
         })
     }
 
-    /// Converts the following batches of the backup. Returns the new batches, with the offsets that they must get. Blocks.
+    /// Converts the following batches of the backup. Returns the new batches, which continue the log. Blocks.
     pub(super) fn convert(
         &mut self,
         tables: &dyn TableReader,
-        producer: ProducerIdentity,
         mut batches: Vec<SourceBatch>,
-    ) -> io::Result<Vec<(Offset, RecordBatch)>> {
+    ) -> io::Result<Vec<RecordBatch>> {
         // A run may begin below the log start, and end above the local start.
         batches.retain(|batch| batch.offsets.end > self.next);
         let Some(end) = batches.last().map(|batch| batch.offsets.end) else { return Ok(Vec::new()) };
@@ -74,14 +79,12 @@ impl PartitionCopy {
         let uncommitted: BTreeMap<_, _> = aborted.chain(undecided).collect();
 
         let mut output =
-            Output { producer, base_offset: Offset(self.records), builder: BatchBuilder::new(), built: Vec::new() };
+            Output { start: self.written_end, end: self.written_end, builder: BatchBuilder::new(), built: Vec::new() };
         for SourceBatch { offsets, records } in batches {
             let Some(batch) = records else {
                 match self.missing.last_mut() {
                     // Compaction leaves gaps between batches.
-                    Some(last) if self.copied.as_ref().is_none_or(|copied| copied.end <= last.start) => {
-                        last.end = offsets.end
-                    }
+                    Some(last) if self.written_end <= last.start => last.end = offsets.end,
                     Some(_) | None => self.missing.push(offsets.start.max(self.next)..offsets.end),
                 }
                 continue;
@@ -114,8 +117,8 @@ impl PartitionCopy {
             let record = record.map_err(io::Error::other)?;
             let offset = base_offset.plus(record.offset.0 - stored_offset.0);
             if offset >= self.next {
-                output.push(&record, codec)?;
-                self.copied.get_or_insert(offset..offset).end = offset.plus(1);
+                output.push(offset, &record, codec)?;
+                self.written_end = offset.plus(1);
                 self.records += 1;
             }
         }
@@ -125,40 +128,51 @@ impl PartitionCopy {
 
 /// New batches. One is compressed if any of its records was, so they take about as much memory as the old ones.
 struct Output {
-    producer: ProducerIdentity,
-    /// The offset of the builder's first record.
-    base_offset: Offset,
+    /// The end of the built batches.
+    start: Offset,
+    /// The offset after the builder's last record.
+    end: Offset,
     builder: BatchBuilder,
-    built: Vec<(Offset, RecordBatch)>,
+    built: Vec<RecordBatch>,
 }
 
 impl Output {
-    fn push(&mut self, record: &Record, codec: Compression) -> io::Result<()> {
+    fn push(&mut self, offset: Offset, record: &Record, codec: Compression) -> io::Result<()> {
+        let is_full = self.builder.size_bytes() + size_bytes(record) > BATCH_BYTES
+            || self.builder.record_count() == BATCH_RECORDS_MAX;
+        match u16::try_from(offset.0 - self.end.0) {
+            Ok(gap) if !is_full && self.builder.record_count() > 0 => self.builder.skip_offsets(gap),
+            Ok(_) | Err(_) => self.begin_batch(offset)?,
+        }
         let push = |builder: &mut BatchBuilder| {
             builder
                 .push_with_headers(record.timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers)
                 .map(|_| ())
         };
-        let is_full = self.builder.size_bytes() + size_bytes(record) > BATCH_BYTES
-            || self.builder.record_count() == BATCH_RECORDS_MAX;
         // A timestamp may be too far from the batch's first.
-        if is_full || push(&mut self.builder).is_err() {
-            self.end_batch()?;
+        if push(&mut self.builder).is_err() {
+            self.begin_batch(offset)?;
             push(&mut self.builder).map_err(io::Error::other)?;
         }
         if codec != Compression::None {
             self.builder = std::mem::take(&mut self.builder).compression(codec);
         }
+        self.end = offset.plus(1);
+        Ok(())
+    }
+
+    fn begin_batch(&mut self, offset: Offset) -> io::Result<()> {
+        self.end_batch()?;
+        self.builder = BatchBuilder::new().base_offset(offset);
         Ok(())
     }
 
     fn end_batch(&mut self) -> io::Result<()> {
-        let count = self.builder.record_count();
-        let sequence = (self.base_offset.0 & i64::from(i32::MAX)) as i32;
-        if count > 0 {
-            let builder = std::mem::take(&mut self.builder).producer(self.producer.id, self.producer.epoch, sequence);
-            self.built.push((self.base_offset, builder.build().map_err(io::Error::other)?));
-            self.base_offset = self.base_offset.plus(i64::from(count));
+        if self.builder.record_count() > 0 {
+            let batch = std::mem::take(&mut self.builder).build().map_err(io::Error::other)?;
+            self.built.extend(gap_batches(self.start..batch.view().base_offset(), batch.view().max_timestamp()));
+            self.start = batch.end_offset();
+            self.built.push(batch);
         }
         Ok(())
     }

@@ -12,6 +12,8 @@ pub(super) struct Report {
     pub(super) lost_partitions: Vec<u32>,
     /// Half and delayed messages that were not visible yet.
     pub(super) pending_messages: i64,
+    /// What became of the consumer groups' offsets.
+    pub(super) commit_notes: Vec<String>,
 }
 
 impl Report {
@@ -39,20 +41,8 @@ impl Report {
             ("pending half and delayed messages, left out", self.pending_messages),
         ];
         notes.extend(omitted.iter().filter(|(_, count)| *count > 0).map(|(what, count)| format!("{what}: {count}")));
-
-        let mut moved: Vec<String> = self.partitions.iter().filter_map(describe_offsets).collect();
-        let last = match moved.len() {
-            0 => Some("all records keep their offsets"),
-            count if count > LISTED_MAX => Some("the node's log has the offsets of further partitions"),
-            count => {
-                (count < self.partitions.len()).then_some("the records of the other partitions keep their offsets")
-            }
-        };
-        for offsets in moved.drain(moved.len().min(LISTED_MAX)..) {
-            tracing::info!(topic, offsets, "a restored partition has new offsets");
-        }
-        notes.extend(moved.into_iter().chain(last.map(str::to_owned)));
-        notes.push("committed offsets and ACLs are not copied".to_owned());
+        notes.extend(self.commit_notes);
+        notes.push("the records keep their offsets; ACLs are not copied".to_owned());
         notes
     }
 }
@@ -64,17 +54,4 @@ fn describe_missing(copy: &PartitionCopy) -> impl Iterator<Item = String> {
         let last = offsets.end.0 - 1;
         format!("partition {number}: offsets {first} to {last} are MISSING from the backup")
     })
-}
-
-/// `None` if no offset has changed.
-fn describe_offsets(copy: &PartitionCopy) -> Option<String> {
-    let old = copy.copied.clone().filter(|old| old.end.0 != copy.records)?;
-    let rule = match old.end.0 - old.start.0 == copy.records {
-        true => format!("subtract {}", old.start),
-        false => "their gaps are closed, so find a position by its timestamp".to_owned(),
-    };
-    let number = copy.source.partition;
-    let first = old.start;
-    let last = old.end.0 - 1;
-    Some(format!("partition {number}: offsets {first} to {last} are now 0 to {}; {rule}", copy.records - 1))
 }

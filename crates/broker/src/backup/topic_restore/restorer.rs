@@ -8,16 +8,17 @@ use std::sync::atomic::Ordering;
 
 use duolog_bucket::{BucketError, ErrorKind, Objects};
 use duolog_cluster::backup::{GroupManifest, Manifest, Progress};
-use duolog_record::RecordBatch;
+use duolog_record::{RecordBatch, gap_batches};
 use duolog_state::rows::{Participant, TieredRunRow};
 use duolog_state::{TableReader, reader, tiered_run};
-use duolog_types::{BrokerGroupId, Offset, ProducerId, TopicId, TopicPartition, TransactionOutcome};
+use duolog_types::{BrokerGroupId, Offset, ProducerId, TimestampMs, TopicId, TopicPartition, TransactionOutcome};
 use futures_util::future::{BoxFuture, try_join_all};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use tokio::sync::OnceCell;
 
 use super::append::Target;
 use super::checkpoint::Checkpoint;
+use super::commits::OffsetCommits;
 use super::journal::Journal;
 use super::losses::Losses;
 use super::packs::{self, MergedRows, retrying};
@@ -76,6 +77,7 @@ impl Restorer<'_> {
         let steps = copies.iter_mut().map(|copy| self.copy_runs(&state, copy).boxed()).collect();
         concurrently(steps).await?;
         self.copy_packs(group, &state, rows, &mut copies).await?;
+        concurrently(copies.iter().map(|copy| self.finish(copy).boxed()).collect()).await?;
         // Batches that were left out may not have been counted.
         self.progress.done_bytes.fetch_max(total_bytes, Ordering::Relaxed);
         report.partitions.extend(copies);
@@ -101,6 +103,28 @@ impl Restorer<'_> {
             }
         }
         Ok(commits)
+    }
+
+    /// The consumer groups' offsets in the topic. Any broker group may coordinate a consumer group.
+    pub(super) async fn find_offset_commits(&self) -> Result<OffsetCommits, BackupError> {
+        let mut commits = OffsetCommits::default();
+        let topic = self.source;
+        for group in &self.manifest.groups {
+            if !group.broker_group.is_system()
+                && let Some((_, state)) = self.download(group.broker_group).await?
+            {
+                commits = state.read(move |tables| commits.with_state(tables, topic)).await?;
+            }
+        }
+        Ok(commits)
+    }
+
+    /// Gives a partition the log start and the log end of the backup.
+    async fn finish(&self, copy: &PartitionCopy) -> Result<(), BackupError> {
+        for batch in gap_batches(copy.written_end..copy.offsets.end, TimestampMs(-1)) {
+            self.target.append(copy.source.partition, &batch).await?;
+        }
+        Ok(self.target.set_start(copy.source.partition, copy.offsets.start).await?)
     }
 
     async fn copy_runs(&self, state: &Checkpoint, copy: &mut PartitionCopy) -> Result<(), BackupError> {
@@ -213,13 +237,11 @@ impl Restorer<'_> {
             .map(RecordBatch::size_bytes)
             .sum();
         let mut advanced = copy.clone();
-        let producer = self.target.producer;
         let built;
-        (built, *copy) =
-            state.clone().read(move |tables| Ok((advanced.convert(tables, producer, batches)?, advanced))).await?;
+        (built, *copy) = state.clone().read(move |tables| Ok((advanced.convert(tables, batches)?, advanced))).await?;
         let share_bytes = (bytes / built.len().max(1)) as u64;
-        for (offset, batch) in built {
-            self.target.append(copy.source.partition, offset, &batch).await?;
+        for batch in built {
+            self.target.append(copy.source.partition, &batch).await?;
             self.progress.done_bytes.fetch_add(share_bytes, Ordering::Relaxed);
         }
         Ok(self.journal.record(copy).await?)

@@ -31,6 +31,7 @@ export function RestoreTopic({ id }: { id: string }) {
     const body = {
       topic: fields("topic").trim(),
       new_name: fields("new_name").trim(),
+      with_commits: fields("with_commits") !== "",
       accept_loss: fields("accept_loss") !== "",
     };
     await call(api.POST("/api/v1/backups/{id}/restore", { params: { path: { id } }, body }));
@@ -39,7 +40,8 @@ export function RestoreTopic({ id }: { id: string }) {
   return (
     <FormDialog title={`Restore a topic of backup ${id}`} action="Start" onSubmit={start}>
       <Input label="Topic" name="topic" required hint="Its name in the backup." />
-      <Input label="New name" name="new_name" required hint="The restore creates this topic. Offsets may differ." />
+      <Input label="New name" name="new_name" required hint="The restore creates this topic. Offsets are kept." />
+      <Checkbox label="Restore the committed offsets of groups without members" name="with_commits" />
       <Checkbox label="Accept loss: restore what exists, and list the missing offsets" name="accept_loss" />
     </FormDialog>
   );
