@@ -112,10 +112,26 @@ def acls(test):
     test.wait_until("the copied ACLs", lambda: users() == {"reader", "member", "denied"})
 
 
-def unsupported_acl(test):
-    """The dry run fails for a grant that would prevent the promotion."""
+def group_grants(test):
+    """A grant to a user group is copied only on request."""
+    def principals():
+        return set(re.findall(r"(?:User|Group):\w+", test.run("acl", "list", "--topic", test.topic, "--output", "json").stdout))
+
     test.source.create(test.topic, 1)
     grant(test, "staff", "TOPIC", test.topic, "READ", principal_type="Group")
+    grant(test, "reader", "TOPIC", test.topic, "READ")
+    test.wait_until("the finding", lambda: "--group-acls" in test.create_link("--acls", "--dry-run").stdout)
+    test.create_link("--acls")
+    test.wait_until("the user's grant", lambda: "User:reader" in principals())
+    expect("the copied grants", {"User:reader"}, principals())
+    test.link("alter", "--group-acls")
+    test.wait_until("the group's grant", lambda: "Group:staff" in principals())
+
+
+def unsupported_acl(test):
+    """The dry run fails for a denial that would prevent the promotion."""
+    test.source.create(test.topic, 1)
+    grant(test, "staff", "TOPIC", test.topic, "READ", permission="DENY", principal_type="Group")
     test.wait_until("the finding", lambda: test.create_link("--acls", "--dry-run", exit_code=None).returncode == 1)
     expect_text("error: .*Group:staff.*--acls=false", test.create_link("--acls", "--dry-run", exit_code=1).stdout)
     test.create_link("--acls=false")

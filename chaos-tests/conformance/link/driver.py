@@ -29,7 +29,7 @@ def by_name(*tests):
 CONCURRENT = readers.TESTS | by_name(
     readers.producers, readers.local_abort, access.logins, access.permissions, access.acls, copying.codecs, copying.changes,
     copying.deleted_records, stops.recreated, stops.overtaken, promotion.refusals, promotion.late_writes,
-    promotion.running_group, promotion.share_group, access.unsupported_acl)
+    promotion.running_group, promotion.share_group, access.group_grants, access.unsupported_acl)
 SOURCE_LOSS = by_name(promotion.accept_loss)
 THREE_NODES = by_name(migration.migration, stops.unclean_election)
 

@@ -34,6 +34,8 @@ pub struct AlterLink {
     pub skip_deleted: Option<String>,
     /// Whether ACLs are copied. Default: false.
     pub acls: Option<bool>,
+    /// Whether the copied ACLs include the grants to `Group:` principals. Default: false.
+    pub group_acls: Option<bool>,
     /// What each node fetches at most. Default: 0, no limit.
     pub throttle_bytes_per_second: Option<u64>,
     /// The interval at which topics, configs, offsets and ACLs are copied. Default: 10000.
@@ -102,6 +104,7 @@ pub struct LinkView {
     pub exclude_groups: String,
     pub skip_deleted: String,
     pub acls: bool,
+    pub group_acls: bool,
     pub throttle_bytes_per_second: u64,
     pub sync_interval_ms: u64,
     pub paused: bool,

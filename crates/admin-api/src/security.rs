@@ -18,6 +18,8 @@ pub struct Login {
 pub struct Identity {
     /// `ANONYMOUS` on a listener without authentication.
     pub user: String,
+    /// The groups in the user's token.
+    pub user_groups: Vec<String>,
     pub method: LoginMethod,
     /// Whether ACLs may deny the user something.
     pub restricted: bool,
@@ -112,7 +114,7 @@ pub struct Acl {
     pub pattern: PatternType,
     /// The name of the resource, or `*`. The cluster's is `kafka-cluster`.
     pub name: String,
-    /// `User:NAME` or `User:*`.
+    /// `User:NAME`, `User:*`, or in a grant `Group:NAME`.
     pub principal: String,
     /// The client's IP address, a range such as `10.0.0.0/8`, or `*`.
     pub host: String,

@@ -118,13 +118,13 @@ pub(super) async fn guard(
     if connection.principal == Some(Principal::Anonymous) && is_local && !connection.has_tls {
         cross_site::check_host(request.headers(), |host| is_own_host(node, host))?;
     }
-    let (principal, method) = match authenticate(node, &connection, request.headers()).await {
+    let (session, method) = match authenticate(node, &connection, request.headers()).await {
         Ok(found) => found,
         Err(error) => return Ok(challenge(node, &connection, request.headers(), &error).await),
     };
     let mut caller = Caller {
         broker: node.broker.clone(),
-        session: Session::new(principal, connection.peer.ip(), connection.listener.clone()),
+        session,
         method,
         connection: connection.clone(),
         request: format!("{} {}", request.method(), request.uri().path()).into(),
@@ -218,20 +218,26 @@ async fn authenticate(
     node: &NodeHandles,
     connection: &Connection,
     headers: &HeaderMap,
-) -> Result<(Principal, LoginMethod), LoginError> {
+) -> Result<(Session, LoginMethod), LoginError> {
+    let session = |principal| Session::new(principal, connection.peer.ip(), connection.listener.clone());
     let users = |name: &str| find_user(node, name);
     match (&connection.principal, headers.get(header::AUTHORIZATION), ticket(headers)) {
-        (Some(Principal::Anonymous), ..) => Ok((Principal::Anonymous, LoginMethod::None)),
-        (Some(Principal::Node), ..) => Ok((Principal::Node, LoginMethod::Certificate)),
+        (Some(Principal::Anonymous), ..) => Ok((session(Principal::Anonymous), LoginMethod::None)),
+        (Some(Principal::Node), ..) => Ok((session(Principal::Node), LoginMethod::Certificate)),
         (Some(Principal::User(name)), ..) => {
-            check_enabled(name, &users).map(|()| (Principal::User(name.clone()), LoginMethod::Certificate))
+            check_enabled(name, &users).map(|()| (session(Principal::User(name.clone())), LoginMethod::Certificate))
         }
         (None, Some(header), _) => {
             let login = attempt(connection, node.authenticator.check_header(header.as_bytes(), &users)).await?;
-            Ok((Principal::User(login.user), LoginMethod::Header))
+            Ok((
+                Session { user_groups: login.user_groups, ..session(Principal::User(login.user)) },
+                LoginMethod::Header,
+            ))
         }
         (None, None, Some(ticket)) => Ok((
-            Principal::User(node.authenticator.check_ticket(ticket, node.broker.clock().now().0, &users)?.user),
+            session(Principal::User(
+                node.authenticator.check_ticket(ticket, node.broker.clock().now().0, &users)?.user,
+            )),
             LoginMethod::Cookie,
         )),
         (None, None, None) => Err(LoginError::rejected(None, "the request has no Authorization header")),

@@ -64,6 +64,15 @@ pub struct ShareReset {
     pub deletes_group: bool,
 }
 
+/// A client to whom ACLs apply.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RestrictedUser {
+    /// Its user name.
+    pub name: String,
+    /// The user groups of its token at the last heartbeat.
+    pub user_groups: BTreeSet<String>,
+}
+
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ConsumerMember {
@@ -84,7 +93,7 @@ pub struct ConsumerMember {
     /// It also subscribes to the topics whose whole name matches this expression.
     pub regex: Option<String>,
     /// If set, `regex` matches only topics that the ACLs let this user describe.
-    pub restricted_user: Option<String>,
+    pub restricted_user: Option<RestrictedUser>,
     /// The assignor that it votes for.
     pub assignor: Option<Assignor>,
     /// Set if it uses the classic protocol.

@@ -39,6 +39,8 @@ pub struct Link {
     pub skip_deleted: String,
     /// Whether ACLs are copied.
     pub copies_acls: bool,
+    /// Whether they include the grants to user groups, whose names may mean other people here.
+    pub copies_group_acls: bool,
     /// What each node fetches at most; 0 for no limit.
     pub throttle_bytes_per_second: u64,
     /// The interval at which topics, configs, offsets and ACLs are copied.

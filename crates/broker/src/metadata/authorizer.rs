@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use duolog_record::consumer_group::RestrictedUser;
 use duolog_record::group::GroupId;
 use duolog_security::audit;
 use duolog_security::secrets::WrongKey;
@@ -115,7 +116,7 @@ impl Authorizer {
         resource_type: AclResourceType,
     ) -> ItemResult<bool> {
         self.decide(session, |catalog| {
-            let acls = catalog.acls_of(session.principal.name()).into_iter().flatten();
+            let acls = catalog.acls_of(session).flatten();
             is_allowed_on_any(acls, session, operation, resource_type)
         })
     }
@@ -123,6 +124,16 @@ impl Authorizer {
     /// Whether anything may be denied to the session. It takes no lock while authorization is off.
     pub fn is_restricted(&self, session: &Session) -> bool {
         self.decide(session, |_| false) != Ok(true)
+    }
+
+    /// A client whom ACLs restrict, with those of its user groups that an ACL names.
+    pub fn restricted_user(&self, session: &Session) -> Option<RestrictedUser> {
+        let catalog = self.is_restricted(session).then(|| self.metadata.catalog())?;
+        let user_groups = catalog.acls_of(session).filter_map(|acls| acls.first()?.user_group());
+        Some(RestrictedUser {
+            name: session.principal.name().to_owned(),
+            user_groups: user_groups.map(str::to_owned).collect(),
+        })
     }
 
     /// Whether authorization is on. If not, a front end need not work out the actions of a request.
@@ -159,7 +170,7 @@ fn is_allowed(catalog: &MetadataImage, session: &Session, action: Action<'_>) ->
         _ => None,
     };
     let action = Action { name: owner.as_ref().map_or(action.name, |group| group.0.as_str()), ..action };
-    let acls = catalog.acls_of(session.principal.name()).into_iter().flat_map(|acls| candidates(acls, action));
+    let acls = catalog.acls_of(session).flat_map(|acls| candidates(acls, action));
     duolog_types::is_allowed(acls.flatten(), session, action)
 }
 
@@ -225,6 +236,20 @@ mod tests {
                 assert_eq!(is_allowed(&catalog, &ann(), action), expected, "{first:?} {second:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_grant_to_a_user_group_needs_membership_and_yields_to_a_denial() {
+        let of_user = |user, permission| rule(user, AclResourceType::Topic, PatternType::Literal, "t", permission);
+        let grant = Acl { principal: "Group:ann".to_owned(), ..of_user("", AclPermission::Allow) };
+        let member = Session { user_groups: Some(["other".to_owned(), "ann".to_owned()].into()), ..ann() };
+        let may_read = |acls: &[Acl], session: &Session| {
+            let catalog = MetadataImage::default().with_acls(acls.to_vec());
+            is_allowed(&catalog, session, Action::on_topic(AclOperation::Read, "t"))
+        };
+        let rules = [grant, of_user("ann", AclPermission::Deny)];
+        assert!(may_read(&rules[..1], &member) && !may_read(&rules[..1], &ann()) && !may_read(&rules, &member));
+        assert!(!may_read(&[of_user("other", AclPermission::Allow)], &member));
     }
 
     #[test]

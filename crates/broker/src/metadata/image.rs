@@ -15,7 +15,7 @@ use duolog_types::link::{Link, Mirror};
 use duolog_types::split::Splits;
 use duolog_types::{
     Acl, BrokerGroupId, ClientQuotas, Durability, FlushPolicy, GroupHash, MessageType, PartitionAccess, QueueSettings,
-    TimestampType, TopicId, TopicPartition, TopicPermission,
+    Session, TimestampType, TopicId, TopicPartition, TopicPermission,
 };
 use rpds::RedBlackTreeMapSync;
 
@@ -304,7 +304,7 @@ pub(crate) struct MetadataImage {
     groups: Arc<BTreeMap<GroupId, CatalogGroup>>,
     users: Arc<BTreeMap<String, CatalogUser>>,
     /// By the principal's name, without `User:`. Each list is sorted.
-    acls: Arc<BTreeMap<String, Vec<Acl>>>,
+    acls: Arc<AclsByPrincipal>,
 }
 
 impl MetadataImage {
@@ -395,15 +395,18 @@ impl MetadataImage {
 
     /// Replaces the ACLs.
     pub(crate) fn with_acls(self, acls: impl IntoIterator<Item = Acl>) -> Self {
-        let mut by_user = BTreeMap::<String, Vec<Acl>>::new();
+        let mut by_principal = AclsByPrincipal::default();
         for acl in acls {
-            let user = acl.principal.strip_prefix(Acl::USER_PREFIX).unwrap_or_default();
-            by_user.entry(user.to_owned()).or_default().push(acl);
+            let (lists, name) = match acl.user_group() {
+                Some(name) => (&mut by_principal.user_groups, name),
+                None => (&mut by_principal.users, acl.principal.strip_prefix(Acl::USER_PREFIX).unwrap_or_default()),
+            };
+            lists.entry(name.to_owned()).or_default().push(acl);
         }
-        for acls in by_user.values_mut() {
+        for acls in by_principal.users.values_mut().chain(by_principal.user_groups.values_mut()) {
             acls.sort_unstable();
         }
-        Self { acls: Arc::new(by_user), ..self }
+        Self { acls: Arc::new(by_principal), ..self }
     }
 
     #[cfg(test)]
@@ -447,12 +450,16 @@ impl MetadataImage {
 
     /// All ACLs.
     pub(crate) fn acls(&self) -> impl Iterator<Item = &Acl> {
-        self.acls.values().flatten()
+        self.acls.users.values().chain(self.acls.user_groups.values()).flatten()
     }
 
-    /// The ACLs that name a user, and those that name all users. Each list is sorted by resource type, pattern and name.
-    pub(crate) fn acls_of(&self, user: &str) -> [&[Acl]; 2] {
-        [user, Acl::WILDCARD].map(|user| self.acls.get(user).map(Vec::as_slice).unwrap_or_default())
+    /// The ACLs that name a session's user, all users, and each of its user groups. Each list is sorted by resource type, pattern
+    /// and name.
+    pub(crate) fn acls_of<'a>(&'a self, session: &'a Session) -> impl Iterator<Item = &'a [Acl]> {
+        let of_users =
+            [session.principal.name(), Acl::WILDCARD].into_iter().filter_map(|user| self.acls.users.get(user));
+        let of_groups = session.user_groups().iter().filter_map(|name| self.acls.user_groups.get(name));
+        of_users.chain(of_groups).map(Vec::as_slice)
     }
 
     /// A topic by id.
@@ -536,6 +543,13 @@ impl PartitionLocation {
             _ => Some(self),
         })
     }
+}
+
+/// ACLs by the name in their principal.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct AclsByPrincipal {
+    users: BTreeMap<String, Vec<Acl>>,
+    user_groups: BTreeMap<String, Vec<Acl>>,
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ pub enum AclCommand {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog acl create --user billing --operation read --topic orders --group billing
+  duolog acl create --user Group:analysts --operation read --topic orders --group '*'
   duolog acl create --user shop --operation write --topic orders- --prefixed
   duolog acl create --user shop --operation write --transactional-id shop- --prefixed
   duolog acl create --user reports --operation all --topic '*' --group reports
@@ -38,7 +39,7 @@ pub struct CreateCommand {
     connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
-    /// The user; `*` means every user.
+    /// The user; `*` means every user. `Group:NAME` means every user whose token has that group.
     #[arg(long)]
     user: String,
     /// The operations: read, write, describe, create, delete, alter, … or all.
@@ -142,7 +143,11 @@ impl AclCommand {
 
 /// Accepts a user name, or a principal in Kafka's form.
 fn principal(user: &str) -> String {
-    Acl::principal_of(user.strip_prefix(Acl::USER_PREFIX).unwrap_or(user))
+    let with_prefix = |prefix: &str| {
+        let (start, name) = user.split_at_checked(prefix.len())?;
+        start.eq_ignore_ascii_case(prefix).then(|| format!("{prefix}{name}"))
+    };
+    with_prefix(Acl::USER_PREFIX).or_else(|| with_prefix(Acl::GROUP_PREFIX)).unwrap_or_else(|| Acl::principal_of(user))
 }
 
 impl CreateCommand {
@@ -322,6 +327,7 @@ mod tests {
             AclCommand::Create(command) => command.acls(),
             _ => panic!(),
         };
+        assert_eq!(acls("--user group:ops --topic t").unwrap()[0].principal, "Group:ops");
         assert_eq!(acls("--user User:ann --topic *").unwrap()[0].principal, "User:ann");
         for words in ["--user ann --topic ord*", "--user ann --topic * --prefixed"] {
             assert!(acls(words).unwrap_err().to_string().contains("would match no topic"));

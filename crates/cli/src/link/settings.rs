@@ -35,6 +35,9 @@ pub(super) struct SettingsArgs {
     /// Copy ACLs too. --acls=false ends that.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     acls: Option<bool>,
+    /// With --acls, also copy the grants to Group: principals. Set it only if each group has the same members in both clusters.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    group_acls: Option<bool>,
     /// The bytes per second that each node fetches at most, such as 50MiB. 0 is unlimited.
     #[arg(long, value_name = "RATE", value_parser = parse_rate)]
     throttle: Option<u64>,
@@ -90,6 +93,7 @@ impl SettingsArgs {
             exclude_groups: self.exclude_groups,
             skip_deleted: self.skip_deleted,
             acls: self.acls,
+            group_acls: self.group_acls,
             throttle_bytes_per_second: self.throttle,
             sync_interval_ms: self.sync_interval.map(|interval| millis(interval).cast_unsigned()),
             paused: None,

@@ -69,6 +69,7 @@ fn set_cookie(value: &str, seconds: i64, is_secure: bool) -> [(HeaderName, Strin
 fn identity(node: &NodeHandles, session: &Session, method: LoginMethod) -> Identity {
     Identity {
         user: session.principal.name().to_owned(),
+        user_groups: session.user_groups().to_vec(),
         method,
         restricted: node.broker.authorizer().is_restricted(session),
         authorization_enabled: node.broker.authorizer().enforces_acls(),

@@ -295,7 +295,8 @@ impl Authenticator {
         let limit = Some(Duration::from_millis(server.config.reauthentication_ms)).filter(|limit| !limit.is_zero());
         self.expires =
             limit.into_iter().chain(login.expires_in).min().and_then(|life| Instant::now().checked_add(life));
-        self.peer.session = Arc::new(Session { principal, ..Session::clone(&self.peer.session) });
+        self.peer.session =
+            Arc::new(Session { principal, user_groups: login.user_groups, ..Session::clone(&self.peer.session) });
         (self.state, self.mechanism) = (State::Serving, Some(mechanism));
         Ok(())
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use duolog_record::consumer_group::Partitions;
+use duolog_record::consumer_group::RestrictedUser;
 use duolog_record::group::{GroupId, InstanceId, MemberId, MemberProtocol};
 use duolog_types::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId, TopicPartition, TransactionNumber};
 
@@ -160,8 +161,8 @@ pub struct ConsumerHeartbeatRequest {
     pub client_id: String,
     /// The client's address.
     pub client_host: String,
-    /// The client's user name, if ACLs restrict the client.
-    pub restricted_user: Option<String>,
+    /// The client's user, if ACLs restrict the client.
+    pub restricted_user: Option<RestrictedUser>,
     /// How long the member may take to revoke partitions.
     pub rebalance_timeout_ms: Option<u32>,
     /// The topics that it subscribes to by name.

@@ -176,7 +176,8 @@ fn regex_matches_only_topics_that_the_user_may_describe() {
     let mut w = World::for_consumers();
     w.set_topic("u", 1);
     w.grant("bob", "t");
-    let of_ann = |request| ConsumerHeartbeatRequest { restricted_user: Some("ann".into()), ..request };
+    let ann = duolog_record::consumer_group::RestrictedUser { name: "ann".into(), ..Default::default() };
+    let of_ann = |request| ConsumerHeartbeatRequest { restricted_user: Some(ann.clone()), ..request };
     let request = ConsumerHeartbeatRequest { topics: None, regex: Some(".*".into()), ..full("a", 0, &[]) };
     assert_eq!(w.heartbeat(of_ann(request)), gets(2, &[]));
     w.grant("ann", "u");

@@ -52,6 +52,7 @@ impl Links {
             exclude_groups: settings.exclude_groups.unwrap_or(link.exclude_groups),
             skip_deleted: settings.skip_deleted.unwrap_or(link.skip_deleted),
             copies_acls: settings.acls.unwrap_or(link.copies_acls),
+            copies_group_acls: settings.group_acls.unwrap_or(link.copies_group_acls),
             throttle_bytes_per_second: settings.throttle_bytes_per_second.unwrap_or(link.throttle_bytes_per_second),
             sync_interval_ms: settings.sync_interval_ms.unwrap_or(link.sync_interval_ms),
             is_paused: settings.paused.unwrap_or(link.is_paused),

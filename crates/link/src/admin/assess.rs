@@ -12,7 +12,7 @@ use kafka_protocol::ResponseError;
 
 use crate::LinkError;
 use crate::source::Source;
-use crate::sync::acls::{is_copied, unreadable_acls, unsupported_acl};
+use crate::sync::acls::{is_copied, is_withheld, unreadable_acls, unsupported_acl};
 use crate::sync::commits::{GROUPS_PER_BATCH, selected_groups, unreadable_offsets};
 use crate::sync::configs::{self, Target, Translation};
 use crate::sync::group_configs::{self, unreadable_group_configs};
@@ -342,7 +342,10 @@ impl Assessor<'_> {
                 let mirrors = topics.iter().map(|topic| topic.name.clone()).collect();
                 for acl in acls.iter().filter(|acl| is_copied(acl, &mirrors, |group| self.source.selects_group(group)))
                 {
-                    if let Err(error) = acl.check() {
+                    if is_withheld(acl, &self.source.link) {
+                        let message = "grants to user groups are copied only with --group-acls";
+                        self.report(Warning, message, Some(&acl.to_string()));
+                    } else if let Err(error) = acl.check() {
                         self.report(Error, unsupported_acl(&error), Some(&acl.to_string()));
                     }
                 }

@@ -174,6 +174,7 @@ pub(super) fn view(link: &Link) -> LinkView {
         exclude_groups: link.exclude_groups,
         skip_deleted: link.skip_deleted,
         acls: link.copies_acls,
+        group_acls: link.copies_group_acls,
         throttle_bytes_per_second: link.throttle_bytes_per_second,
         sync_interval_ms: link.sync_interval_ms,
         paused: link.is_paused,

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use duolog_broker::Broker;
 use duolog_kafka_client::ClientError;
+use duolog_types::link::Link;
 use duolog_types::{AccessError, Acl, AclFilter, AclOperation, AclPermission, AclResourceType, PatternType};
 use kafka_protocol::ResponseError;
 
@@ -28,10 +29,11 @@ pub(crate) async fn sync(broker: &Broker, source: &Source) -> Result<Vec<String>
     let mirrors: BTreeSet<String> =
         mirrors.into_iter().filter(|topic| !topic.mirror.is_fenced).map(|topic| topic.name).collect();
     acls.retain(|acl| !local.contains(acl) && is_copied(acl, &mirrors, |group| source.selects_group(group)));
+    acls.retain(|acl| !is_withheld(acl, &source.link));
     let mut problems = Problems::default();
     let mut denials = Vec::new();
     let mut grants = Vec::new();
-    // A denial for a kind of principal that Duolog lacks, such as a group, may limit any grant.
+    // A denial that Duolog rejects, such as one for a user group, may limit any grant.
     let lacks_denial = acls.iter().any(|acl| acl.permission == AclPermission::Deny && acl.check().is_err());
     for acl in acls {
         match (acl.check(), acl.permission) {
@@ -53,6 +55,11 @@ pub(crate) async fn sync(broker: &Broker, source: &Source) -> Result<Vec<String>
         }
     }
     Ok(problems.lines("ACL"))
+}
+
+/// Whether it is a grant to a user group that the link was not asked to copy.
+pub(crate) fn is_withheld(acl: &Acl, link: &Link) -> bool {
+    acl.user_group().is_some() && acl.permission == AclPermission::Allow && !link.copies_group_acls
 }
 
 pub(crate) fn unsupported_acl(error: &AccessError) -> String {

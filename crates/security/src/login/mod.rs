@@ -41,6 +41,8 @@ pub struct Login {
     pub expires_in: Option<Duration>,
     /// The verifiers that the user had at a password login; empty for a token.
     pub verifiers: Vec<ScramVerifier>,
+    /// The user groups in the token.
+    pub user_groups: Option<Arc<[String]>>,
 }
 
 /// Why a login did not succeed.
@@ -237,6 +239,7 @@ pub(crate) fn password_login(name: &str, user: Option<&User>, is_correct: bool) 
             return Ok(Login {
                 user: name.into(),
                 expires_in: None,
+                user_groups: None,
                 verifiers: user.scram.values().cloned().collect(),
             });
         }

@@ -1,5 +1,6 @@
 //! Validation of JSON Web Tokens (RFC 7519).
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use duolog_types::check_user_name;
@@ -20,10 +21,12 @@ pub struct TokenOptions {
     pub jwks: JwksUrl,
     /// The required `iss`.
     pub issuer: String,
-    /// A required member of `aud`.
+    /// Values of which `aud` must have one, separated by commas.
     pub audience: String,
-    /// The claim with the user name.
+    /// Claims, separated by commas. The first that a token has is its user name.
     pub principal_claim: String,
+    /// The claim with the user groups. Dots lead into nested objects.
+    pub groups_claim: Option<String>,
 }
 
 pub(super) struct TokenValidator {
@@ -45,7 +48,7 @@ impl TokenValidator {
         let mut validation = Validation::new(header.alg);
         validation.set_required_spec_claims(&["exp", "iss", "aud"]);
         validation.set_issuer(&[&self.options.issuer]);
-        validation.set_audience(&[&self.options.audience]);
+        validation.set_audience(&Vec::from_iter(self.options.audience.split(',').map(str::trim)));
         (validation.validate_nbf, validation.leeway) = (true, CLOCK_SKEW_SECONDS);
         for key in self.keys.find(&header).await? {
             match jsonwebtoken::decode::<Value>(token, &key, &validation) {
@@ -59,13 +62,28 @@ impl TokenValidator {
 
     fn login(&self, claims: &Value) -> Result<Login, LoginError> {
         let claim = &self.options.principal_claim;
-        let user = claims[claim].as_str().ok_or_else(|| invalid(format!("expected a string in claim {claim:?}")))?;
+        // Many providers let a user enter any address.
+        let is_unverified =
+            |name: &str| name == "email" && (claims["email_verified"] == false || claims["email_verified"] == "false");
+        let mut names = claim.split(',').map(str::trim).filter(|name| !is_unverified(name));
+        let user = names.find_map(|name| claims[name].as_str());
+        let user = user.ok_or_else(|| {
+            invalid(format!("expected a string in claim {claim:?}; an unverified email does not count"))
+        })?;
         check_user_name(user).map_err(invalid)?;
         let end = claims["exp"].as_f64().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let left = end.and_then(|end| end.checked_sub(SystemTime::UNIX_EPOCH.elapsed().ok()?));
         let left = left.ok_or_else(|| LoginError::rejected(Some(user), "the token has expired"))?;
-        Ok(Login { user: user.into(), expires_in: Some(left), verifiers: Vec::new() })
+        let user_groups = self.options.groups_claim.as_deref().map(|claim| strings(claims, claim));
+        Ok(Login { user: user.into(), expires_in: Some(left), verifiers: Vec::new(), user_groups })
     }
+}
+
+/// The strings of a claim that has one or a list. A name with dots may be a URL, so it is a path only if no claim has it.
+fn strings(claims: &Value, name: &str) -> Arc<[String]> {
+    let claim = claims.get(name).unwrap_or_else(|| name.split('.').fold(claims, |object, key| &object[key]));
+    let values = claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice);
+    values.iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 /// The library displays most errors in debug format.

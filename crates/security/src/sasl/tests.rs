@@ -193,7 +193,13 @@ fn trusting(jwk: &Value) -> (Authenticator, NamedTempFile) {
     let file = NamedTempFile::new().unwrap();
     std::fs::write(file.path(), json!({"keys": [jwk]}).to_string()).unwrap();
     let jwks = format!("file://{}", file.path().display()).parse().unwrap();
-    let options = TokenOptions { jwks, issuer: "idp".into(), audience: "duolog".into(), principal_claim: "sub".into() };
+    let options = TokenOptions {
+        jwks,
+        issuer: "idp".into(),
+        audience: "console, duolog".into(),
+        principal_claim: "email, sub".into(),
+        groups_claim: Some("realm.roles".into()),
+    };
     (Authenticator::new(Vec::new(), Some(options), None), file)
 }
 
@@ -227,6 +233,23 @@ async fn token_needs_signature_issuer_audience_and_lifetime() {
     bad.push(Issuer::new().token("ES256", &json!({})));
     for (index, token) in bad.iter().enumerate() {
         assert!(matches!(present("", token).await, Ok(Step::Rejection(..))), "token {index}");
+    }
+}
+
+#[tokio::test]
+async fn token_names_its_user_and_user_groups() {
+    let issuer = Issuer::new();
+    let (server, _file) = trusting(&issuer.jwk());
+    for (claims, user, user_groups) in [
+        (json!({}), "carl", &[][..]),
+        (json!({"email": "c@example.com", "realm": {"roles": ["ops", 7, "dev"]}}), "c@example.com", &["ops", "dev"]),
+        (json!({"realm.roles": "one name", "realm": {"roles": ["ops"]}}), "carl", &["one name"]),
+        (json!({"email": "admin", "email_verified": false}), "carl", &[]),
+        (json!({"realm": ["ops"]}), "carl", &[]),
+    ] {
+        let header = format!("Bearer {}", issuer.token("ES256", &claims));
+        let login = server.check_header(header.as_bytes(), &users).await.unwrap();
+        assert!(&*login.user == user && *login.user_groups.unwrap() == *user_groups, "{claims}");
     }
 }
 

@@ -99,10 +99,13 @@ pub struct Auth {
     pub oauth_jwks_url: Option<String>,
     /// The `iss` claim that a token must have. Required with `auth.oauth_jwks_url`.
     pub oauth_issuer: Option<String>,
-    /// A value that the `aud` claim of a token must contain. Required with `auth.oauth_jwks_url`.
+    /// A value that the `aud` claim of a token must contain, or several with commas, of which one suffices. Required with `auth.oauth_jwks_url`.
     pub oauth_audience: Option<String>,
-    /// The claim of a token that holds the user name.
+    /// The claim of a token that holds the user name. Of several with commas, the first that the token has counts.
     pub oauth_principal_claim: String,
+    /// The claim of a token that lists the user's groups, for ACLs with `Group:` principals. Dots lead into a nested claim, as in
+    /// `realm_access.roles`. Without it, no user is in a group.
+    pub oauth_groups_claim: Option<String>,
     /// Time after which a Kafka client must repeat its SASL login, in milliseconds (`connections.max.reauth.ms`). 0 means
     /// no limit. A session never outlasts its token.
     pub reauthentication_ms: u64,
@@ -131,6 +134,7 @@ impl Default for Auth {
             oauth_issuer: None,
             oauth_audience: None,
             oauth_principal_claim: "sub".to_owned(),
+            oauth_groups_claim: None,
             reauthentication_ms: 0,
             public_metrics: false,
             signature_max_age_ms: 900_000,
@@ -186,7 +190,7 @@ impl Auth {
             (None, None, None) => None,
             (Some(url), Some(issuer), Some(audience)) => {
                 let jwks = url.parse().map_err(|error| format!("auth.oauth_jwks_url = {url:?}: {error}"))?;
-                Some(TokenOptions { jwks, issuer, audience, principal_claim: self.oauth_principal_claim.clone() })
+                Some(TokenOptions { jwks, issuer, audience, principal_claim: self.oauth_principal_claim.clone(), groups_claim: self.oauth_groups_claim.clone() })
             }
             _ => return Err("[auth]: expected all of auth.oauth_jwks_url, auth.oauth_issuer and auth.oauth_audience, so that tokens for other services are rejected".to_owned()),
         };

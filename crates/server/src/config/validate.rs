@@ -74,7 +74,10 @@ impl NodeConfig {
             ("auth.signature_max_age_ms", auth.signature_max_age_ms != default.signature_max_age_ms),
             ("auth.signature_any_time_zone", auth.signature_any_time_zone != default.signature_any_time_zone),
         ];
-        let of_tokens = [("auth.oauth_principal_claim", auth.oauth_principal_claim != default.oauth_principal_claim)];
+        let of_tokens = [
+            ("auth.oauth_principal_claim", auth.oauth_principal_claim != default.oauth_principal_claim),
+            ("auth.oauth_groups_claim", auth.oauth_groups_claim.is_some()),
+        ];
         let listeners = self.client_listeners();
         let uses = |authentication| listeners.iter().any(|listener| listener.authentication == authentication);
         for (keys, is_used, proof, remedy) in [

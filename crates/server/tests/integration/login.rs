@@ -166,7 +166,7 @@ fn session_cookie_works_on_every_node_until_the_password_changes() {
     assert!(line.contains("HttpOnly; SameSite=Strict"), "{line}");
     let cookie = format!("a=b; {}", line.split(';').next().unwrap());
     let who = send(1, "GET /api/v1/session", &cookie, "");
-    assert!(who.contains(r#""user":"admin","method":"cookie""#), "{who}");
+    assert!(who.contains(r#""user":"admin","user_groups":[],"method":"cookie""#), "{who}");
     let changed = send(1, "PATCH /api/v1/users/admin", &cookie, r#"{"password":"the-second-password"}"#);
     assert!(changed.starts_with("HTTP/1.1 204"), "{changed}");
     let ended = send(1, "GET /api/v1/session", &cookie, "");

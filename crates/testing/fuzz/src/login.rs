@@ -32,7 +32,13 @@ static RUNTIME: LazyLock<Runtime> =
     LazyLock::new(|| Builder::new_current_thread().enable_all().build().expect("a runtime"));
 static AUTHENTICATOR: LazyLock<Authenticator> = LazyLock::new(|| {
     let jwks = concat!("file://", env!("CARGO_MANIFEST_DIR"), "/jwks.json").parse().expect("an absolute path");
-    let tokens = TokenOptions { jwks, issuer: "idp".into(), audience: "duolog".into(), principal_claim: "sub".into() };
+    let tokens = TokenOptions {
+        jwks,
+        issuer: "idp".into(),
+        audience: "duolog".into(),
+        principal_claim: "sub".into(),
+        groups_claim: Some("groups".into()),
+    };
     Authenticator::new(MECHANISMS.into(), Some(tokens), None)
 });
 

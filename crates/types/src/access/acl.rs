@@ -151,7 +151,7 @@ pub struct Acl {
     pub pattern: PatternType,
     /// Name of the resource.
     pub name: String,
-    /// `User:` and a name; `User:*` matches every user.
+    /// `User:` and a name; `User:*` matches every user. Or `Group:` and the name of a user group.
     pub principal: String,
     /// The client's IP address, or a range such as `10.0.0.0/8`; `*` matches every address.
     pub host: String,
@@ -164,8 +164,10 @@ pub struct Acl {
 impl Acl {
     /// Matches every name, user or host.
     pub const WILDCARD: &str = "*";
-    /// Prefix of every principal.
+    /// Prefix of the principal of a user.
     pub const USER_PREFIX: &str = "User:";
+    /// Prefix of the principal of a user group.
+    pub const GROUP_PREFIX: &str = "Group:";
     /// The resource name of the cluster.
     pub const CLUSTER_NAME: &str = "kafka-cluster";
 
@@ -175,7 +177,13 @@ impl Acl {
         format!("{}{user}", Self::USER_PREFIX)
     }
 
-    /// Rejects an ACL that could never match.
+    /// The user group that the ACL names, if any.
+    #[must_use]
+    pub fn user_group(&self) -> Option<&str> {
+        self.principal.strip_prefix(Self::GROUP_PREFIX)
+    }
+
+    /// Rejects an ACL that could never match, and a denial that could be escaped.
     ///
     /// # Errors
     /// `Acl`, naming the invalid field.
@@ -183,8 +191,13 @@ impl Acl {
         let reject = |what, found: &str, expected| Err(AccessError::Acl { what, found: found.to_owned(), expected });
         let is_text = |text: &str| (1..=limits::ACL_TEXT_BYTES_MAX).contains(&text.len()) && !text.contains('\0');
         let user = self.principal.strip_prefix(Self::USER_PREFIX);
-        if !user.is_some_and(is_text) {
-            return reject("principal", &self.principal, "User:NAME or User:*");
+        let user_group = self.user_group().filter(|name| *name != Self::WILDCARD);
+        if !user.or(user_group).is_some_and(is_text) {
+            return reject("principal", &self.principal, "User:NAME, User:* or Group:NAME");
+        }
+        if user_group.is_some() && self.permission == AclPermission::Deny {
+            let expected = "User:NAME in a denial; a login with a password, a certificate or another token has no groups, and would escape it";
+            return reject("principal", &self.principal, expected);
         }
         if user == Some(Principal::Node.name()) {
             return reject("principal", &self.principal, "a user, because ACLs do not apply to nodes");
@@ -355,7 +368,10 @@ mod tests {
         let denial = |pattern, name| Acl { permission: AclPermission::Deny, ..acl(pattern, name) };
         denial(PatternType::Literal, "*").check().unwrap();
         denial(PatternType::Prefixed, "%DLQ%").check().unwrap();
+        Acl { principal: "Group:ops".to_owned(), ..good.clone() }.check().unwrap();
         for bad in [
+            Acl { principal: "Group:ops".to_owned(), ..denial(PatternType::Literal, "t") },
+            Acl { principal: "Group:*".to_owned(), ..good.clone() },
             denial(PatternType::Literal, "secret-*"),
             denial(PatternType::Literal, "a,b"),
             denial(PatternType::Prefixed, "*"),

@@ -48,8 +48,9 @@ fn covers(wide: &Acl, narrow: &Acl) -> bool {
 
 fn applies_to(acl: &Acl, session: &Session) -> bool {
     let user = acl.principal.strip_prefix(Acl::USER_PREFIX);
-    user.is_some_and(|user| user == session.principal.name() || user == Acl::WILDCARD)
-        && Hosts::parse(&acl.host).is_ok_and(|hosts| hosts.contains(&session.host))
+    let is_user = user.is_some_and(|user| user == session.principal.name() || user == Acl::WILDCARD);
+    let is_member = || acl.user_group().is_some_and(|name| session.user_groups().iter().any(|own| own == name));
+    (is_user || is_member()) && Hosts::parse(&acl.host).is_ok_and(|hosts| hosts.contains(&session.host))
 }
 
 fn denies(denied: AclOperation, requested: AclOperation) -> bool {

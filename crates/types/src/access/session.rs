@@ -44,13 +44,21 @@ pub struct Session {
     pub host: Arc<str>,
     /// The name of the listener that accepted the connection.
     pub listener: Arc<str>,
+    /// The user groups in the client's token. No other login has any.
+    pub user_groups: Option<Arc<[String]>>,
 }
 
 impl Session {
     /// Creates a session. An IPv4-mapped address counts as the IPv4 address.
     #[must_use]
     pub fn new(principal: Principal, address: IpAddr, listener: Arc<str>) -> Self {
-        Self { principal, host: address.to_canonical().to_string().into(), listener }
+        Self { principal, host: address.to_canonical().to_string().into(), listener, user_groups: None }
+    }
+
+    /// The names of the client's user groups, without `Group:`.
+    #[must_use]
+    pub fn user_groups(&self) -> &[String] {
+        self.user_groups.as_deref().unwrap_or_default()
     }
 }
 

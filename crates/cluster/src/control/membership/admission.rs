@@ -42,7 +42,12 @@ impl From<AdmissionError> for Status {
 /// Serves a node's own request. Without `auto_join`, anyone may have sent it, so only a member's id and address are accepted.
 pub(crate) async fn join(shared: &Shared, node: NodeId, member: Member) -> Result<(), AdmissionError> {
     let has_address = |known: Member| known.host == member.host && known.grpc_port == member.grpc_port;
-    let session = Session { principal: Principal::Node, host: member.host.as_str().into(), listener: "grpc".into() };
+    let session = Session {
+        principal: Principal::Node,
+        host: member.host.as_str().into(),
+        listener: "grpc".into(),
+        user_groups: None,
+    };
     let values = format!("node={node} address={member}");
     let describe = |mut change: Change| {
         change.values.push(&values);

@@ -137,7 +137,7 @@ export function Shell({ identity }: { identity: Identity }) {
           </p>
         )}
         <footer>
-          <span class="cut">
+          <span class="cut" title={identity.user_groups.map((name) => `Group:${name}`).join("\n") || undefined}>
             {identity.method === "none" ? "No login" : identity.user}
             <small>
               Node {identity.node_id} ·{" "}

@@ -98,7 +98,7 @@ function CreateAcls() {
   async function submit(fields: Fields) {
     const user = fields("user").trim();
     const rule = {
-      principal: user.startsWith("User:") ? user : `User:${user}`,
+      principal: /^group:/i.test(user) ? user.replace(/^group:/i, "Group:") : user.replace(/^(user:)?/i, "User:"),
       permission: fields("permission"),
       resource_type: type,
       pattern: fields("pattern") || "literal",
@@ -114,7 +114,7 @@ function CreateAcls() {
   return (
     <FormDialog title="Create ACLs" shape="wide" action="Create" onSubmit={submit}>
       <div class="field-row">
-        <Input label="User" name="user" placeholder="A name, or * for all" required />
+        <Input label="User" name="user" placeholder="A name, *, or Group:NAME" required />
         <Select label="Permission" name="permission" options={{ allow: "Allow", deny: "Deny" }} />
         <Input label="From host" name="host" placeholder="Any, an IP or 10.0.0.0/8" />
       </div>

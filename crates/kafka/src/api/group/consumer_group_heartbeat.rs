@@ -49,7 +49,6 @@ impl Handler for ConsumerGroupHeartbeatRequest {
             let Failure { code, message } = server.failure(&error);
             return ConsumerGroupHeartbeatResponse::default().with_error_code(code).with_error_message(message);
         }
-        let is_restricted = server.broker.authorizer().is_restricted(&context.session);
         let needs_id = context.header.version == 0 && request.member_epoch == 0;
         let new_id = || needs_id.then(|| MemberId(Uuid::new_v4().to_string()));
         let text = |text: StrBytes| text.to_string();
@@ -61,7 +60,7 @@ impl Handler for ConsumerGroupHeartbeatRequest {
             rack: request.rack_id.map(text),
             client_id: context.client_id(),
             client_host: context.host(),
-            restricted_user: is_restricted.then(|| context.session.principal.name().to_owned()),
+            restricted_user: server.broker.authorizer().restricted_user(&context.session),
             rebalance_timeout_ms: u32::try_from(request.rebalance_timeout_ms).ok(),
             topics: request.subscribed_topic_names.map(|names| names.into_iter().map(|name| text(name.0)).collect()),
             regex: request.subscribed_topic_regex.map(text),

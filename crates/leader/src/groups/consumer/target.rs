@@ -151,11 +151,15 @@ fn subscribers_by_topic<'a>(members: &[&ConsumerMember], catalog: &'a Catalog) -
 
 /// The topics that a member may describe. As in Kafka, its regular expression matches no others.
 fn describable<'a>(topics: &[&'a String], member: &ConsumerMember, catalog: &Catalog) -> Vec<&'a String> {
-    let Some(user) = member.restricted_user.as_deref() else { return topics.to_vec() };
+    let Some(user) = &member.restricted_user else { return topics.to_vec() };
     let host = member.client_host.trim_start_matches('/').into();
-    let session = Session { principal: Principal::User(user.into()), host, listener: "".into() };
-    let principals = [user, Acl::WILDCARD].map(Acl::principal_of);
-    let acls: Vec<&Acl> = catalog.topic_acls.iter().filter(|acl| principals.contains(&acl.principal)).collect();
+    let user_groups = Some(user.user_groups.iter().cloned().collect());
+    let session =
+        Session { principal: Principal::User(user.name.as_str().into()), host, listener: "".into(), user_groups };
+    let principals = [&user.name, Acl::WILDCARD].map(Acl::principal_of);
+    let is_member = |acl: &Acl| acl.user_group().is_some_and(|name| user.user_groups.contains(name));
+    let acls: Vec<&Acl> =
+        catalog.topic_acls.iter().filter(|acl| principals.contains(&acl.principal) || is_member(acl)).collect();
     let may_describe =
         |name: &str| is_allowed(acls.iter().copied(), &session, Action::on_topic(AclOperation::Describe, name));
     topics.iter().copied().filter(|name| may_describe(name.as_str())).collect()

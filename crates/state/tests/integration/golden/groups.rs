@@ -98,7 +98,10 @@ pub fn consumer_protocol(script: &mut Script) {
         rebalance_timeout_ms: 36,
         topics: ["orders".into()].into(),
         regex: Some("o.*".into()),
-        restricted_user: Some("shop".into()),
+        restricted_user: Some(duolog_record::consumer_group::RestrictedUser {
+            name: "shop".into(),
+            user_groups: ["ops".into()].into(),
+        }),
         assignor: Some(assignor),
         classic: Some(ClassicProtocols { session_timeout_ms: 37, protocols: protocols() }),
         epoch: 4,

@@ -82,6 +82,7 @@ fn link() -> Link {
         exclude_groups: "d".into(),
         skip_deleted: "e".into(),
         copies_acls: true,
+        copies_group_acls: false,
         throttle_bytes_per_second: 300,
         sync_interval_ms: 400,
         is_paused: false,
