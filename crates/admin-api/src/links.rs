@@ -80,12 +80,16 @@ impl std::fmt::Debug for PrivateKey {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LinkSourceLogin {
-    /// `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`.
+    /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`.
     pub mechanism: String,
+    /// For OAUTHBEARER: the URL that issues tokens. `username` and `password` are then the OAuth client's id and secret.
+    pub token_endpoint: Option<String>,
+    /// The scope of these tokens.
+    pub scope: Option<String>,
     pub username: String,
     #[schema(value_type = String)]
     pub password: Password,
-    /// Whether PLAIN may be used without TLS.
+    /// Whether PLAIN or OAUTHBEARER may be used without TLS.
     #[serde(default)]
     pub allow_cleartext: bool,
 }

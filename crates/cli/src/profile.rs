@@ -104,7 +104,7 @@ enum Part {
     Tls,
     /// The user certificate and its key.
     Certificate,
-    /// The user, the password, the signing secret and the SASL mechanism.
+    /// The user, the password, the signing secret, the SASL mechanism and the source of tokens.
     Login,
     /// The permission to send passwords without TLS.
     AllowCleartextPassword,
@@ -132,7 +132,10 @@ impl SavedArgs {
     /// Returns the settings with absolute paths, which are valid in any directory.
     fn read(self) -> anyhow::Result<Settings> {
         let mut settings = self.settings;
-        for path in [&mut settings.tls_ca, &mut settings.tls_cert, &mut settings.tls_key].into_iter().flatten() {
+        for path in [&mut settings.tls_ca, &mut settings.tls_cert, &mut settings.tls_key, &mut settings.token_file]
+            .into_iter()
+            .flatten()
+        {
             *path = std::path::absolute(&*path)?;
         }
         if self.password_stdin {
@@ -153,7 +156,7 @@ impl SavedArgs {
 
 /// Checks the addresses and the TLS files. The password may come from the environment later.
 fn check(settings: &Settings) -> anyhow::Result<()> {
-    Settings { username: None, ..settings.clone() }.security().map(drop)
+    Settings { username: None, token_file: None, oauth_token_endpoint: None, ..settings.clone() }.security().map(drop)
 }
 
 fn name_or_current(name: Option<String>, profiles: &Profiles) -> anyhow::Result<String> {
@@ -216,6 +219,9 @@ fn set(command: SetCommand) -> anyhow::Result<()> {
                         password: None,
                         signing_secret: None,
                         sasl_mechanism: None,
+                        token_file: None,
+                        oauth_token_endpoint: None,
+                        oauth_scope: None,
                         ..stored
                     }
                 }
@@ -257,6 +263,9 @@ fn described(name: &str, Profile { settings, discovered }: &Profile, all: &Profi
         "username": settings.username,
         "has_password": settings.password.is_some(),
         "has_signing_secret": settings.signing_secret.is_some(),
+        "token_file": settings.token_file,
+        "oauth_token_endpoint": settings.oauth_token_endpoint,
+        "oauth_scope": settings.oauth_scope,
         "sasl_mechanism": settings.sasl_mechanism,
         "allow_cleartext_password": settings.allow_cleartext_password,
         "discovered": discovered,
@@ -306,6 +315,9 @@ fn show(command: ShowCommand) -> anyhow::Result<()> {
         ("user", settings.username),
         ("password", settings.password.map(|_| "saved".to_owned())),
         ("signing secret", settings.signing_secret.map(|_| "saved".to_owned())),
+        ("token file", file(settings.token_file)),
+        ("token endpoint", settings.oauth_token_endpoint),
+        ("OAuth scope", settings.oauth_scope),
         ("SASL mechanism", settings.sasl_mechanism),
         ("cleartext password", settings.allow_cleartext_password.then(|| "allowed".to_owned())),
         ("known HTTP ports", nodes(discovered.http)),

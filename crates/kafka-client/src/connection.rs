@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use duolog_security::sasl::ClientExchange;
+use duolog_security::token_source::TokenError;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     ApiVersionsRequest, RequestHeader, ResponseHeader, SaslAuthenticateRequest, SaslHandshakeRequest,
@@ -135,14 +136,10 @@ impl Connection {
         Ok(connection)
     }
 
-    async fn log_in(
-        &mut self,
-        Login { user, password, mechanism }: &Login,
-        option_prefix: &str,
-        limit: Duration,
-    ) -> Result<(), ClientError> {
+    async fn log_in(&mut self, login: &Login, option_prefix: &str, limit: Duration) -> Result<(), ClientError> {
         let address = self.address.clone();
         let failed = |reason: String| ClientError::Login { address: address.clone(), reason };
+        let mechanism = login.mechanism();
         let request = SaslHandshakeRequest::default().with_mechanism(text(&mechanism.to_string()));
         let response = self.exchange("SaslHandshake", SASL_VERSION, &request, limit).await?;
         match ResponseError::try_from_code(response.error_code) {
@@ -157,15 +154,25 @@ impl Connection {
                 )));
             }
         }
-        let mut exchange =
-            ClientExchange::new(*mechanism, user, password).map_err(|error| failed(error.to_string()))?;
+        let mut exchange = match login {
+            Login::Password { user, password, .. } => {
+                ClientExchange::new(mechanism, user, password).map_err(|error| failed(error.to_string()))?
+            }
+            Login::Token(source) => ClientExchange::with_token(source.token().await.map_err(|error| match error {
+                TokenError::Rejected(reason) => failed(reason),
+                TokenError::Unavailable(_) => {
+                    ClientError::Connect { address: address.clone(), reason: error.to_string() }
+                }
+            })?),
+        };
         let mut challenge = None::<Bytes>;
         while let Some(token) = exchange.step(challenge.as_deref()).map_err(|error| failed(error.to_string()))? {
             let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
             let response = self.exchange("SaslAuthenticate", SASL_VERSION, &request, limit).await?;
             if let Some(code) = ResponseError::try_from_code(response.error_code) {
                 let message = response.error_message.map_or_else(|| code.to_string(), |message| message.to_string());
-                return Err(failed(format!("user {user:?}: {message}")));
+                let who = login.user().map_or_else(|| "token".to_owned(), |user| format!("user {user:?}"));
+                return Err(failed(format!("{who}: {message}")));
             }
             let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
             self.session_lifetime = lifetime_ms.map(Duration::from_millis);

@@ -1,11 +1,13 @@
 //! The TLS settings and the credentials with which a client connects.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_net::{CONNECT_TIMEOUT, Network, Socket};
 use duolog_security::sasl::Mechanism;
 use duolog_security::tls::{ClientStream, Connector, is_certificate_error};
+use duolog_security::token_source::TokenSource;
 use tokio_util::either::Either;
 
 use super::Address;
@@ -21,17 +23,40 @@ pub struct Security {
     pub allows_cleartext_password: bool,
 }
 
-/// A user and its password.
+/// The credentials of a client.
 #[derive(Clone)]
-pub struct Login {
-    pub user: String,
-    pub password: String,
-    pub mechanism: Mechanism,
+pub enum Login {
+    Password {
+        user: String,
+        password: String,
+        mechanism: Mechanism,
+    },
+    /// OAUTHBEARER on the Kafka port, and a bearer token on the HTTP port.
+    Token(Arc<TokenSource>),
+}
+
+impl Login {
+    /// `None` for a token, which only the server decodes.
+    #[must_use]
+    pub fn user(&self) -> Option<&str> {
+        match self {
+            Self::Password { user, .. } => Some(user),
+            Self::Token(_) => None,
+        }
+    }
+
+    #[must_use]
+    pub fn mechanism(&self) -> Mechanism {
+        match self {
+            Self::Password { mechanism, .. } => *mechanism,
+            Self::Token(_) => Mechanism::OAuthBearer,
+        }
+    }
 }
 
 impl std::fmt::Debug for Login {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Login({:?})", self.user)
+        write!(f, "Login({:?})", self.user())
     }
 }
 

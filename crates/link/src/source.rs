@@ -8,6 +8,7 @@ use duolog_leader::pattern::Pattern;
 use duolog_net::Network;
 use duolog_security::secrets::SecretsKey;
 use duolog_security::tls::Connector;
+use duolog_security::token_source::TokenSource;
 use duolog_types::link::Link;
 use duolog_types::{EncryptedSecret, limits};
 use serde::de::DeserializeOwned;
@@ -135,8 +136,14 @@ fn security(link: &Link, key: Option<&SecretsKey>) -> Result<Security, LinkError
         security.tls = Some(connector.map_err(|error| LinkError::Invalid(format!("source: {error}")))?);
     }
     if let Some(login) = &link.login {
-        let mechanism = login.mechanism.parse().map_err(LinkError::Invalid)?;
-        security.login = Some(Login { user: login.user.clone(), password: decrypt(&login.password)?, mechanism });
+        let (user, password) = (login.user.clone(), decrypt(&login.password)?);
+        security.login = Some(match &login.token_endpoint {
+            Some(url) => {
+                let tokens = TokenSource::endpoint(url, user, password, login.scope.clone());
+                Login::Token(Arc::new(tokens.map_err(|error| LinkError::Invalid(error.to_string()))?))
+            }
+            None => Login::Password { user, password, mechanism: login.mechanism.parse().map_err(LinkError::Invalid)? },
+        });
     }
     Ok(security)
 }

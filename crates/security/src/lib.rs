@@ -8,6 +8,8 @@ pub mod sasl;
 pub mod scram;
 pub mod secrets;
 pub mod tls;
+pub mod token_source;
+pub mod web;
 
 /// Random bytes from the operating system.
 fn random<const N: usize>() -> [u8; N] {

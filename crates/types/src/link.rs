@@ -65,10 +65,14 @@ pub struct LinkTls {
 pub struct LinkLogin {
     /// The SASL name of the mechanism.
     pub mechanism: String,
-    /// The user at the source.
+    /// The user at the source, or the id of the OAuth client.
     pub user: String,
-    /// Its password.
+    /// Its password or secret.
     pub password: EncryptedSecret,
+    /// The URL that issues the tokens for OAUTHBEARER.
+    pub token_endpoint: Option<String>,
+    /// The scope of these tokens.
+    pub scope: Option<String>,
 }
 
 /// What makes a topic a mirror: only its link appends to it.

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::ToSocketAddrs;
 
-use duolog_kafka_client::Security;
+use duolog_kafka_client::{Login, Security};
 use duolog_security::tls::ClientFiles;
 use rdkafka::ClientConfig;
 
@@ -58,9 +58,9 @@ impl Bootstrap {
         // The timeout includes the handshake and the login, and all clients connect at once. It equals the node's own:
         // clients that give up earlier repeat their handshakes, which keeps a busy machine overloaded.
         config.set("security.protocol", protocol).set("socket.connection.setup.timeout.ms", "10000");
-        if let Some(login) = &self.security.login {
-            config.set("sasl.mechanism", login.mechanism.to_string());
-            config.set("sasl.username", &login.user).set("sasl.password", &login.password);
+        if let Some(Login::Password { user, password, mechanism }) = &self.security.login {
+            config.set("sasl.mechanism", mechanism.to_string());
+            config.set("sasl.username", user).set("sasl.password", password);
         }
         if let Some(ClientFiles { ca, certificate, .. }) = &self.tls_files {
             // The OpenSSL of the release archive knows only the CA directory of the build machine.
@@ -80,7 +80,6 @@ pub(super) fn has_both_families(server: impl ToSocketAddrs) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use duolog_kafka_client::Login;
     use duolog_security::sasl::Mechanism;
     use rdkafka::producer::BaseProducer;
 
@@ -90,7 +89,7 @@ mod tests {
     fn librdkafka_has_tls_and_scram() {
         let mut bootstrap = Bootstrap::from(String::new());
         let (user, password) = ("ann".to_owned(), "secret".to_owned());
-        bootstrap.security.login = Some(Login { user, password, mechanism: Mechanism::ScramSha256 });
+        bootstrap.security.login = Some(Login::Password { user, password, mechanism: Mechanism::ScramSha256 });
         bootstrap.tls_files = Some(ClientFiles::default());
         let config = crate::client::base(&bootstrap);
         assert_eq!(config.get("security.protocol"), Some("sasl_ssl"));

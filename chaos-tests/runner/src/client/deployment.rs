@@ -28,6 +28,8 @@ impl Deployment {
     /// Finds the cluster as a `duolog` command does with `-b` and `--profile`, and tries the Kafka login.
     pub fn connect(address: Option<&str>, profile: Option<&str>) -> Result<Self> {
         let remote = block_on(Remote::discover(address, profile))?;
+        let has_token = remote.security.login.as_ref().is_some_and(|login| login.user().is_none());
+        anyhow::ensure!(!has_token, "the chaos clients cannot log in with a token: use a password or a certificate");
         let servers: Vec<String> = remote.kafka.iter().map(ToString::to_string).collect();
         let mut bootstrap = Bootstrap {
             security: remote.security.clone(),
@@ -69,7 +71,7 @@ impl Deployment {
 
     pub(crate) fn rocketmq_access(&self) -> Result<Access> {
         let Remote { security, tls_files, signing_secret, .. } = &self.remote;
-        let user = security.login.as_ref().map(|login| login.user.clone());
+        let user = security.login.as_ref().and_then(|login| login.user()).map(str::to_owned);
         Ok(Access {
             grpc_tls: tls_files.as_ref().map(|files| Connector::for_client(files, true)).transpose()?,
             remoting_tls: security.tls.clone(),

@@ -141,7 +141,9 @@ impl Api {
                         Err(error) if self.is_retried(&error) => rejection = Some(error),
                         result => return result,
                     },
-                    Err(error @ (HttpError::Tls { .. } | HttpError::Cleartext(_))) => return Err(error.into()),
+                    Err(error @ (HttpError::Tls { .. } | HttpError::Cleartext(_) | HttpError::Token(_))) => {
+                        return Err(error.into());
+                    }
                     Err(error) => {
                         self.nodes.lock().sort_by_key(|node| node == address);
                         if matches!(error, HttpError::NoResponse { .. }) && !is_repeatable {
@@ -185,7 +187,7 @@ impl From<HttpError> for Error {
     fn from(error: HttpError) -> Self {
         let code = match error {
             HttpError::Connect { .. } => ErrorCode::Unavailable,
-            HttpError::Tls { .. } => ErrorCode::Unauthenticated,
+            HttpError::Tls { .. } | HttpError::Token(_) => ErrorCode::Unauthenticated,
             HttpError::Cleartext(_) => ErrorCode::InvalidRequest,
             HttpError::NoResponse { .. } => ErrorCode::TimedOut,
         };

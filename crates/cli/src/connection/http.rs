@@ -8,6 +8,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use duolog_http_client::{Method, Request, Response, header};
 use duolog_kafka_client::{Address, CleartextError, Login, Security};
 use duolog_security::tls::{ClientFiles, Connector};
+use duolog_security::token_source::TokenError;
 use tokio::time::{Instant, timeout_at};
 
 /// After this time for connecting, another node is tried.
@@ -26,6 +27,9 @@ pub(crate) enum HttpError {
     /// The login needs TLS.
     #[error(transparent)]
     Cleartext(#[from] CleartextError),
+    /// The login has no token.
+    #[error(transparent)]
+    Token(#[from] TokenError),
     /// The node may have received the request.
     #[error("{address}: {reason}")]
     NoResponse { address: Address, reason: String },
@@ -44,10 +48,16 @@ pub(super) async fn exchange(
     let begin = Instant::now();
     let not_sent = |reason: String| HttpError::Connect { address: address.clone(), reason };
     let mut request = Request::builder().method(method).uri(path).header(header::HOST, address.to_string());
-    if let Some(Login { user, password, .. }) = &security.login {
-        security.check_may_send("the password for the HTTP port")?;
-        let credentials = BASE64_STANDARD.encode(format!("{user}:{password}"));
-        request = request.header(header::AUTHORIZATION, format!("Basic {credentials}"));
+    match &security.login {
+        Some(Login::Password { user, password, .. }) => {
+            security.check_may_send("the password for the HTTP port")?;
+            let credentials = BASE64_STANDARD.encode(format!("{user}:{password}"));
+            request = request.header(header::AUTHORIZATION, format!("Basic {credentials}"));
+        }
+        Some(Login::Token(source)) => {
+            request = request.header(header::AUTHORIZATION, format!("Bearer {}", source.token().await?))
+        }
+        None => {}
     }
     if body.is_some() {
         request = request.header(header::CONTENT_TYPE, "application/json");

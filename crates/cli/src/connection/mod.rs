@@ -19,7 +19,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use duolog_admin_api::ErrorCode;
-use duolog_kafka_client::{Address, Client, ClientError, Security};
+use duolog_kafka_client::{Address, Client, ClientError, Login, Security};
 use kafka_protocol::ResponseError;
 
 use crate::terminal::output::list;
@@ -201,7 +201,8 @@ impl Cluster {
             .security
             .login
             .as_ref()
-            .map_or_else(|| "the user".to_owned(), |login| format!("user {:?}", login.user));
+            .and_then(Login::user)
+            .map_or_else(|| "the user".to_owned(), |user| format!("user {user:?}"));
         anyhow!("{user} lacks {permission}; `duolog acl create` grants it")
     }
 

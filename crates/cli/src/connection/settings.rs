@@ -1,12 +1,14 @@
 //! The settings that flags, the environment and profiles have in common.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use clap::Args;
 use duolog_kafka_client::{Login, Security};
 use duolog_security::sasl::Mechanism;
 use duolog_security::tls::{CertificateFiles, ClientFiles, Connector, NODE_NAME};
+use duolog_security::token_source::TokenSource;
 use serde::{Deserialize, Serialize};
 
 use super::address::{Scheme, Seed, seeds};
@@ -58,7 +60,16 @@ pub(crate) struct Settings {
     /// Signs the RocketMQ requests of `duolog chaos`. It has no flag, which other users could see.
     #[arg(skip)]
     pub(crate) signing_secret: Option<String>,
-    /// On the Kafka port: SCRAM-SHA-256 (default), SCRAM-SHA-512 or PLAIN.
+    /// A file with an OAuth token to log in with. Each login reads it again.
+    #[arg(long, help_heading = HEADING, env = "DUOLOG_CLIENT_TOKEN_FILE", value_name = "FILE", conflicts_with_all = ["username", "oauth_token_endpoint"])]
+    pub(crate) token_file: Option<PathBuf>,
+    /// Log in with tokens from this URL. --username and --password are then the OAuth client's id and secret.
+    #[arg(long, help_heading = HEADING, env = "DUOLOG_CLIENT_OAUTH_TOKEN_ENDPOINT", value_name = "URL")]
+    pub(crate) oauth_token_endpoint: Option<String>,
+    /// The scope that is requested for these tokens.
+    #[arg(long, help_heading = HEADING, env = "DUOLOG_CLIENT_OAUTH_SCOPE", value_name = "SCOPE")]
+    pub(crate) oauth_scope: Option<String>,
+    /// On the Kafka port: SCRAM-SHA-256 (default), SCRAM-SHA-512 or PLAIN. A token uses OAUTHBEARER.
     #[arg(
         long, help_heading = HEADING,
         env = "DUOLOG_CLIENT_SASL_MECHANISM",
@@ -66,7 +77,7 @@ pub(crate) struct Settings {
         value_parser = checked_mechanism
     )]
     pub(crate) sasl_mechanism: Option<String>,
-    /// Send passwords and signing secrets even without TLS. Anybody on the network can then read them.
+    /// Send passwords, tokens and signing secrets even without TLS. Anybody on the network can then read them.
     #[arg(
         long, help_heading = HEADING,
         env = "DUOLOG_CLIENT_ALLOW_CLEARTEXT_PASSWORD",
@@ -94,7 +105,18 @@ impl Settings {
     /// Takes what is not set from `stored`. The stored password and signing secret apply only to the stored user.
     pub(crate) fn or(self, stored: Self) -> Self {
         let is_same_user = self.username.is_none() || stored.username.is_none() || self.username == stored.username;
+        // A login of one kind replaces a stored one of the other.
+        let stored = match (&self.token_file, &self.username) {
+            (Some(_), _) => {
+                Self { username: None, password: None, oauth_token_endpoint: None, sasl_mechanism: None, ..stored }
+            }
+            (None, Some(_)) => Self { token_file: None, ..stored },
+            (None, None) => stored,
+        };
         Self {
+            token_file: self.token_file.or(stored.token_file),
+            oauth_token_endpoint: self.oauth_token_endpoint.or(stored.oauth_token_endpoint.filter(|_| is_same_user)),
+            oauth_scope: self.oauth_scope.or(stored.oauth_scope),
             bootstrap_server: self.bootstrap_server.or(stored.bootstrap_server),
             tls: self.tls || stored.tls,
             tls_ca: self.tls_ca.or(stored.tls_ca),
@@ -138,24 +160,46 @@ impl Settings {
     /// Reads the TLS files.
     pub(crate) fn security(&self) -> anyhow::Result<Security> {
         let tls = self.tls_files()?.map(|files| Connector::for_client(&files, false)).transpose()?;
-        let login = self.username.clone().map(|user| {
-            let password = self.password.clone().with_context(|| {
-                format!("no password was given for user {user:?}: set --password, DUOLOG_CLIENT_PASSWORD or that of the profile")
-            })?;
-            let mechanism = self.sasl_mechanism.as_deref().map_or(Ok(Mechanism::ScramSha256), str::parse);
-            anyhow::Ok(Login { user, password, mechanism: mechanism.map_err(anyhow::Error::msg)? })
-        });
         let security = Security {
             tls,
             server_name: None,
-            login: login.transpose()?,
+            login: self.login()?,
             allows_cleartext_password: self.allow_cleartext_password,
         };
         // SCRAM does not send the password.
-        if security.login.as_ref().is_some_and(|login| login.mechanism == Mechanism::Plain) {
-            security.check_may_send("the password for SASL PLAIN")?;
+        match security.login.as_ref().map(Login::mechanism) {
+            Some(Mechanism::Plain) => security.check_may_send("the password for SASL PLAIN")?,
+            Some(Mechanism::OAuthBearer) => security.check_may_send("the token")?,
+            Some(Mechanism::ScramSha256 | Mechanism::ScramSha512) | None => {}
         }
         Ok(security)
+    }
+
+    fn login(&self) -> anyhow::Result<Option<Login>> {
+        if let Some(path) = &self.token_file {
+            return Ok(Some(Login::Token(Arc::new(TokenSource::File(path.clone())))));
+        }
+        let Some(user) = self.username.clone() else {
+            ensure!(self.oauth_token_endpoint.is_none(), "--oauth-token-endpoint needs the client id: set --username");
+            return Ok(None);
+        };
+        let password = self.password.clone().with_context(|| {
+            format!(
+                "no password was given for user {user:?}: set --password, DUOLOG_CLIENT_PASSWORD or that of the profile"
+            )
+        })?;
+        if let Some(url) = &self.oauth_token_endpoint {
+            return Ok(Some(Login::Token(Arc::new(TokenSource::endpoint(
+                url,
+                user,
+                password,
+                self.oauth_scope.clone(),
+            )?))));
+        }
+        let mechanism = self.sasl_mechanism.as_deref().map_or(Ok(Mechanism::ScramSha256), str::parse);
+        let mechanism = mechanism.map_err(anyhow::Error::msg)?;
+        ensure!(mechanism != Mechanism::OAuthBearer, "OAUTHBEARER needs --token-file or --oauth-token-endpoint");
+        Ok(Some(Login::Password { user, password, mechanism }))
     }
 }
 

@@ -71,7 +71,13 @@ pub(super) struct SettingsArgs {
     /// SCRAM-SHA-256 (default), SCRAM-SHA-512 or PLAIN.
     #[arg(long, help_heading = HEADING, value_name = "NAME", requires = "source_username")]
     source_sasl_mechanism: Option<Mechanism>,
-    /// Use PLAIN even without TLS. Anybody on the network can then read the password.
+    /// Log in with OAUTHBEARER, and tokens from this URL. The user and the password are then the OAuth client's id and secret.
+    #[arg(long, help_heading = HEADING, value_name = "URL", requires = "source_username")]
+    source_oauth_token_endpoint: Option<String>,
+    /// The scope that is requested for these tokens.
+    #[arg(long, help_heading = HEADING, value_name = "SCOPE", requires = "source_oauth_token_endpoint")]
+    source_oauth_scope: Option<String>,
+    /// Use PLAIN or OAUTHBEARER even without TLS. Anybody on the network can then read the password or the token.
     #[arg(long, help_heading = HEADING, requires = "source_username")]
     source_allow_cleartext_password: bool,
 }
@@ -117,8 +123,12 @@ impl SettingsArgs {
             .with_context(|| {
                 format!("--source-username needs a password: set --source-password-file or {PASSWORD_VARIABLE}")
             })?;
+        let default =
+            if self.source_oauth_token_endpoint.is_some() { Mechanism::OAuthBearer } else { Mechanism::ScramSha256 };
         Ok(Some(LinkSourceLogin {
-            mechanism: self.source_sasl_mechanism.unwrap_or(Mechanism::ScramSha256).to_string(),
+            mechanism: self.source_sasl_mechanism.unwrap_or(default).to_string(),
+            token_endpoint: self.source_oauth_token_endpoint.clone(),
+            scope: self.source_oauth_scope.clone(),
             username,
             password: Password::new(text.trim_end_matches(['\r', '\n'])).context("the source's password is invalid")?,
             allow_cleartext: self.source_allow_cleartext_password,

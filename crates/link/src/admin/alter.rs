@@ -76,20 +76,29 @@ impl Links {
     }
 
     fn stored_login(&self, link: &Link, login: LinkSourceLogin) -> Result<LinkLogin, LinkError> {
-        let Some(mechanism) = login.mechanism.parse().ok().filter(|found| Mechanism::FOR_PASSWORDS.contains(found))
-        else {
-            let found = login.mechanism;
-            return Err(LinkError::Invalid(format!(
-                "SASL mechanism {found:?}: expected PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"
-            )));
-        };
-        if mechanism == Mechanism::Plain && link.tls.is_none() && !login.allow_cleartext {
-            let reason = "PLAIN would send the password unencrypted: set --source-tls, use SCRAM, or set \
-                          --source-allow-cleartext-password on a trusted network";
-            return Err(LinkError::Invalid(reason.to_owned()));
+        let LinkSourceLogin { mechanism, token_endpoint, scope, username, password, allow_cleartext } = login;
+        let mechanism: Mechanism = mechanism.parse().map_err(LinkError::Invalid)?;
+        let invalid = |reason: &str| Err(LinkError::Invalid(reason.to_owned()));
+        if (mechanism == Mechanism::OAuthBearer) != token_endpoint.is_some() {
+            return invalid("OAUTHBEARER needs --source-oauth-token-endpoint, and no other mechanism takes it");
         }
-        let password = self.encrypt(link, login.password.reveal())?;
-        Ok(LinkLogin { mechanism: mechanism.to_string(), user: login.username, password })
+        match mechanism {
+            _ if link.tls.is_some() || allow_cleartext => {}
+            Mechanism::ScramSha256 | Mechanism::ScramSha512 => {}
+            Mechanism::Plain => {
+                return invalid(
+                    "PLAIN would send the password unencrypted: set --source-tls, use SCRAM, or set \
+                     --source-allow-cleartext-password on a trusted network",
+                );
+            }
+            Mechanism::OAuthBearer => {
+                return invalid(
+                    "OAUTHBEARER would send the token unencrypted: set --source-tls, or --source-allow-cleartext-password on a trusted network",
+                );
+            }
+        }
+        let password = self.encrypt(link, password.reveal())?;
+        Ok(LinkLogin { mechanism: mechanism.to_string(), user: username, password, token_endpoint, scope })
     }
 
     fn encrypt(&self, link: &Link, text: &str) -> Result<EncryptedSecret, LinkError> {

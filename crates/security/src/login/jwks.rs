@@ -4,14 +4,10 @@ use std::error::Error;
 use std::fmt;
 use std::fs::File;
 use std::io::Read;
-use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
-use duolog_http_client::{Connection, Request, Uri, header};
-use duolog_net::connect_tcp_within;
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header};
 use parking_lot::Mutex;
@@ -19,7 +15,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::LoginError;
-use crate::tls::{ClientFiles, Connector};
+use crate::web::{self, Uri};
 
 /// Older keys are loaded again, so that a withdrawn key stops working.
 const AGE_MAX: Duration = Duration::from_secs(300);
@@ -27,8 +23,6 @@ const AGE_MAX: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(5);
 const TIMED_OUT: &str = "the read timed out";
-/// Per address of the issuer. It leaves time for the next ones, and for one retransmission.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_250);
 const BYTES_MAX: u64 = 1 << 20;
 const FILE: &str = "file://";
 
@@ -40,15 +34,7 @@ impl FromStr for JwksUrl {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let is_loopback = |host: &str| {
-            host == "localhost" || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-        };
-        let is_safe = |uri: Uri| match (uri.scheme_str(), uri.host()) {
-            (Some("https"), Some(_)) => true,
-            (Some("http"), Some(host)) => is_loopback(host),
-            _ => false,
-        };
-        match text.starts_with("file:///") || text.parse().is_ok_and(is_safe) {
+        match text.starts_with("file:///") || text.parse().is_ok_and(|url| web::is_private(&url)) {
             true => Ok(Self(text.to_owned())),
             false => Err("expected https://…, file:///…, or http://… with a loopback host"),
         }
@@ -183,24 +169,8 @@ fn load(JwksUrl(url): &JwksUrl) -> Result<Vec<(Jwk, DecodingKey)>, Box<dyn Error
     Ok(usable.collect())
 }
 
-/// Trusts the CAs of the operating system.
 async fn download(url: Uri) -> Result<String, Box<dyn Error>> {
-    let authority = url.authority().ok_or("the URL has no host")?;
-    let is_tls = url.scheme_str() == Some("https");
-    let (login, address) = authority.as_str().rsplit_once('@').unwrap_or(("", authority.as_str()));
-    let target = url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
-    let mut request = Request::get(target).header(header::HOST, address).header(header::USER_AGENT, "duolog");
-    if !login.is_empty() {
-        request = request.header(header::AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(login)));
-    }
-    let host = authority.host();
-    let port = url.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-    let tcp = connect_tcp_within(host, port, CONNECT_TIMEOUT).await?;
-    let connection: Box<dyn Connection> = match is_tls {
-        true => Box::new(Connector::for_client(&ClientFiles::default(), false)?.connect(host, tcp).await?),
-        false => Box::new(tcp),
-    };
-    let response = duolog_http_client::send(connection, request.body(String::new())?, BYTES_MAX as usize).await?;
+    let response = web::get(&url, BYTES_MAX as usize).await?;
     match response.status {
         200 => Ok(response.body),
         status => Err(format!("the response has status {status}").into()),

@@ -1,4 +1,4 @@
-//! The client side of PLAIN and SCRAM, for the command line and tests.
+//! The client side of all mechanisms, for the command line, links and tests.
 
 use std::ops::RangeInclusive;
 
@@ -27,6 +27,8 @@ pub struct ClientExchange {
 enum State {
     Start(Option<ScramMechanism>),
     PlainSent,
+    Token(String),
+    TokenSent,
     FirstSent { mechanism: ScramMechanism, nonce: String, first: String },
     ProofSent { signature: Vec<u8> },
     Ended,
@@ -39,12 +41,18 @@ impl ClientExchange {
     /// The mechanism needs a token, or the user name or password is empty or contains NUL.
     pub fn new(mechanism: Mechanism, user: &str, password: &str) -> Result<Self, ClientError> {
         if mechanism == Mechanism::OAuthBearer {
-            return Err(ClientError("OAUTHBEARER takes no password: use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"));
+            return Err(ClientError("OAUTHBEARER needs a token, not a password"));
         }
         if [user, password].iter().any(|text| text.is_empty() || text.contains('\0')) {
             return Err(ClientError("expected a user name and a password, without NUL characters"));
         }
         Ok(Self { user: user.to_owned(), password: password.to_owned(), state: State::Start(mechanism.scram()) })
+    }
+
+    /// Prepares a login with OAUTHBEARER (RFC 7628).
+    #[must_use]
+    pub fn with_token(token: String) -> Self {
+        Self { user: String::new(), password: String::new(), state: State::Token(token) }
     }
 
     /// Takes the server's last message, or `None` at the start. Returns the next message, or `None` when the login is
@@ -57,7 +65,10 @@ impl ClientExchange {
         let challenge = challenge.map(std::str::from_utf8).transpose().map_err(|_| MALFORMED)?;
         let (state, message) = match (std::mem::replace(&mut self.state, State::Ended), challenge) {
             (State::Start(None), _) => (State::PlainSent, format!("\0{}\0{}", self.user, self.password)),
-            (State::PlainSent, _) => return Ok(None),
+            (State::Token(token), _) => (State::TokenSent, format!("n,,\x01auth=Bearer {token}\x01\x01")),
+            (State::PlainSent, _) | (State::TokenSent, Some("")) => return Ok(None),
+            // The server reports its rejection after this message.
+            (State::TokenSent, Some(_)) => (State::Ended, "\x01".to_owned()),
             (State::Start(Some(mechanism)), _) => {
                 let nonce = nonce();
                 let first = format!("n={},r={nonce}", escape(&self.user));
