@@ -159,6 +159,24 @@ pub struct Record {
     /// All headers, as Kafka consumers see them.
     pub headers: Vec<Header>,
     pub message: MessageFields,
+    /// Absent unless the node has a schema registry, and the key starts with a schema id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decoded_key: Option<Decoded>,
+    /// The same for the value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decoded_value: Option<Decoded>,
+}
+
+/// A key or a value, read with its schema. It has either `json` or `error`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Decoded {
+    pub schema_id: u32,
+    /// JSON as a text, because many readers would round its large numbers.
+    pub json: Option<String>,
+    /// Whether `json` is only the start of the text. `value_bytes_max` limits it too.
+    pub truncated: bool,
+    /// Why it was not decoded.
+    pub error: Option<String>,
 }
 
 /// What RocketMQ consumers see in the headers of a record.
@@ -178,7 +196,7 @@ pub struct MessageFields {
     pub properties: BTreeMap<String, String>,
 }
 
-/// Finds committed messages by exactly one of `id`, `key` and `value`.
+/// Finds committed messages by exactly one of `id`, `key`, `value` and `header`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -187,8 +205,10 @@ pub struct SearchQuery {
     pub id: Option<String>,
     /// A key of the message, its message group, or the key of a Kafka record.
     pub key: Option<String>,
-    /// A text that occurs in the value. The search is case-sensitive, and reads every record from `since_ms` on.
+    /// A text that occurs in the value, or in its decoded JSON. The search is case-sensitive, and reads every record from `since_ms` on.
     pub value: Option<String>,
+    /// `NAME=VALUE`, or `NAME` for any value: a header or a RocketMQ property. The search reads every record from `since_ms` on.
+    pub header: Option<String>,
     /// Default: ten minutes before the id was created, or else the earliest offset.
     pub since_ms: Option<i64>,
     /// Only messages with a timestamp up to this time.

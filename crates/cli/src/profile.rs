@@ -106,6 +106,8 @@ enum Part {
     Certificate,
     /// The user, the password, the signing secret, the SASL mechanism and the source of tokens.
     Login,
+    /// The URL of the schema registry.
+    SchemaRegistry,
     /// The permission to send passwords without TLS.
     AllowCleartextPassword,
 }
@@ -156,7 +158,12 @@ impl SavedArgs {
 
 /// Checks the addresses and the TLS files. The password may come from the environment later.
 fn check(settings: &Settings) -> anyhow::Result<()> {
+    settings.schema_registry()?;
     Settings { username: None, token_file: None, oauth_token_endpoint: None, ..settings.clone() }.security().map(drop)
+}
+
+fn without_login(url: &str) -> String {
+    url.rsplit_once('@').map_or_else(|| url.to_owned(), |(_, rest)| format!("(login)@{rest}"))
 }
 
 fn name_or_current(name: Option<String>, profiles: &Profiles) -> anyhow::Result<String> {
@@ -225,6 +232,7 @@ fn set(command: SetCommand) -> anyhow::Result<()> {
                         ..stored
                     }
                 }
+                Part::SchemaRegistry => stored.schema_registry = None,
                 Part::AllowCleartextPassword => stored.allow_cleartext_password = false,
             }
         }
@@ -266,6 +274,7 @@ fn described(name: &str, Profile { settings, discovered }: &Profile, all: &Profi
         "token_file": settings.token_file,
         "oauth_token_endpoint": settings.oauth_token_endpoint,
         "oauth_scope": settings.oauth_scope,
+        "schema_registry": settings.schema_registry.as_deref().map(without_login),
         "sasl_mechanism": settings.sasl_mechanism,
         "allow_cleartext_password": settings.allow_cleartext_password,
         "discovered": discovered,
@@ -318,6 +327,7 @@ fn show(command: ShowCommand) -> anyhow::Result<()> {
         ("token file", file(settings.token_file)),
         ("token endpoint", settings.oauth_token_endpoint),
         ("OAuth scope", settings.oauth_scope),
+        ("schema registry", settings.schema_registry.as_deref().map(without_login)),
         ("SASL mechanism", settings.sasl_mechanism),
         ("cleartext password", settings.allow_cleartext_password.then(|| "allowed".to_owned())),
         ("known HTTP ports", nodes(discovered.http)),

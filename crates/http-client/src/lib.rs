@@ -7,7 +7,7 @@
 use std::error::Error;
 use std::io;
 
-use http_body_util::{BodyExt, Limited};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
 pub use hyper::{Method, Request, Uri, header};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -30,7 +30,7 @@ pub struct Response {
 /// Sends a request, which needs a `Host` header. Returns the response regardless of its status.
 ///
 /// # Errors
-/// The response is not HTTP, is incomplete, or has a body of more than `bytes_max`.
+/// The response is not HTTP, is incomplete, or has a body of more than `bytes_max` (`FileTooLarge`).
 pub async fn send(connection: Box<dyn Connection>, request: Request<String>, bytes_max: usize) -> io::Result<Response> {
     let closed = |error: hyper::Error| io::Error::other(format!("no HTTP response ({error})"));
     let (mut sender, driver) = hyper::client::conn::http1::handshake(TokioIo::new(connection)).await.map_err(closed)?;
@@ -46,6 +46,12 @@ pub async fn send(connection: Box<dyn Connection>, request: Request<String>, byt
             Ok(frame) => body.extend_from_slice(&frame.into_data().unwrap_or_default()),
             // Only the close ends such a body, and many servers close without TLS's close_notify.
             Err(error) if !has_framing && is_unexpected_end(&*error) => break,
+            Err(error) if error.is::<LengthLimitError>() => {
+                return Err(io::Error::new(
+                    io::ErrorKind::FileTooLarge,
+                    format!("the response exceeds {bytes_max} bytes"),
+                ));
+            }
             Err(error) => return Err(io::Error::other(format!("the response is incomplete ({error})"))),
         }
     }

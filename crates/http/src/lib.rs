@@ -54,6 +54,8 @@ pub struct HttpConfig {
     pub has_public_metrics: bool,
     /// The user that a new cluster creates.
     pub init_user: Option<String>,
+    /// Has the schemas with which records are shown as JSON.
+    pub schema_registry: Option<duolog_schemas::Registry>,
     /// The node's config as TOML without secrets, or why it has no such form.
     pub node_config: Result<String, String>,
     /// The same config, key by key.

@@ -123,6 +123,9 @@ Environment variables override the keys in the file: see docs/reference/config.m
     #[command(after_help = "Examples:
   duolog openapi | jq '.paths | keys'")]
     Openapi,
+    /// The child process that decodes records for a node or for `consume`.
+    #[command(hide = true, name = duolog_schemas::COMMAND)]
+    DecodeRecords,
     /// Prints a shell completion script.
     #[command(after_help = "Examples:
   source <(duolog completion bash)
@@ -194,6 +197,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Chaos(command) => command.run(),
         Command::Config(command) => command.run(),
         Command::Openapi => print(duolog_http::openapi().as_bytes()),
+        Command::DecodeRecords => Ok(duolog_schemas::serve().map(|()| Exit::Success)?),
         Command::Completion { shell } => completion(shell),
     }
 }

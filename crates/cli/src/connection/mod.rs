@@ -20,6 +20,7 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use duolog_admin_api::ErrorCode;
 use duolog_kafka_client::{Address, Client, ClientError, Login, Security};
+use duolog_schemas::Registry;
 use kafka_protocol::ResponseError;
 
 use crate::terminal::output::list;
@@ -175,6 +176,11 @@ impl Cluster {
             "the Kafka port reports no HTTP address; if it belongs to a Duolog node, give that node's HTTP address with -b",
         )?;
         Ok(Api::new(self.nodes.http.clone(), self.security.clone(), self.timeout))
+    }
+
+    /// The schema registry of the options or the profile.
+    pub(crate) fn schema_registry(&self) -> anyhow::Result<Option<Registry>> {
+        Ok(self.settings.schema_registry()?.map(Registry::new))
     }
 
     /// Creates a Kafka client with connections of its own.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use clap::Args;
 use duolog_kafka_client::{Login, Security};
+use duolog_schemas::RegistryUrl;
 use duolog_security::sasl::Mechanism;
 use duolog_security::tls::{CertificateFiles, ClientFiles, Connector, NODE_NAME};
 use duolog_security::token_source::TokenSource;
@@ -77,6 +78,9 @@ pub(crate) struct Settings {
         value_parser = checked_mechanism
     )]
     pub(crate) sasl_mechanism: Option<String>,
+    /// The URL of a schema registry, with which `duolog consume` prints Avro, Protobuf and JSON Schema records as JSON.
+    #[arg(long, help_heading = HEADING, env = "DUOLOG_CLIENT_SCHEMA_REGISTRY", value_name = "URL", hide_env_values = true)]
+    pub(crate) schema_registry: Option<String>,
     /// Send passwords, tokens and signing secrets even without TLS. Anybody on the network can then read them.
     #[arg(
         long, help_heading = HEADING,
@@ -116,6 +120,7 @@ impl Settings {
         Self {
             token_file: self.token_file.or(stored.token_file),
             oauth_token_endpoint: self.oauth_token_endpoint.or(stored.oauth_token_endpoint.filter(|_| is_same_user)),
+            schema_registry: self.schema_registry.or(stored.schema_registry),
             oauth_scope: self.oauth_scope.or(stored.oauth_scope),
             bootstrap_server: self.bootstrap_server.or(stored.bootstrap_server),
             tls: self.tls || stored.tls,
@@ -140,6 +145,14 @@ impl Settings {
     /// The addresses that are set.
     pub(crate) fn seeds(&self) -> anyhow::Result<Vec<Seed>> {
         self.bootstrap_server.as_deref().map_or(Ok(Vec::new()), seeds)
+    }
+
+    pub(crate) fn schema_registry(&self) -> anyhow::Result<Option<RegistryUrl>> {
+        self.schema_registry
+            .as_deref()
+            .map(str::parse)
+            .transpose()
+            .map_err(|error| anyhow::anyhow!("--schema-registry: {error}"))
     }
 
     /// `None` without TLS.

@@ -1,10 +1,10 @@
-//! `duolog message`: query by id, key or value, trace, resend. It finds the messages of both kinds of client.
+//! `duolog message`: query by id, key, value or header, trace, resend. It finds the messages of both kinds of client.
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use duolog_admin_api::{
-    Deliver, Delivered, Payload, Resend, Resent, SearchQuery, SearchResult, Trace, TraceEvent, segment,
+    Decoded, Deliver, Delivered, Payload, Resend, Resent, SearchQuery, SearchResult, Trace, TraceEvent, segment,
 };
 
 use crate::connection::{Api, ConnectionArgs};
@@ -20,7 +20,7 @@ const EXCERPT_MARGIN_BYTES: usize = 15;
 /// Finds, traces and resends messages.
 #[derive(Debug, Subcommand)]
 pub enum MessageCommand {
-    /// Finds messages of a topic by id, key or value.
+    /// Finds messages of a topic by id, key, value or header.
     Query(QueryCommand),
     /// Shows a message's producer, location and deliveries, and which consumer groups have consumed it.
     Trace(TraceCommand),
@@ -33,15 +33,18 @@ struct SearchArgs {
     /// The topic.
     topic: String,
     /// The message id assigned by a RocketMQ client.
-    #[arg(long, required_unless_present_any = ["key", "value"], value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, required_unless_present_any = ["key", "value", "header"], value_parser = NonEmptyStringValueParser::new())]
     id: Option<String>,
     /// A key of the message, its message group, or the key of a Kafka record.
     #[arg(short, long, conflicts_with = "id", value_parser = NonEmptyStringValueParser::new())]
     key: Option<String>,
-    /// A text that occurs in the value. The search is case-sensitive, and reads every record from --since on.
+    /// A text that occurs in the value, or in its JSON if the nodes have a schema registry. The search is case-sensitive, and reads every record from --since on.
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["id", "key"], value_parser = NonEmptyStringValueParser::new())]
     value: Option<String>,
-    /// Search from this time: RFC 3339, or milliseconds since 1970. Default: ten minutes before the id was created, or
+    /// A header or a RocketMQ property: NAME=VALUE, or NAME for any value. The search reads every record from --since on.
+    #[arg(long, value_name = "NAME=VALUE", conflicts_with_all = ["id", "key", "value"], value_parser = NonEmptyStringValueParser::new())]
+    header: Option<String>,
+    /// Search from this time: RFC 3339, an age such as 1h, or milliseconds since 1970. Default: ten minutes before the id was created, or
     /// else the earliest offset.
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
@@ -55,6 +58,7 @@ struct SearchArgs {
   duolog message query orders --id 01A1B2C3D4E5F60007055A3B0000000001
   duolog message query orders --key customer-7 --since 2026-11-23T10:00:00Z --max 100 --output json
   duolog message query orders --value SKU-1042
+  duolog message query orders --header source=import --since 1h
 
 Exit code 0: found. 1: there is no such message, or the search failed.")]
 pub struct QueryCommand {
@@ -144,6 +148,7 @@ impl SearchArgs {
             id: self.id.clone(),
             key: self.key.clone(),
             value: self.value.clone(),
+            header: self.header.clone(),
             since_ms: since,
             until_ms,
             limit: Some(limit),
@@ -163,7 +168,10 @@ impl SearchArgs {
         let (what, search_term) = match (&self.id, &self.key) {
             (Some(id), _) => ("id", id.as_str()),
             (None, Some(key)) => ("key", key.as_str()),
-            (None, None) => ("text", self.value.as_deref().unwrap_or_default()),
+            (None, None) => match &self.header {
+                Some(header) => ("header", header.as_str()),
+                None => ("text", self.value.as_deref().unwrap_or_default()),
+            },
         };
         if !found.warnings.is_empty() {
             return anyhow!("the search is incomplete, and found no message with the {what} {search_term:?}");
@@ -184,7 +192,7 @@ impl SearchArgs {
             (None, None) if self.value.is_some() => {
                 "only values are searched, and the text is case-sensitive".to_owned()
             }
-            (None, None) => "keys must match exactly and are case-sensitive".to_owned(),
+            (None, None) => "keys and headers must match exactly and are case-sensitive".to_owned(),
         };
         let searched = count(found.searched_records, "record");
         anyhow!("topic {:?} has no message with the {what} {search_term:?} ({searched} searched); {reason}", self.topic)
@@ -221,22 +229,22 @@ async fn query(command: QueryCommand) -> anyhow::Result<()> {
 }
 
 fn show_found(out: &mut Out, found: &SearchResult, text: Option<&str>) -> anyhow::Result<()> {
-    let heads = [">PARTITION", ">OFFSET", "TIME", "KEY", ">BYTES", "ID"].into_iter().chain(text.map(|_| "VALUE"));
-    let mut table = Table::new(&heads.collect::<Vec<_>>()).unwrapped(2).unwrapped(5);
-    if text.is_some() {
-        table = table.unwrapped(3).unwrapped(6);
-    }
+    let mut table = Table::new(&[">PARTITION", ">OFFSET", "TIME", "KEY", ">BYTES", "ID", "VALUE"]);
+    table = table.unwrapped(2).unwrapped(3).unwrapped(5).unwrapped(6);
+    let readable = |decoded: &Option<Decoded>, raw: &Option<Payload>| {
+        decoded.as_ref().and_then(|decoded| decoded.json.clone()).or_else(|| raw.as_ref().map(shown))
+    };
     for record in &found.records {
-        let mut cells = vec![
+        let value = readable(&record.decoded_value, &record.value);
+        table.row(vec![
             record.partition.to_string(),
             record.offset.to_string(),
             format_ms(record.timestamp_ms),
-            or_dash(record.key.as_ref().map(shown)),
+            or_dash(readable(&record.decoded_key, &record.key)),
             record.value_bytes.to_string(),
             or_dash(record.message.message_id.as_ref()),
-        ];
-        cells.extend(text.map(|text| or_dash(record.value.as_ref().map(|value| excerpt(&shown(value), text)))));
-        table.row(cells);
+            or_dash(value.map(|value| excerpt(&value, text.unwrap_or_default()))),
+        ]);
     }
     out.table(&table)?;
     let messages = count(found.records.len() as u64, "message");

@@ -89,6 +89,8 @@ pub struct NodeConfig {
     #[serde(default)]
     pub metrics: Metrics,
     #[serde(default)]
+    pub schema_registry: SchemaRegistry,
+    #[serde(default)]
     pub testing: Testing,
 }
 
@@ -277,6 +279,25 @@ pub struct Metrics {
 impl Default for Metrics {
     fn default() -> Self {
         Self { per_partition: true }
+    }
+}
+
+/// The registry with which the console and the admin API show records as JSON.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct SchemaRegistry {
+    /// The URL of a Confluent-compatible schema registry, as its serializers take it. The console and the admin API then show and search
+    /// Avro, Protobuf and JSON Schema records as JSON. A login goes before the host, percent-encoded: `https://USER:PASSWORD@HOST`.
+    pub url: Option<String>,
+}
+
+impl SchemaRegistry {
+    /// The parsed URL.
+    ///
+    /// # Errors
+    /// It is invalid. The error does not quote it.
+    pub fn url(&self) -> Result<Option<duolog_schemas::RegistryUrl>, String> {
+        self.url.as_deref().map(str::parse).transpose().map_err(|error| format!("schema_registry.url: {error}"))
     }
 }
 

@@ -21,6 +21,9 @@ impl NodeConfig {
         if self.auth.oauth_jwks_url.as_ref().is_some_and(|url| may_hold_credentials(url)) {
             hide(&mut root, &["auth", "oauth_jwks_url"]);
         }
+        if self.schema_registry.url.as_ref().is_some_and(|url| may_hold_credentials(url)) {
+            hide(&mut root, &["schema_registry", "url"]);
+        }
         for (key, value) in &self.bucket.options.0 {
             if !duolog_bucket::is_public_option(key, value) {
                 hide(&mut root, &["bucket", "options", key]);

@@ -56,6 +56,7 @@ impl NodeConfig {
         self.raft.check()?;
         self.broker.check()?;
         self.bucket.check()?;
+        self.schema_registry.url()?;
         self.log.check()
     }
 

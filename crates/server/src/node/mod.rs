@@ -271,6 +271,11 @@ fn http_config(config: &NodeConfig, environment: &[FromEnvironment]) -> HttpConf
         is_development: config.is_development,
         has_public_metrics: config.auth.public_metrics,
         init_user: config.auth.init_user.clone(),
+        schema_registry: config
+            .schema_registry
+            .url()
+            .expect("the config is validated")
+            .map(duolog_schemas::Registry::new),
         node_config: config.redacted().map_err(|error| error.to_string()),
         node_settings: config.effective(environment).map_err(|error| error.to_string()),
         log_level: Arc::new(LogLevelSwitch::new(logging::set_level)),

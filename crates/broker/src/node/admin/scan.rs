@@ -398,7 +398,9 @@ impl Scan<'_> {
             };
             self.step(0, bytes_max, visit).await;
         }
-        if records.len() < limit && (self.is_late || total >= BYTES_MAX) {
+        // The caller of a search for candidates continues at the returned positions.
+        let is_paged = matches!(criterion, Criterion::ValueOrEncoded(_));
+        if records.len() < limit && !is_paged && (self.is_late || total >= BYTES_MAX) {
             let what = if self.is_late { "time" } else { "size" };
             self.result.warn(format!("the search stopped at its {what} limit: start it at a later time"));
         }

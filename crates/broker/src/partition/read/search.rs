@@ -40,6 +40,10 @@ pub enum Criterion {
     Key(String),
     /// A text whose UTF-8 bytes occur in the value. The value may be binary.
     Value(String),
+    /// As `Value`, or a value that starts with a zero byte. A schema may show the text in it.
+    ValueOrEncoded(String),
+    /// A header's name, and its value unless any will do.
+    Header(String, Option<String>),
 }
 
 impl Criterion {
@@ -48,7 +52,7 @@ impl Criterion {
     pub fn filter(&self) -> Option<NameFilter> {
         match self {
             Self::Id(name) | Self::Key(name) => Some(NameFilter::of_name(name.as_bytes())),
-            Self::Value(_) => None,
+            Self::Value(_) | Self::ValueOrEncoded(_) | Self::Header(..) => None,
         }
     }
 
@@ -61,7 +65,12 @@ impl Criterion {
                 record.key.as_deref() == Some(key.as_bytes())
                     || text(record, KEYS_HEADER).is_some_and(|keys| keys.split(' ').any(|one| one == key))
             }
-            Self::Value(part) => {
+            Self::Header(name, value) => record.headers.iter().any(|header| {
+                header.key == name.as_bytes()
+                    && value.as_ref().is_none_or(|value| header.value.as_deref() == Some(value.as_bytes()))
+            }),
+            Self::ValueOrEncoded(_) if record.value.as_ref().is_some_and(|value| value.starts_with(&[0])) => true,
+            Self::Value(part) | Self::ValueOrEncoded(part) => {
                 record.value.as_deref().is_some_and(|value| memmem::find(value, part.as_bytes()).is_some())
             }
         }

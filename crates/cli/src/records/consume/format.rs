@@ -2,7 +2,16 @@
 
 use anyhow::{Context, bail};
 use duolog_record::Record;
+use duolog_schemas::Decoded;
 use serde_json::{Value, json};
+
+/// The key and the value of a record, where they have a schema id.
+pub(super) struct DecodedRecord {
+    pub(super) key: Option<Decoded>,
+    pub(super) value: Option<Decoded>,
+}
+
+pub(super) static NOT_DECODED: DecodedRecord = DecodedRecord { key: None, value: None };
 
 /// The output format of records.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,10 +77,12 @@ impl Format {
         Ok(Self::Text(pieces))
     }
 
-    pub(super) fn render(&self, topic: &str, partition: i32, record: &Record) -> Vec<u8> {
+    pub(super) fn render(&self, topic: &str, partition: i32, record: &Record, decoded: &DecodedRecord) -> Vec<u8> {
         match self {
-            Self::Text(pieces) => pieces.iter().flat_map(|piece| render(piece, topic, partition, record)).collect(),
-            Self::Json => format!("{}\n", json_of(topic, partition, record)).into_bytes(),
+            Self::Text(pieces) => {
+                pieces.iter().flat_map(|piece| render(piece, topic, partition, record, decoded)).collect()
+            }
+            Self::Json => format!("{}\n", json_of(topic, partition, record, decoded)).into_bytes(),
         }
     }
 }
@@ -102,7 +113,11 @@ fn escape(letter: char) -> anyhow::Result<u8> {
     })
 }
 
-fn render(piece: &Piece, topic: &str, partition: i32, record: &Record) -> Vec<u8> {
+fn render(piece: &Piece, topic: &str, partition: i32, record: &Record, decoded: &DecodedRecord) -> Vec<u8> {
+    let readable = |decoded: &Option<Decoded>, raw: Option<&[u8]>| {
+        let json = decoded.as_ref().and_then(|decoded| decoded.json.as_deref().ok());
+        json.map(str::as_bytes).or(raw).unwrap_or_default().to_vec()
+    };
     let length = |bytes: Option<usize>| bytes.map_or_else(|| "-1".to_owned(), |length| length.to_string()).into_bytes();
     match piece {
         Piece::Literal(bytes) => bytes.clone(),
@@ -110,9 +125,9 @@ fn render(piece: &Piece, topic: &str, partition: i32, record: &Record) -> Vec<u8
         Piece::Partition => partition.to_string().into_bytes(),
         Piece::Offset => record.offset.to_string().into_bytes(),
         Piece::Timestamp => record.timestamp.to_string().into_bytes(),
-        Piece::Key => record.key.as_deref().unwrap_or_default().to_vec(),
+        Piece::Key => readable(&decoded.key, record.key.as_deref()),
         Piece::KeyLength => length(record.key.as_ref().map(|key| key.len())),
-        Piece::Value => record.value.as_deref().unwrap_or_default().to_vec(),
+        Piece::Value => readable(&decoded.value, record.value.as_deref()),
         Piece::ValueLength => length(record.value.as_ref().map(|value| value.len())),
         Piece::Headers => {
             let shown = |header: &duolog_record::RecordHeader| {
@@ -123,9 +138,9 @@ fn render(piece: &Piece, topic: &str, partition: i32, record: &Record) -> Vec<u8
     }
 }
 
-fn json_of(topic: &str, partition: i32, record: &Record) -> Value {
+fn json_of(topic: &str, partition: i32, record: &Record, decoded: &DecodedRecord) -> Value {
     let header = |header: &duolog_record::RecordHeader| json!({"name": bytes_of(Some(&header.key)), "value": bytes_of(header.value.as_deref())});
-    json!({
+    let mut line = json!({
         "topic": topic,
         "partition": partition,
         "offset": record.offset.0,
@@ -133,7 +148,16 @@ fn json_of(topic: &str, partition: i32, record: &Record) -> Value {
         "key": bytes_of(record.key.as_deref()),
         "value": bytes_of(record.value.as_deref()),
         "headers": record.headers.iter().map(header).collect::<Vec<_>>(),
-    })
+    });
+    for (name, decoded) in [("key", &decoded.key), ("value", &decoded.value)] {
+        let Some(Decoded { schema_id, json }) = decoded else { continue };
+        line[format!("{name}_schema_id")] = json!(schema_id);
+        match json.clone().and_then(|json| serde_json::from_str(&json).map_err(|error| error.to_string())) {
+            Ok(json) => line[name] = json,
+            Err(reason) => line[format!("{name}_error")] = json!(reason),
+        }
+    }
+    line
 }
 
 /// Encodes UTF-8 as a string, and other bytes losslessly as `{"hex": "…"}`.
@@ -169,7 +193,7 @@ mod tests {
     }
 
     fn rendered(format: &str) -> String {
-        String::from_utf8(Format::parse(format).unwrap().render("topic", 3, &record())).unwrap()
+        String::from_utf8(Format::parse(format).unwrap().render("topic", 3, &record(), &NOT_DECODED)).unwrap()
     }
 
     #[test]
@@ -200,7 +224,7 @@ mod tests {
     fn json_keeps_nulls_and_bytes() {
         let mut record = record();
         record.value = Some(Bytes::from_static(&[0xff, 0x01]));
-        let line = String::from_utf8(Format::Json.render("t", 0, &record)).unwrap();
+        let line = String::from_utf8(Format::Json.render("t", 0, &record, &NOT_DECODED)).unwrap();
         assert!(line.ends_with('\n') && line.matches('\n').count() == 1);
         let value: Value = serde_json::from_str(&line).unwrap();
         assert_eq!(value["key"], Value::Null);

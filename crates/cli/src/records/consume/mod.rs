@@ -46,8 +46,8 @@ pub struct ConsumeCommand {
     /// Start at the first record; with --group, only in partitions without a committed offset.
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
-    /// Where to start in each partition: an offset, -N for the last N offsets, `start`, `end`, or @TIME (RFC 3339, or
-    /// milliseconds since 1970). With --group: `start` or `end`, for partitions without a committed offset.
+    /// Where to start in each partition: an offset, -N for the last N offsets, `start`, `end`, or @TIME (RFC 3339, an age
+    /// such as 1h, or milliseconds since 1970). With --group: `start` or `end`, for partitions without a committed offset.
     #[arg(short, long, allow_negative_numbers = true)]
     offset: Option<Start>,
     /// Only these partitions: N[,N…].
@@ -78,6 +78,9 @@ pub struct ConsumeCommand {
     /// Text by --format, or one line of JSON per record.
     #[arg(long, value_enum, value_name = "FORMAT", default_value_t)]
     output: RecordOutput,
+    /// Print keys and values as they are stored, even if a schema registry is set.
+    #[arg(long)]
+    raw: bool,
 }
 
 /// The value of `--offset`.
@@ -141,7 +144,8 @@ async fn consume(command: ConsumeCommand) -> anyhow::Result<Exit> {
     let topic = command.topic.name();
     let cluster = command.connection.connect_for_kafka().await?;
     let client = cluster.kafka()?.with_isolation_level(command.isolation_level);
-    let mut printer = Printer::new(topic, format, command.max_records);
+    let mut printer =
+        Printer::new(topic, format, command.max_records, cluster.schema_registry()?.filter(|_| !command.raw));
     let result = match &command.group {
         Some(group) => member::consume(&client, topic, group, from_beginning, &mut printer).await,
         None => {

@@ -114,7 +114,7 @@ impl<'a> Reader<'a> {
                         break;
                     }
                     *position = match batch {
-                        FetchedBatch::Records(batch) => printer.take(partition, &batch, *position)?,
+                        FetchedBatch::Records(batch) => printer.take(partition, &batch, *position).await?,
                         FetchedBatch::Skipped(batch) => batch.end_offset().0.max(*position),
                     };
                 }

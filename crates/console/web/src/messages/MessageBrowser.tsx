@@ -20,8 +20,11 @@ const STARTS = {
   time: "From time",
   key: "With key",
   value: "With text in value",
+  header: "With header",
   id: "With message id",
 };
+/** By their length in seconds. */
+const PERIODS = { "": "Any time", "300s": "5 minutes", "3600s": "Hour", "86400s": "Day", "604800s": "Week" };
 const BATCH = 50;
 const FOLLOWED_MAX = 200;
 
@@ -31,6 +34,8 @@ interface Selection {
   at: string;
   /** The time in milliseconds at which a search starts. */
   since: string;
+  /** One of `PERIODS`. It replaces `since`. */
+  last: string;
   partition: string;
   committed: string;
 }
@@ -43,10 +48,11 @@ interface Listing {
   hasMore?: boolean;
 }
 
-const isSearch = (show: string) => ["key", "value", "id"].includes(show);
+const isSearch = (show: string) => ["key", "value", "header", "id"].includes(show);
 
 async function search(topic: string, selection: Selection): Promise<Listing> {
-  const query = { [selection.show]: selection.at, since_ms: optionalNumber(selection.since), limit: BATCH };
+  const since_ms = selection.last ? Date.now() - 1000 * parseInt(selection.last) : optionalNumber(selection.since);
+  const query = { [selection.show]: selection.at, since_ms, limit: BATCH };
   const found = await call(api.GET("/api/v1/topics/{topic}/messages", { params: { ...topicPath(topic), query } }));
   const since = found.since_ms == null ? "" : ` since ${dateTime(found.since_ms)}`;
   const matches = `${found.records.length === BATCH ? "The first " : ""}${plural(found.records.length, "message")}`;
@@ -94,6 +100,7 @@ export function MessageBrowser({ topic }: { topic: Topic }) {
     show: get("show") || "newest",
     at: get("at"),
     since: get("since"),
+    last: get("last"),
     partition: get("partition"),
     committed: get("committed"),
   };
@@ -187,7 +194,14 @@ function SelectionForm({ topic, selection }: { topic: Topic; selection: Selectio
     const fields = fieldsOf(event.currentTarget as HTMLFormElement);
     const at = show === "time" ? new Date(fields("at")).getTime() : fields("at");
     const since = fields("since") && new Date(fields("since")).getTime();
-    const query = { show, at, since, partition: fields("partition"), committed: fields("committed") };
+    const query = {
+      show,
+      at,
+      since,
+      last: fields("last"),
+      partition: fields("partition"),
+      committed: fields("committed"),
+    };
     const link = href(["topics", topic.name, "messages"], query);
     if (link === location.hash) reloadAll();
     else navigate(link);
@@ -203,15 +217,19 @@ function SelectionForm({ topic, selection }: { topic: Topic; selection: Selectio
       )}
       {show === "key" && <Input {...field} label="Key" size={32} />}
       {show === "value" && <Input {...field} label="Text" size={32} placeholder="Case-sensitive" />}
+      {show === "header" && <Input {...field} label="Header" size={32} placeholder="name=value, or name" />}
       {show === "id" && <Input {...field} label="Message id" size={38} />}
       {isSearch(show) ? (
-        <Input
-          label="Since"
-          name="since"
-          type="datetime-local"
-          step={1}
-          defaultValue={selection.since && dateTime(Number(selection.since))}
-        />
+        <>
+          <Select label="In the last" name="last" options={PERIODS} initial={selection.last} />
+          <Input
+            label="Since"
+            name="since"
+            type="datetime-local"
+            step={1}
+            defaultValue={selection.since && dateTime(Number(selection.since))}
+          />
+        </>
       ) : (
         <>
           <Input

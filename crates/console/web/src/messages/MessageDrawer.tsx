@@ -32,7 +32,7 @@ export function originOf(record: Record, part: "TOPIC" | "PARTITION" | "OFFSET" 
 }
 
 async function withWholeValue({ topic, record }: MessageProps): Promise<Record> {
-  if (!record.truncated) return record;
+  if (!record.truncated && !record.decoded_value?.truncated && !record.decoded_value?.error) return record;
   const query = {
     partition: record.partition,
     offset: String(record.offset),
@@ -46,7 +46,7 @@ async function withWholeValue({ topic, record }: MessageProps): Promise<Record> 
 export function MessageDrawer(props: MessageProps) {
   const { topic, record } = props;
   const { message, headers } = record;
-  const { value } = useLive(() => withWholeValue(props), [], null).data ?? record;
+  const { value, decoded_value } = useLive(() => withWholeValue(props), [], null).data ?? record;
   const trace = useLive(
     () =>
       call(
@@ -68,7 +68,7 @@ export function MessageDrawer(props: MessageProps) {
           of={[
             ["Stored in", `${topic}, partition ${record.partition}`],
             ["Timestamp", timestamp(record.timestamp_ms)],
-            ["Key", <PayloadLine of={record.key} length={HEADER_CHARACTERS_SHOWN} />],
+            ["Key", <PayloadLine of={record.key} decoded={record.decoded_key} length={HEADER_CHARACTERS_SHOWN} />],
             message.message_id && ["Message id", <span class="mono">{preview(message.message_id)}</span>],
             message.keys.length > 0 && ["Message keys", preview(message.keys.join(", "))],
             message.tag && ["Tag", preview(message.tag)],
@@ -78,7 +78,7 @@ export function MessageDrawer(props: MessageProps) {
             ],
           ]}
         />
-        <PayloadView value={value} size={record.value_bytes} />
+        <PayloadView value={value} decoded={decoded_value} size={record.value_bytes} />
         <section class="section" aria-label="Headers">
           <h3>Headers</h3>
           {headers.length === 0 && <p class="muted">The message has no headers.</p>}

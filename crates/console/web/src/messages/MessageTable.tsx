@@ -41,11 +41,15 @@ export function MessageTable({ topic, records, empty, extraColumns = [] }: Messa
           title: "Key",
           cell: (record) => (
             <span class="cut">
-              <PayloadLine of={record.key ?? record.message.keys[0]} />
+              <PayloadLine of={record.key ?? record.message.keys[0]} decoded={record.decoded_key} />
             </span>
           ),
         },
-        { title: "Value", kind: "fill", cell: (record) => <PayloadLine of={record.value} /> },
+        {
+          title: "Value",
+          kind: "fill",
+          cell: (record) => <PayloadLine of={record.value} decoded={record.decoded_value} />,
+        },
         { title: "Size", kind: "number", cell: (record) => bytes(record.value_bytes) },
         ...extraColumns,
       ]}

@@ -1,10 +1,10 @@
 import "./messages.css";
 import { useMemo, useState } from "preact/hooks";
 import type { Maybe } from "../api/client";
-import type { Payload } from "../api/schema";
-import { bytes } from "../ui/format";
+import type { Decoded, Payload } from "../api/schema";
+import { bytes, sentence } from "../ui/format";
 import { Segmented } from "../ui/layout";
-import { Badge } from "../ui/status";
+import { Badge, Notice } from "../ui/status";
 import { decode, hex, hexDump, jsonTokens, printable } from "./payload";
 
 /** More would make the page slow. */
@@ -13,9 +13,10 @@ export const VALUE_BYTES_SHOWN = 256 * 1024;
 const schemaBadge = (id?: number) => id !== undefined && <Badge tone="info">Schema {id}</Badge>;
 
 /** The first `length` bytes of a key or a value for one line. */
-export function PayloadLine({ of, length = 400 }: { of: Maybe<Payload>; length?: number }) {
+export function PayloadLine(props: { of: Maybe<Payload>; decoded?: Maybe<Decoded>; length?: number }) {
+  const { of, decoded, length = 400 } = props;
   if (of == null) return <span class="mono muted">null</span>;
-  const { schemaId, body, text, isText } = decode(of, length);
+  const { schemaId, body, text, isText } = decode(of, length, decoded);
   return (
     <>
       {schemaBadge(schemaId)} <span class="mono">{isText ? printable(text) : hex(body)}</span>
@@ -24,9 +25,13 @@ export function PayloadLine({ of, length = 400 }: { of: Maybe<Payload>; length?:
 }
 
 /** A value as JSON, text or hex. Only the hex includes a schema id's bytes. `size` is that of the whole value. */
-export function PayloadView({ value, size }: { value: Maybe<Payload>; size: number }) {
-  const { data, schemaId, text, isText } = useMemo(() => decode(value ?? "", VALUE_BYTES_SHOWN), [value]);
-  const json = useMemo(() => (isText ? jsonTokens(text) : undefined), [value]);
+export function PayloadView(props: { value: Maybe<Payload>; decoded?: Maybe<Decoded>; size: number }) {
+  const { value, decoded, size } = props;
+  const { data, schemaId, text, isText } = useMemo(
+    () => decode(value ?? "", VALUE_BYTES_SHOWN, decoded),
+    [value, decoded],
+  );
+  const json = useMemo(() => (isText ? jsonTokens(text) : undefined), [text]);
   const [choice, setChoice] = useState<string>();
   const view = choice ?? (json ? "JSON" : isText ? "Text" : "Hex");
 
@@ -56,6 +61,7 @@ export function PayloadView({ value, size }: { value: Maybe<Payload>; size: numb
           />
         )}
       </header>
+      {decoded?.error && <Notice tone="warn">{sentence(`the raw bytes are shown: ${decoded.error}`)}</Notice>}
       {data.length > 0 ? (
         <pre class={view === "Hex" ? "payload hex" : "payload"} tabIndex={0}>
           {content()}

@@ -2,7 +2,7 @@
 //
 //   | 0x00 | schema id: 4 bytes, big-endian | Avro, JSON, or Protobuf after its message indexes |
 //
-// Nothing else marks such a record, so the recognition is a guess. The console never contacts a registry.
+// Nothing else marks such a record, so the recognition is a guess. A node with a registry decodes the rest.
 
 const PREFIX_BYTES = 5;
 /** Registries count their ids from 1. A larger number is more likely other data, such as UTF-16 text. */

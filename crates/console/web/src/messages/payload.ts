@@ -1,7 +1,7 @@
 // Keys, values and headers as text. They are untrusted, and are only ever rendered as text nodes.
 
 import type { Maybe } from "../api/client";
-import type { Payload } from "../api/schema";
+import type { Decoded, Payload } from "../api/schema";
 import { unframe } from "./framing";
 
 /** The first bytes of a payload. Responses contain only text and hex. */
@@ -18,9 +18,12 @@ export const hex = (bytes: Uint8Array) => `0x${Array.from(bytes, hexByte).join("
 const hasControls = (text: string) => /[\0-\b\x0e-\x1a\x1c-\x1f]/.test(text);
 
 /** The first bytes of a key or a value. `body` and `text` are what follows the schema id, if there is one. */
-export function decode(payload: Payload, length: number) {
+export function decode(payload: Payload, length: number, decoded?: Maybe<Decoded>) {
   const data = bytesOf(payload, length);
   const { schemaId, body } = unframe(data);
+  if (decoded?.json != null) {
+    return { data, schemaId: decoded.schema_id, body, text: decoded.json.slice(0, length), isText: true };
+  }
   // As a stream, a character that is cut in two is left out.
   const text = new TextDecoder().decode(body, { stream: data.length === length });
   // Among a registry's formats, only JSON is text.

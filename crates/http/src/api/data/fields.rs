@@ -23,6 +23,8 @@ pub(super) fn shown(ScannedRecord { partition, record, value_bytes }: ScannedRec
         truncated: record.value.as_ref().is_some_and(|value| value.len() < value_bytes),
         headers: headers.collect(),
         message: message_fields(&record),
+        decoded_key: None,
+        decoded_value: None,
     }
 }
 

@@ -1,14 +1,14 @@
 //! Single messages: search, trace, and direct delivery. A record of an open or aborted Kafka transaction is not a message.
 //!
 //! Leaders know which batches may contain an id or key, so such a search reads few batches. A RocketMQ message id contains its
-//! creation time, which narrows the search. A search by value reads every batch.
+//! creation time, which narrows the search. A search by value or header reads every batch.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use duolog_admin_api as api;
 use duolog_admin_api::{Deliver, Delivered, ErrorCode, GroupProgress, SearchQuery, SearchResult, Trace, TraceEvent};
-use duolog_broker::admin::scan::{Goal, Position, Scanned};
+use duolog_broker::admin::scan::{Goal, Position};
 use duolog_broker::api::properties::{ORIGIN_TOPIC_HEADER, holds_copies};
 use duolog_broker::api::search::Criterion;
 use duolog_broker::api::{TopicRef, TopicView};
@@ -21,7 +21,7 @@ use duolog_types::{AclOperation, Action, Offset, QuotaKind, TimestampMs, TopicPa
 use super::fields::{header, made_ms, shown};
 use super::partitions::no_leader;
 use super::read::{LIMIT_MAX, Reader};
-use super::{Context, at_most, check_partition, clients, groups, now, produce, throttle, topic};
+use super::{Context, at_most, check_partition, clients, decoding, groups, now, produce, throttle, topic};
 use crate::error::{ApiError, ApiResult};
 
 /// A message's timestamp may precede its id's creation time because of clock skew. Delayed and half messages get the later
@@ -41,36 +41,47 @@ pub(super) async fn search(context: &Context, name: &str, query: SearchQuery) ->
             "since_ms {since} is later than until_ms {until}: expected the earlier time first"
         )));
     }
-    let (default, criterion) = match (query.id, query.key, query.value) {
-        (Some(id), None, None) if !id.is_empty() => (made_ms(&id).map(|made| made - BEFORE_ID_MS), Criterion::Id(id)),
-        (None, Some(key), None) if !key.is_empty() => (None, Criterion::Key(key)),
-        (None, None, Some(part)) if !part.is_empty() => (None, Criterion::Value(part)),
-        _ => return Err(ApiError::invalid("expected exactly one of `id`, `key` and `value`, and not an empty one")),
+    let (default, criterion) = match (query.id, query.key, query.value, query.header) {
+        (Some(id), None, None, None) if !id.is_empty() => {
+            (made_ms(&id).map(|made| made - BEFORE_ID_MS), Criterion::Id(id))
+        }
+        (None, Some(key), None, None) if !key.is_empty() => (None, Criterion::Key(key)),
+        (None, None, Some(part), None) if !part.is_empty() => (None, Criterion::Value(part)),
+        (None, None, None, Some(header)) if !header.is_empty() => match header.split_once('=') {
+            Some((name, value)) => (None, Criterion::Header(name.to_owned(), Some(value.to_owned()))),
+            None => (None, Criterion::Header(header, None)),
+        },
+        _ => {
+            return Err(ApiError::invalid(
+                "expected exactly one of `id`, `key`, `value` and `header`, and not an empty one",
+            ));
+        }
     };
     // The copy of a Kafka record has a derived id, which contains no time.
     let since_ms = query.since_ms.or(default.filter(|since| !holds_copies(name) && *since <= now(context).0));
     throttle(context, QuotaKind::Consume, 0).await?;
-    let mut found =
-        find(context, &view, since_ms, &Goal::Search { criterion, until_ms: query.until_ms, limit }).await?;
+    let reader = reader_from(context, &view, since_ms);
+    let mut found = match (criterion, decoding::registry(context)) {
+        (Criterion::Value(text), Some(registry)) => {
+            decoding::search(reader, registry, &text, query.until_ms, limit).await?
+        }
+        (criterion, _) => reader.scan(&Goal::Search { criterion, until_ms: query.until_ms, limit }).await?,
+    };
     found.keep_oldest(limit);
     Ok(SearchResult {
         topic: name.to_owned(),
-        records: found.records.into_iter().map(|(_, record)| shown(record)).collect(),
         searched_records: found.examined,
         since_ms,
-        warnings: found.warnings,
+        warnings: std::mem::take(&mut found.warnings),
+        records: decoding::show(context, found, usize::MAX).await?,
     })
 }
 
-pub(super) async fn find(
-    context: &Context,
-    view: &TopicView,
-    since_ms: Option<i64>,
-    goal: &Goal,
-) -> ApiResult<Scanned> {
+/// A reader for a search in all partitions.
+pub(super) fn reader_from<'a>(context: &'a Context, view: &'a TopicView, since_ms: Option<i64>) -> Reader<'a> {
     let positions =
         vec![since_ms.map_or(Position::Earliest, |since| Position::Time(since.max(0))); view.partitions.len()];
-    Reader { context, view, positions, read_committed: true, time_max: TIME_MAX }.scan(goal).await
+    Reader { context, view, positions, read_committed: true, time_max: TIME_MAX }
 }
 
 /// The record at an offset. If there is none, the error names the valid range.
@@ -124,7 +135,9 @@ pub(super) async fn trace(context: &Context, name: &str, partition: u32, offset:
         Ok(traces) => {
             let criterion = Criterion::Key(format!("{name}/{partition}/{offset}"));
             let goal = Goal::Search { criterion, until_ms: None, limit: LIMIT_MAX as usize };
-            let found = find(context, &traces, Some(record.timestamp_ms.saturating_sub(BEFORE_ID_MS)), &goal).await?;
+            let found = reader_from(context, &traces, Some(record.timestamp_ms.saturating_sub(BEFORE_ID_MS)))
+                .scan(&goal)
+                .await?;
             events.extend(found.records.into_iter().filter_map(|(_, record)| event(shown(record))));
             events.sort_by_key(|event| event.time_ms);
             warnings.extend(found.warnings.into_iter().map(|warning| format!("topic {TRACE_TOPIC}: {warning}")));

@@ -6,6 +6,7 @@ mod clients;
 mod config_effects;
 mod configs;
 mod cursor;
+mod decoding;
 mod fields;
 mod group_lag;
 mod group_state;

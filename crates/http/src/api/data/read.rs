@@ -11,8 +11,7 @@ use duolog_broker::api::TopicView;
 use duolog_types::{AclOperation, NodeId, QuotaKind};
 use futures_util::future::{join_all, select_all};
 
-use super::fields::shown;
-use super::{Context, PAUSE, at_most, charge, check_partition, cursor, throttle, topic};
+use super::{Context, PAUSE, at_most, charge, check_partition, cursor, decoding, throttle, topic};
 use crate::error::{ApiError, ApiResult};
 use crate::shares;
 
@@ -142,7 +141,11 @@ pub(super) async fn read(context: &Context, name: &str, query: &ReadQuery) -> Ap
     let time_max = if view.config.is_tiered() { TIME_MAX + LOAD_WAIT } else { TIME_MAX };
     let mut reader = Reader { context, view: &view, positions, read_committed, time_max };
     let mut warnings = if newest > 0 { reader.rewind(newest).await? } else { Vec::new() };
-    let goal = Goal::Read { limit, value_bytes_max, wait_ms: 0 };
+    let goal = Goal::Read {
+        limit,
+        value_bytes_max: decoding::value_bytes_to_read(context, value_bytes_max, limit),
+        wait_ms: 0,
+    };
     let mut found = reader.scan(&goal).await?;
     if found.records.is_empty() && wait_ms > 0 {
         reader.advance(&found.next);
@@ -166,7 +169,7 @@ pub(super) async fn read(context: &Context, name: &str, query: &ReadQuery) -> Ap
     }
     warnings.sort_unstable();
     warnings.dedup();
-    let records = found.records.into_iter().map(|(_, record)| shown(record)).collect();
+    let records = decoding::show(context, found, value_bytes_max).await?;
     let memory = context.scan_memory.lock().await.take();
     shares::encode(Records { topic: name.to_owned(), records, cursor, warnings }, memory).await
 }

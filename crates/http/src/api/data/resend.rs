@@ -16,7 +16,7 @@ use duolog_types::limits::DEAD_LETTER_TOPIC_PREFIX;
 use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
 
 use super::fields::{header, shown};
-use super::messages::{decoded_at, find};
+use super::messages::{decoded_at, reader_from};
 use super::read::LIMIT_MAX;
 use super::{Context, now, produce, topic};
 use crate::error::{ApiError, ApiResult};
@@ -97,7 +97,7 @@ async fn find_original(context: &Context, name: &str, letter: &Record) -> Option
     let key = letter.key.as_deref().and_then(|key| String::from_utf8(key.to_vec()).ok());
     for criterion in [Some(Criterion::Id(id.to_owned())), key.map(Criterion::Key)] {
         let goal = Goal::Search { criterion: criterion?, until_ms: None, limit: LIMIT_MAX as usize };
-        for (_, found) in find(context, &view, None, &goal).await.ok()?.records {
+        for (_, found) in reader_from(context, &view, None).scan(&goal).await.ok()?.records {
             let found = shown(found);
             let partition = found.partition;
             let offset = found.offset;
