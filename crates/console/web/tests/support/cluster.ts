@@ -2,9 +2,9 @@
 
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import type { BrokerGroup } from "../../src/api/schema";
@@ -12,7 +12,7 @@ import type { BrokerGroup } from "../../src/api/schema";
 export const NODES = [0, 1, 2];
 export const ADMIN = { user: "admin", password: "correct horse battery" };
 
-const BINARY = process.env.DUOLOG_BINARY!;
+export const BINARY = process.env.DUOLOG_BINARY!;
 const BALANCE_MS = 60_000;
 const START_OPTIONS = ["--free-ports", "--config", "extra.toml"];
 const CONFIG = `
@@ -33,18 +33,19 @@ authentication_enabled = true
 authorization_enabled = true
 init_user = "${ADMIN.user}"
 init_user_password = "${ADMIN.password}"
+secrets_key = "${"k".repeat(32)}"
 `;
 
 export class Cluster {
   private readonly dir = mkdtempSync(join(tmpdir(), "duolog-console-"));
-  private nodes: { kafka: string; rocketmq: string; url: string }[] = [];
+  private nodes: { kafka: string; rocketmq: string; url: string; log: string }[] = [];
 
   private constructor(private readonly isSecured: boolean) {}
 
-  /** Runs `use` with a new cluster. A secured one needs a login and enforces ACLs. */
-  static async run(isSecured: boolean, use: (cluster: Cluster) => Promise<void>) {
+  /** Runs `use` with a new cluster. A secured one needs a login and enforces ACLs. `auth` has further keys of that table. */
+  static async run(isSecured: boolean, use: (cluster: Cluster) => Promise<void>, auth = "") {
     const cluster = new Cluster(isSecured);
-    writeFileSync(join(cluster.dir, "extra.toml"), CONFIG + (isSecured ? AUTH : ""));
+    writeFileSync(join(cluster.dir, "extra.toml"), CONFIG + (isSecured ? AUTH + auth : ""));
     const child = spawn(BINARY, ["dev", ...START_OPTIONS, "--data-dir", "."], { cwd: cluster.dir });
     process.once("exit", () => child.kill());
     let errors = "";
@@ -91,6 +92,11 @@ export class Cluster {
       if (Date.now() > deadline) throw new Error("the preferred nodes did not become leaders");
       await sleep(200);
     }
+  }
+
+  /** The output of a node, which includes the audit log. */
+  log(node: number): string {
+    return readFileSync(resolve(this.dir, this.nodes[node]!.log), "utf8");
   }
 
   async kill(node: number) {

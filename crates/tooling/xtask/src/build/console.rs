@@ -20,6 +20,9 @@ pub struct TestOptions {
     /// Instead of testing, save screenshots of every page in this directory: empty, busy and with a node down.
     #[arg(long, conflicts_with = "short")]
     screenshots: Option<PathBuf>,
+    /// Parts of the names of the test files to run. Default: all.
+    #[arg(conflicts_with_all = ["short", "screenshots"])]
+    files: Vec<String>,
 }
 
 /// Builds the console into `crates/console/dist`. Unchanged files are not rewritten, so they cause no compilation.
@@ -48,6 +51,8 @@ pub fn test(options: &TestOptions) -> Result<()> {
         command.env("SCREENSHOTS", path::absolute(dir)?);
     } else if options.short {
         command.args(["--grep", "@short"]);
+    } else {
+        command.env("OAUTH2_PROXY", tools::program("oauth2-proxy", "7.15.1")?).args(&options.files);
     }
     run(&mut command)
 }
