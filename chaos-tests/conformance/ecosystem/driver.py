@@ -5,13 +5,17 @@ from functools import partial
 import kafdrop
 import kafka_exporter
 import lag_monitors
+import readable_records
 import schema_registry
+import topicctl
 from harness import brokers, options
 from harness.results import record, run_tests
 from tool import Test
 
 TESTS = {
     "apicurio": schema_registry.run,
+    "readable_records": readable_records.run,
+    "topicctl": topicctl.run,
     "kafdrop": kafdrop.run,
     "kafka_exporter": kafka_exporter.run,
     "burrow": lag_monitors.burrow,
@@ -34,5 +38,5 @@ for name, variable in VARIABLES.items():
     if options.test in (None, name) and not os.environ.get(variable):
         record(f"SKIP {name}\n# the part cannot install this tool; set {variable} to its absolute path")
         del TESTS[name]
-duolog = brokers.Duolog(3)
+duolog = brokers.Duolog(3, schema_registry_url=schema_registry.URL)
 run_tests(TESTS, run)

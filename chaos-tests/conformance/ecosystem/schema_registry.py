@@ -5,6 +5,7 @@ from harness import ROOT, install
 from tool import JAVA_OPTIONS, PORT, http
 
 API = "/apis/ccompat/v7"
+URL = f"http://127.0.0.1:{PORT}{API}"
 TOPICS = ("avro", "protobuf")
 # Each order has one more field than the one before, and so a new version of the schema.
 ORDERS = [{f"item{field}": f"tea-{count}" for field in range(count)} for count in range(1, 6)]
@@ -30,7 +31,7 @@ def start_registry(test, role):
 def run_client(test, action, order, *arguments):
     python = install.python_environment("python-serializers", "ecosystem/requirements.txt") / "bin/python"
     client = test.start(f"{action}-{len(test.processes)}", python, ROOT / "ecosystem/serializers.py", test.duolog.bootstrap,
-                        f"http://127.0.0.1:{PORT}{API}", action, json.dumps(order), *arguments, may_exit=True)
+                        URL, action, json.dumps(order), *arguments, may_exit=True)
     test.await_success(client)
     return client
 
