@@ -69,6 +69,16 @@
       </dependencies>
     </profile>
     <profile>
+      <id>streams</id>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.rocketmq</groupId>
+          <artifactId>rocketmq-streams</artifactId>
+          <version>1.1.1</version>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
       <id>postgresql</id>
       <dependencies>
         <dependency>

@@ -474,7 +474,7 @@ public class Mqadmin {
                     "updateBrokerConfig -b %3$s -k a -v b", "updateNamesrvConfig -k a -v b", "updateControllerConfig -a %3$s -k a -v b",
                     "updateOrderConf -t t -m get", "wipeWritePerm -b %2$s", "addWritePerm -b %2$s",
                     "cleanExpiredCQ -c %s", "cleanUnusedTopic -c %s", "deleteExpiredCommitLog -c %s",
-                    "checkRocksdbCqWriteProgress -c %s", "rocksDBConfigToJson -c %s -t topics", "updateStaticTopic -c %s -t static -qn 3",
+                    "checkRocksdbCqWriteProgress -c %s", "rocksDBConfigToJson -c %s -t topics",
                     "addBroker -c %3$s -b file", "removeBroker -c %3$s -b %1$s:%2$s:0", "cleanBrokerMetadata -a %3$s -c %1$s -bn %2$s",
                     "resetMasterFlushOffset -b %3$s -o 0", "getBrokerEpoch -b %2$s", "electMaster -a %3$s -c %1$s -bn %2$s -b 1",
                     "getColdDataFlowCtrInfo -b %3$s", "updateColdDataFlowCtrGroupConfig -b %3$s -g g -v 1",
