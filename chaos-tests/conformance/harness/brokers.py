@@ -156,9 +156,9 @@ def kafka(*properties):
     return Peer(options.kafka or address(KAFKA))
 
 
-def rocketmq(*properties, proxy="local"):
+def rocketmq(*properties, proxy="local", masters=1):
     if not options.rocketmq:
-        start_peer(ROCKETMQ, ROCKETMQ_EXTRA="\n".join(properties), ROCKETMQ_PROXY=proxy, ROCKETMQ_HEAP="512m")
+        start_peer(ROCKETMQ, masters, ROCKETMQ_EXTRA="\n".join(properties), ROCKETMQ_PROXY=proxy, ROCKETMQ_HEAP="512m")
     name_server = os.environ["ROCKETMQ_NAME_SERVER"] = options.name_server or address(ROCKETMQ + 1)
     return Peer(endpoint=options.rocketmq or address(ROCKETMQ), name_servers=name_server)
 

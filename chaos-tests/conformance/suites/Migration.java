@@ -69,8 +69,8 @@ public class Migration {
         log(what);
     }
 
-    /** The rows of the guide's table that do not hold, and the end of the commit log. */
-    record Drain(Set<String> pending, List<String> logEnd) {}
+    /** The rows of the guide's table that do not hold, and the ends of the queues. */
+    record Drain(Set<String> pending, List<String> ends) {}
 
     static class Checker implements TransactionListener {
         public LocalTransactionState executeLocalTransaction(Message message, Object argument) {
@@ -90,7 +90,8 @@ public class Migration {
 
     /** A cluster and its clients. */
     static class Cluster {
-        final String nameServer, name, master;
+        final String nameServer, name;
+        final List<String> masters;
         final ClientConfiguration configuration;
         final List<AutoCloseable> clients = new ArrayList<>();
         final List<String> deadLetters = new ArrayList<>();
@@ -99,9 +100,9 @@ public class Migration {
 
         Cluster(String nameServer, String endpoint) throws Exception {
             this.nameServer = nameServer;
-            String[] broker = mqadmin("clusterList").matching("\\S+ broker-.*").get(0).split(" ");
-            name = broker[0];
-            master = broker[3];
+            var brokers = mqadmin("clusterList").matching("\\S+ broker-.*");
+            name = brokers.get(0).split(" ")[0];
+            masters = brokers.stream().map(line -> line.split(" ")[3]).toList();
             configuration = ClientConfiguration.newBuilder().setEndpoints(endpoint).setRequestTimeout(Duration.ofMillis(REQUEST_LIMIT_MS)).build();
         }
 
@@ -116,7 +117,8 @@ public class Migration {
         /** Runs the commands of a step of the guide. */
         List<Mqadmin.Output> follow(int step) throws Exception {
             var outputs = new ArrayList<Mqadmin.Output>();
-            for (String line : guide.split("\n## ")[step].replace("DefaultCluster", name).replace("rocketmq-0:10911", master).split("\n"))
+            String text = guide.split("\n## ")[step].replace("DefaultCluster", name).replace("rocketmq-1:10911", masters.get(1));
+            for (String line : text.replaceAll("rocketmq-0:10911|duolog-0:9881", masters.get(0)).split("\n"))
                 if (line.startsWith("mqadmin ")) outputs.add(mqadmin(line.split(" ", 2)[1]));
             return outputs;
         }
@@ -205,7 +207,9 @@ public class Migration {
         }
 
         void sendEntries(int batches) throws Exception {
-            var queue = classic.fetchPublishMessageQueues("entries").get(0);
+            var queues = classic.fetchPublishMessageQueues("entries");
+            Mqadmin.check(queues.size() == 1, "the ordered topic has the queues " + queues);
+            var queue = queues.get(0);
             for (int batch = 0; batch < batches; batch++, entryCount += BATCH_SIZE)
                 classic.send(IntStream.range(entryCount, entryCount + BATCH_SIZE)
                     .mapToObj(number -> new Message("entries", String.valueOf(number).getBytes(StandardCharsets.UTF_8))).toList(), queue);
@@ -217,9 +221,12 @@ public class Migration {
                 if (output.command().startsWith("brokerStatus")) {
                     if (!output.matching("scheduleMessageOffset_\\d+ : (\\d+),(?!\\1$).*").isEmpty()) drain.pending.add("levels");
                     if (output.matching("timer(CongestNum|OffsetBehind) : 0").size() < 2) drain.pending.add("timers");
-                    drain.logEnd.add(output.matching("commitLogMaxOffset : \\d+").get(0));
+                    drain.ends.addAll(new TreeSet<>(output.matching("scheduleMessageOffset_.*")));
                 } else if (output.matching(".*Diff Total: 0").isEmpty()) {
                     drain.pending.add(output.command().contains("CID_RMQ_SYS_TRANS") ? "half" : "backlog");
+                } else {
+                    var queues = output.matching("\\S+ broker-\\S+ \\d+ \\d+ .*");
+                    drain.ends.addAll(queues.stream().map(line -> String.join(" ", Arrays.copyOf(line.split(" "), 4))).toList());
                 }
             }
             log("pending: " + drain.pending);

@@ -88,7 +88,7 @@ match options.part:
         # Migration.java runs its commands through Mqadmin.java.
         java = install.java("clients,mqadmin", "suites/M[iq]*.java", heap_mib=512)
         # With the defaults, both brokers would fail sends on a busy machine.
-        old = brokers.rocketmq("brokerFastFailureEnable=false", "osPageCacheBusyTimeOutMills=30000", "timerFlushIntervalMs=30000")
+        old = brokers.rocketmq("brokerFastFailureEnable=false", "osPageCacheBusyTimeOutMills=30000", "timerFlushIntervalMs=30000", masters=2)
         new = brokers.Duolog(3, raft_election_timeout_min_ms=2000, raft_election_timeout_max_ms=3000)
         run_suite(*java, "-Drocketmq.home.dir=.", "Migration", ROOT.parents[1] / "docs/operations/migration-rocketmq.md",
                   old.name_servers, old.nodes[0]["rocketmq"], new.name_servers, new.nodes[0]["rocketmq"])

@@ -2,7 +2,7 @@
 # Runs Apache RocketMQ on loopback, and programs on its Java clients against any broker.
 #
 #   rocketmq.sh install            fetches the servers and the clients with Maven, and compiles Setup.java and bench/load/rocketmq
-#   rocketmq.sh start 1|3          starts an empty cluster of 1 or 3 brokers; three replicate under a controller
+#   rocketmq.sh start 1|2|3        starts an empty cluster of 1 to 3 brokers; two are separate masters, and three replicate under a controller
 #   rocketmq.sh settle             waits until all replicas are in sync
 #   rocketmq.sh restart-brokers    starts those of three brokers that have exited, and waits until all replicas are in sync
 #   rocketmq.sh stop               stops it and deletes its data
@@ -78,7 +78,7 @@ launch_server() {
 name_server_properties() {
   echo "listenPort=$name_server_port"
   echo "bindAddress=127.0.0.1"
-  (($1 == 1)) || cat << EOF
+  (($1 < 3)) || cat << EOF
 enableControllerInNamesrv=true
 controllerDLegerGroup=group1
 controllerDLegerPeers=n0-127.0.0.1:$controller_port
@@ -91,7 +91,7 @@ EOF
 broker_properties() {
   cat << EOF
 brokerClusterName=DefaultCluster
-brokerName=broker-a
+brokerName=broker-$( (($1 == 1 && $2 == 2)) && echo b || echo a)
 listenPort=$(broker_port "$1")
 haListenPort=$(($(broker_port "$1") + 1))
 brokerIP1=127.0.0.1
@@ -104,7 +104,7 @@ flushDiskType=${ROCKETMQ_FLUSH:-ASYNC_FLUSH}
 autoCreateTopicEnable=false
 recallMessageEnable=true
 EOF
-  (($2 == 1)) || cat << EOF
+  (($2 < 3)) || cat << EOF
 brokerId=-1
 brokerRole=SLAVE
 enableControllerMode=true
@@ -137,7 +137,7 @@ EOF
 }
 
 master_address() { mqadmin clusterList -n "$name_server" | awk '$1 == "DefaultCluster" && $3 == "0" { print $4 }'; }
-has_master() { [ -n "$(master_address)" ]; }
+has_masters() { (($(master_address | wc -l) >= $1)); }
 all_are_in_sync() {
   (($(mqadmin getSyncStateSet -a "127.0.0.1:$controller_port" -b broker-a | grep -v NotIn | grep -c InSyncReplica) >= 3))
 }
@@ -146,7 +146,7 @@ settle() { [ ! -d "$run/broker-2" ] || wait_until "three replicas in sync" all_a
 
 start() {
   local index proxy=${ROCKETMQ_PROXY:-local}
-  [[ ${1:-} == [13] ]] || die "start takes the number of brokers: 1 or 3"
+  [[ ${1:-} == [123] ]] || die "start takes the number of brokers: 1, 2 or 3"
   [[ $1 = 1 || $proxy = none ]] || proxy=cluster
   install
   stop
@@ -155,7 +155,7 @@ start() {
   name_server_properties "$1" > "$run/name-server/name-server.conf"
   launch_server name-server 256m namesrv.NamesrvStartup -c name-server.conf
   wait_until "the name server" listens name-server "$name_server_port"
-  (($1 == 1)) || wait_until "the controller" listens name-server "$controller_port"
+  (($1 < 3)) || wait_until "the controller" listens name-server "$controller_port"
   for index in $(seq 0 $(($1 - 1))); do
     mkdir -p "$run/broker-$index"
     broker_properties "$index" "$1" > "$run/broker-$index/broker.conf"
@@ -166,7 +166,7 @@ start() {
     fi
   done
   for index in $(seq 0 $(($1 - 1))); do wait_until "broker $index" listens "broker-$index" "$(broker_port "$index")"; done
-  wait_until "a master" has_master
+  wait_until "the masters" has_masters $(($1 == 2 ? 2 : 1))
   settle
   if [ "$proxy" = local ]; then
     wait_until "the proxy" listens broker-0 "$grpc_port"
