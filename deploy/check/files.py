@@ -10,8 +10,11 @@ KUBERNETES_VERSIONS = ["1.28", "1.37"]
 SECRET = {"tls": {"existingSecret": "tls"}}
 PLAINTEXT = {"plaintext": True, "auth": {}}
 PEERS = [{"namespaceSelector": {"matchLabels": {"a": "b"}}}]
+TOPICS = {"topics": [{"name": "a", "partitions": 2, "durability": "sync/async", "config": {"retention.ms": 86_400_000_000}}, {"name": "b"}]}
 VALID_VALUES = [
     SECRET,
+    SECRET | TOPICS,
+    PLAINTEXT | TOPICS,
     PLAINTEXT | {"serviceMonitor": {"enabled": True}},
     SECRET | {"networkPolicy": {"enabled": False}, "serviceAccount": {"create": False}, "topologySpreadConstraints": []},
     SECRET | {"maintenance": True, "replicas": 1, "bucket": {"existingClaim": "bucket"}},
@@ -62,6 +65,7 @@ INVALID_VALUES = [
     (PLAINTEXT | {"ingress": {"enabled": True, "host": "h"}}, "open cluster"),
     (SECRET | {"ingress": {"enabled": True}}, "ingress.host"),
     (SECRET | {"extraContainers": [{"name": "sidecar"}]}, "image"),
+    (SECRET | {"topics": [{"name": "it's"}]}, "pattern"),
     (SECRET | {"replica": 3}, "replica"),
     (SECRET | {"external": {"enabled": True, "host": "h"}, "replicas": 11}, "room for 10 pods"),
     (SECRET | {"external": {"enabled": True}}, "external.host"),

@@ -58,7 +58,7 @@ class Release(Cluster):
 
 
 class Trial(Release):
-    procedures = ["extend"]
+    procedures = ["extend", "topics"]
 
     def deploy(self):
         self.values |= {"plaintext": True, "replicas": 1}
@@ -66,6 +66,15 @@ class Trial(Release):
 
     def addresses(self, _protocol):
         return [("duolog-0.duolog-headless.streams.svc.cluster.local", 9092)]
+
+    def topics(self):
+        """The kubelet's substitute runs no Job, so its script runs in a node's container."""
+        topic = {"name": "declared", "partitions": 2, "durability": "sync/async", "config": {"retention.ms": 86_400_000_000}}
+        [job] = [found for found in helm_objects(self.values | {"auth": {}, "topics": [topic]}) if found["kind"] == "Job"]
+        command = job["spec"]["template"]["spec"]["containers"][0]["command"]
+        for expected in ("with 2 partitions and durability sync/async", "already exists"):
+            output = self.engine.run("exec", "duolog-0-duolog", *command)
+            expect(expected in output, f"the Job printed {output!r}")
 
     def extend(self):
         """An init container writes a file, a sidecar adds the topics, and the node's container reads it."""

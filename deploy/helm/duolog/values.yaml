@@ -26,6 +26,10 @@ extraVolumeMounts: []
 extraContainers: []
 extraInitContainers: []
 
+# Topics that each install and upgrade creates, if they do not exist. See "Topics" in ../README.md.
+# [{name: payments, partitions: 12, durability: sync/sync, config: {retention.ms: 30d}}]
+topics: []
+
 # A trial without TLS and authentication. Whoever reaches a pod can read and change everything.
 plaintext: false
 

@@ -8,6 +8,11 @@ app.kubernetes.io/name: duolog
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{- define "duolog.topicsSelector" -}}
+app.kubernetes.io/name: duolog-topics
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
 {{- define "duolog.labels" -}}
 {{ include "duolog.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}

@@ -16,6 +16,10 @@ spec:
     - from:
         - podSelector:
             matchLabels: {{- include "duolog.selector" . | nindent 14 }}
+        {{- if .Values.topics }}
+        - podSelector:
+            matchLabels: {{- include "duolog.topicsSelector" . | nindent 14 }}
+        {{- end }}
     - ports:
         - port: 9092
         - port: 8081

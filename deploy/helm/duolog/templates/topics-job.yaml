@@ -1,0 +1,74 @@
+{{- if and .Values.topics (not .Values.maintenance) }}
+{{- $name := include "duolog.name" . -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-topics
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "duolog.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: post-install,post-upgrade
+    # The log of the last run stays, with the settings in which existing topics differ.
+    helm.sh/hook-delete-policy: before-hook-creation
+spec:
+  backoffLimit: 3
+  activeDeadlineSeconds: 900
+  template:
+    metadata:
+      # Not the labels of the nodes, which the Services select.
+      labels: {{- include "duolog.topicsSelector" . | nindent 8 }}
+    spec:
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ . | quote }}
+        {{- end }}
+      {{- end }}
+      {{- range $key, $value := pick .Values "nodeSelector" "tolerations" }}
+      {{- if $value }}{{ dict $key $value | toYaml | nindent 6 }}{{ end }}
+      {{- end }}
+      containers:
+        - name: topics
+          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
+          resources:
+            requests: { cpu: 50m, memory: 64Mi }
+            limits: { memory: 256Mi }
+          env:
+            - { name: DUOLOG_CLIENT_BOOTSTRAP_SERVER, value: "{{ include "duolog.scheme" . }}://{{ $name }}:8090" }
+            {{- if not .Values.plaintext }}
+            # The node certificate stays valid when the administrator's password changes.
+            - { name: DUOLOG_CLIENT_TLS_CA, value: /etc/duolog/tls/ca.crt }
+            - { name: DUOLOG_CLIENT_TLS_CERT, value: /etc/duolog/tls/tls.crt }
+            - { name: DUOLOG_CLIENT_TLS_KEY, value: /etc/duolog/tls/tls.key }
+            {{- end }}
+          command:
+            - sh
+            - -ec
+            - |
+              until duolog topic list > /dev/null; do sleep 5; done
+              {{- range .Values.topics }}
+              duolog topic create --if-not-exists --topic={{ squote .name }}
+              {{- with .partitions }} --partitions={{ int . }}{{ end }}
+              {{- with .durability }} --durability={{ . }}{{ end }}
+              {{- /* Helm reads numbers as floats, and would print large ones with an exponent. */}}
+              {{- range $key, $value := .config }}
+              {{- $isWhole := and (kindIs "float64" $value) (eq (floor $value) (float64 $value)) }} --config={{ printf "%s=%v" $key (ternary (int64 $value) $value $isWhole) | squote }}
+              {{- end }}
+              {{- end }}
+          {{- if not .Values.plaintext }}
+          volumeMounts:
+            - { name: tls, mountPath: /etc/duolog/tls, readOnly: true }
+      volumes:
+        - name: tls
+          secret:
+            secretName: {{ include "duolog.tlsSecret" . | quote }}
+            # 0440.
+            defaultMode: 288
+          {{- end }}
+{{- end }}
