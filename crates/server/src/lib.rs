@@ -125,6 +125,10 @@ Environment variables override the keys in the file: see docs/reference/config.m
     Openapi,
     /// The child process that decodes records for a node or for `consume`.
     #[command(hide = true, name = duolog_schemas::COMMAND)]
+    #[command(after_help = "Its parent starts it with a socket as standard input. It is not run by hand.
+
+Examples:
+  pgrep -af 'duolog decode-records'")]
     DecodeRecords,
     /// Prints a shell completion script.
     #[command(after_help = "Examples:
