@@ -60,6 +60,7 @@ pub use node::{Broker, admin, clients};
 pub use partition::PartitionService;
 pub use partition::produce::ProduceMemory;
 pub use partition::read::boundary::Boundary;
+pub use partition::sent_sequences::SentSequences;
 pub use quota::{Quota, QuotaLimiter};
 pub use replica::leader_log::Exposure;
 pub use replica::store::{StateReader, StateStore, StoredTables};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use duolog_broker::resources::{Client, Reservation};
-use duolog_broker::{Quota, QuotaLimiter, ShareConnection};
+use duolog_broker::{Quota, QuotaLimiter, SentSequences, ShareConnection};
 use duolog_types::{QuotaKind, Session};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -31,6 +31,7 @@ struct ConnectionState {
     metadata_requested_at: Mutex<Option<Instant>>,
     throttle: Throttle,
     share: ShareConnection,
+    sent_sequences: SentSequences,
 }
 
 impl Peer {
@@ -41,6 +42,7 @@ impl Peer {
             metadata_requested_at: Mutex::default(),
             throttle: Throttle::default(),
             share: ShareConnection::default(),
+            sent_sequences: SentSequences::default(),
         };
         Self { session: Arc::new(session), connection: Arc::new(connection) }
     }
@@ -122,6 +124,11 @@ impl RequestContext {
     /// Closes the connection's share sessions when the connection and its requests have ended.
     pub(crate) fn share(&self) -> &ShareConnection {
         &self.connection.share
+    }
+
+    /// What idempotent producers have sent on the connection.
+    pub(crate) fn sent_sequences(&self) -> &SentSequences {
+        &self.connection.sent_sequences
     }
 
     /// The address in Kafka's format.

@@ -65,6 +65,7 @@ async fn decide(service: &DeferredService, handle: DeferredHandle, resolution: R
         split_position: Some(0),
         batch_steps: Some(Arc::new(BatchSteps::new(vec![deferred.step()]))),
         light_flags: 0,
+        is_pipelined: false,
     };
     let response = submit_batch(&location, &replica, part, Acks::All { timeout: END_TIMEOUT }, None)?;
     let sequenced = wait(&replica, response, deadline).await?;

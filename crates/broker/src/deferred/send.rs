@@ -178,7 +178,7 @@ async fn send_one(
     let extra_replicas = ExtraReplicas::required(&location, &replica)?;
     let acks = Acks::All { timeout };
     let volume = Volume::of_batch(batch.bytes());
-    let part = Part { batch, deferred, split_position: None, batch_steps: None, light_flags };
+    let part = Part { batch, deferred, split_position: None, batch_steps: None, light_flags, is_pipelined: false };
     let submit = || submit_batch(&location, &replica, part, acks, None);
     let response = match needs_admission {
         // Boxed, because this large future would otherwise be part of every send.

@@ -90,7 +90,14 @@ async fn store(
     // A light message queue belongs to no topic, so its consumers would get the messages twice.
     let light_flags = light_flags::of_message(&location, &batch, false)?;
     let deferred = deliver_at.map(|time| Deferred { reason: DeferredReason::Delayed, time });
-    let part = Part { batch, deferred, split_position: deferred.map(|_| 0), batch_steps: None, light_flags };
+    let part = Part {
+        batch,
+        deferred,
+        split_position: deferred.map(|_| 0),
+        batch_steps: None,
+        light_flags,
+        is_pipelined: false,
+    };
     let response = submit_batch(&location, &replica, part, Acks::All { timeout: ATTEMPT_TIMEOUT }, None)?;
     let sequenced = wait(&replica, response, deadline(ATTEMPT_TIMEOUT)).await?;
     Ok(service.confirm(sequenced.stored())?.base_offset)

@@ -35,6 +35,8 @@ pub(crate) struct Part {
     pub(crate) batch_steps: Option<Arc<BatchSteps>>,
     /// The slot flags that add its records to light queues, or 0.
     pub(crate) light_flags: u8,
+    /// See [`crate::api::ProducePartition::is_pipelined`].
+    pub(crate) is_pipelined: bool,
 }
 
 /// Splits a batch if it has a delayed record, a prepare or a verdict that the topic accepts; otherwise returns `None`.
@@ -88,7 +90,7 @@ fn part(batch: &RecordBatch, record: &Record, position: u32, deferred: Option<De
     let value = record.value.as_deref();
     let built = builder.push_with_headers(record.timestamp, key, value, &record.headers).map(|_| ());
     let batch = built.and_then(|()| builder.build()).map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
-    Ok(Part { batch, deferred, split_position: Some(position), batch_steps: None, light_flags: 0 })
+    Ok(Part { batch, deferred, split_position: Some(position), batch_steps: None, light_flags: 0, is_pipelined: false })
 }
 
 /// As with all headers, the last one with the name wins.

@@ -12,6 +12,7 @@ pub(crate) mod produce;
 pub(crate) mod producer_expiry;
 pub(crate) mod read;
 pub(crate) mod retention;
+pub(crate) mod sent_sequences;
 pub(crate) mod steps;
 pub(crate) mod validator;
 

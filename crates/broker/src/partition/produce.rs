@@ -46,6 +46,8 @@ pub struct ProducePartition {
     /// The record batch as received: a slice that MUST cover at least half of the request buffer. A queued batch is
     /// charged only its own size but keeps the whole buffer alive, even after the request is abandoned.
     pub records: Bytes,
+    /// The result of [`crate::SentSequences::note`].
+    pub is_pipelined: bool,
 }
 
 /// The `acks` setting of a Kafka producer. A topic may require more: see `docs/concepts/durability.md`.
@@ -153,6 +155,7 @@ pub(crate) struct ValidBatch {
     /// Its records, if any of them is delayed, a prepare or a verdict.
     split: Option<Vec<Part>>,
     light_flags: u8,
+    is_pipelined: bool,
 }
 
 impl ValidBatch {
@@ -181,12 +184,12 @@ impl ValidBatch {
                 return invalid("a record of a transaction cannot be delayed: send it outside of the transaction");
             }
         }
-        Ok(Self { location, replica, batch, split, light_flags })
+        Ok(Self { location, replica, batch, split, light_flags, is_pipelined: request.is_pipelined })
     }
 
     /// Submits the batch to the sequencer. A transactional batch needs its `transaction`.
     pub(crate) fn submit(self, acks: Acks, transaction: Option<TransactionalWrite>) -> ItemResult<PendingBatch> {
-        let Self { location, replica, batch, split, light_flags } = self;
+        let Self { location, replica, batch, split, light_flags, is_pipelined } = self;
         if batch.view().is_transactional() && transaction.is_none() {
             return Err(TransactionError::MissingTransactionalId.into());
         }
@@ -204,11 +207,12 @@ impl ValidBatch {
         let volume = Volume::of_batch(batch.bytes());
         let (durability, _) =
             effective_durability(&location, acks, transaction.is_some() || has_steps(split.as_deref()));
-        let submit = |part| submit_batch(&location, &replica, part, acks, transaction);
+        let submit = |part| submit_batch(&location, &replica, Part { is_pipelined, ..part }, acks, transaction);
         let responses: SmallVec<[PendingResponse; 1]> = match split {
             Some(parts) => parts.into_iter().map(submit).collect::<ItemResult<SmallVec<_>>>()?,
             None => {
-                let whole = Part { batch, deferred: None, split_position: None, batch_steps: None, light_flags };
+                let whole =
+                    Part { batch, deferred: None, split_position: None, batch_steps: None, light_flags, is_pipelined };
                 SmallVec::from_buf([submit(whole)?])
             }
         };
@@ -355,7 +359,7 @@ pub(crate) fn submit_batch(
     acks: Acks,
     transaction: Option<TransactionalWrite>,
 ) -> ItemResult<PendingResponse> {
-    let Part { batch, deferred, split_position, batch_steps, light_flags } = part;
+    let Part { batch, deferred, split_position, batch_steps, light_flags, is_pipelined } = part;
     let config = &location.topic.produce_config;
     let arrival = replica.clock().now();
     let (durability, flush) = effective_durability(location, acks, transaction.is_some() || batch_steps.is_some());
@@ -372,6 +376,7 @@ pub(crate) fn submit_batch(
         arrival,
         durability,
         allows_sequence_gap: config.durability.replication == ReplicationMode::Async,
+        is_pipelined,
         flush: flush_policy(flush, deferred),
         flush_records: config.flush_messages,
         log_append_time: (config.timestamp_type == TimestampType::LogAppendTime).then_some(arrival),

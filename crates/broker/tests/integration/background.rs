@@ -71,8 +71,12 @@ fn idle_rows(count: i64) -> [u64; 2] {
     for (name, configs) in topics {
         node.create_topic_of(name, 1, configs);
         for number in 0..count {
-            let request =
-                ProducePartition { topic: topic_ref(name), partition: 0, records: keyed(now, number, number, b"v") };
+            let request = ProducePartition {
+                topic: topic_ref(name),
+                partition: 0,
+                records: keyed(now, number, number, b"v"),
+                is_pipelined: false,
+            };
             let produce =
                 node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default());
             let _ = node.runtime.block_on(produce).remove(0).unwrap();

@@ -37,7 +37,7 @@ fn cluster() -> [TestNode; 3] {
 }
 
 async fn produce(node: &TestNode, topic: &str, records: Bytes) -> Offset {
-    let request = vec![ProducePartition { topic: topic_ref(topic), partition: 0, records }];
+    let request = vec![ProducePartition { topic: topic_ref(topic), partition: 0, records, is_pipelined: false }];
     let mut results = node.partitions().produce(request, Acks::All { timeout: TIMEOUT }, Default::default()).await;
     node.partitions().confirm(results.remove(0).unwrap()).unwrap().base_offset
 }

@@ -72,7 +72,12 @@ impl Counted {
     }
 
     fn produce(&self, name: &str, value: &[u8]) {
-        let request = |partition| ProducePartition { topic: topic_ref(name), partition, records: batch(value) };
+        let request = |partition| ProducePartition {
+            topic: topic_ref(name),
+            partition,
+            records: batch(value),
+            is_pipelined: false,
+        };
         let (requests, acks) = ((0..PARTITIONS).map(request).collect(), Acks::All { timeout: TIMEOUT });
         let produced =
             self.node.runtime.block_on(self.node.broker.partitions().produce(requests, acks, Default::default()));

@@ -43,7 +43,12 @@ fn holds(bytes: &[u8], value: &[u8]) -> bool {
 
 /// Produces on a worker of the runtime, as a connection does.
 fn produce(node: &Node, value: &[u8]) {
-    let request = ProducePartition { topic: topic(), partition: 0, records: batch_at(TimestampMs(1), value) };
+    let request = ProducePartition {
+        topic: topic(),
+        partition: 0,
+        records: batch_at(TimestampMs(1), value),
+        is_pipelined: false,
+    };
     let broker = node.broker.clone();
     let task = node.runtime.spawn(async move {
         broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()).await

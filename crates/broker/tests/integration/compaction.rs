@@ -43,7 +43,7 @@ fn keyed(mut builder: BatchBuilder, first_time: i64, records: &[(&str, Option<&s
 }
 
 fn produce(node: &Node, records: Bytes) -> Result<i64, BrokerError> {
-    let request = ProducePartition { topic: topic(), partition: 0, records };
+    let request = ProducePartition { topic: topic(), partition: 0, records, is_pipelined: false };
     let produced = node
         .runtime
         .block_on(node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()))

@@ -23,7 +23,7 @@ fn batch(producer: usize) -> Bytes {
 }
 
 async fn one(node: &Node, producer: usize) {
-    let request = ProducePartition { topic: topic(), partition: 0, records: batch(producer) };
+    let request = ProducePartition { topic: topic(), partition: 0, records: batch(producer), is_pipelined: false };
     let produced =
         node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()).await;
     assert!(produced[0].is_ok(), "{produced:?}");
@@ -146,7 +146,7 @@ fn idle_partition_wakes_a_waiting_fetch() {
     let mut fetch = Fetch { wait_max: 10 * TIMEOUT, ..idle_session(&node) };
     let produce = async {
         sleep(Duration::from_millis(50)).await;
-        let request = ProducePartition { topic: topic(), partition: 1, records: batch(0) };
+        let request = ProducePartition { topic: topic(), partition: 1, records: batch(0), is_pipelined: false };
         node.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()).await
     };
     let waiting = node.partitions().fetch_changes(&[], &mut fetch);

@@ -131,7 +131,8 @@ impl Node {
             batch.push(TimestampMs(-1), None, Some(b"value")).unwrap();
         }
         let records = batch.build().unwrap().into_bytes();
-        let request = ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition, records };
+        let request =
+            ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition, records, is_pipelined: false };
         let produced = self.runtime.block_on(self.broker.partitions().produce(
             vec![request],
             Acks::All { timeout: TIMEOUT },

@@ -137,7 +137,12 @@ fn moves_splits_and_planned_stops_leave_no_report() {
 fn leader_acknowledges_nothing_after_a_planned_stop_has_ended_its_quorum() {
     let nodes = cluster::<3>();
     let is_acknowledged = || {
-        let request = vec![ProducePartition { topic: topic_ref("clicks"), partition: 0, records: batch("a") }];
+        let request = vec![ProducePartition {
+            topic: topic_ref("clicks"),
+            partition: 0,
+            records: batch("a"),
+            is_pipelined: false,
+        }];
         nodes[0].run(nodes[0].partitions().produce(request, Acks::Leader, Default::default()))[0].is_ok()
     };
     nodes[2].run(nodes[2].stop_here()).unwrap();

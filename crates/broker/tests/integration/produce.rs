@@ -29,8 +29,12 @@ fn produce(node: &Node, topic: &str, batch: RecordBatch, acks: Acks) -> ItemResu
 }
 
 fn submit(node: &Node, topic: &str, batch: RecordBatch, acks: Acks) -> ItemResult<Unconfirmed<Produced>> {
-    let request =
-        ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition: 0, records: batch.into_bytes() };
+    let request = ProducePartition {
+        topic: TopicRef::Name(topic.to_owned()),
+        partition: 0,
+        records: batch.into_bytes(),
+        is_pipelined: false,
+    };
     node.runtime.block_on(node.broker.partitions().produce(vec![request], acks, Default::default())).swap_remove(0)
 }
 
@@ -64,7 +68,8 @@ fn sequencer_lingers_after_many_senders_only_if_it_wakes_up_late() {
     const LINGER: Duration = Duration::from_millis(10);
     async fn send(broker: Broker) -> Duration {
         let (records, sent_at) = (batch(BatchBuilder::new(), &[1], 1).into_bytes(), Instant::now());
-        let request = ProducePartition { topic: TopicRef::Name("t".to_owned()), partition: 0, records };
+        let request =
+            ProducePartition { topic: TopicRef::Name("t".to_owned()), partition: 0, records, is_pipelined: false };
         let _ = broker.partitions().produce(vec![request], ALL, Default::default()).await.swap_remove(0).unwrap();
         sent_at.elapsed()
     }

@@ -195,7 +195,7 @@ fn woken_fetch_keeps_the_records_of_other_partitions_and_counts_their_bytes() {
     let fetched = node.runtime.block_on(async {
         let mut waiting = pin!(partitions.fetch(fetch));
         assert!(waiting.as_mut().now_or_never().is_none());
-        let request = ProducePartition { topic: topic(), partition: 1, records };
+        let request = ProducePartition { topic: topic(), partition: 1, records, is_pipelined: false };
         let _ = partitions
             .produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default())
             .await

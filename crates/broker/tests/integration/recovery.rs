@@ -225,6 +225,7 @@ fn commit_after_lost_marker(first: TransactionOutcome, is_before_recovery: bool)
             topic: topic_ref("t"),
             partition: 0,
             records: records.build().unwrap().into_bytes(),
+            is_pipelined: false,
         }];
         let produce = nodes[0].transactions().produce_in_txn(
             id.clone(),

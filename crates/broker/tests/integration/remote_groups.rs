@@ -175,8 +175,12 @@ fn partition_leader_joins_and_aborts_a_transaction_without_its_coordinating_grou
         retry(|| coordinator.run(coordinator.transactions().init_txn_producer(id(), 600_000, None))).unwrap();
     let mut records = BatchBuilder::new().producer(producer.id, producer.epoch, 0).transactional();
     records.push(TimestampMs(1), None, Some(b"a")).unwrap();
-    let batches =
-        vec![ProducePartition { topic: topic(), partition: 0, records: records.build().unwrap().into_bytes() }];
+    let batches = vec![ProducePartition {
+        topic: topic(),
+        partition: 0,
+        records: records.build().unwrap().into_bytes(),
+        is_pipelined: false,
+    }];
     let acks = Acks::All { timeout: TIMEOUT };
     let _ = leader
         .run(leader.transactions().produce_in_txn(id(), TransactionVersion::V2, batches, acks, Default::default()))

@@ -22,7 +22,12 @@ use crate::common::{fetch_request, topic};
 async fn produce(nodes: &[TestNode], sequence: i32) -> Offset {
     let mut builder = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), sequence);
     builder.push(TimestampMs(77), None, Some(b"r")).unwrap();
-    let request = ProducePartition { topic: topic(), partition: 0, records: builder.build().unwrap().into_bytes() };
+    let request = ProducePartition {
+        topic: topic(),
+        partition: 0,
+        records: builder.build().unwrap().into_bytes(),
+        is_pipelined: false,
+    };
     loop {
         sleep(Duration::from_millis(1)).await;
         for node in nodes {

@@ -33,7 +33,7 @@ fn is_allowed<T>(result: ItemResult<T>) -> bool {
 }
 
 fn produce(node: &Node, partition: i32) -> ItemResult<i64> {
-    let request = vec![ProducePartition { topic: topic(), partition, records: batch("a") }];
+    let request = vec![ProducePartition { topic: topic(), partition, records: batch("a"), is_pipelined: false }];
     let mut results = node.runtime.block_on(node.broker.partitions().produce(
         request,
         Acks::All { timeout: TIMEOUT },

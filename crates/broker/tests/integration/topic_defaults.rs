@@ -15,7 +15,8 @@ fn set(node: &Node, key: &str, value: &str, validate_only: bool) -> Result<(), B
 /// Whether a topic accepts a record of 2,000 bytes.
 fn accepts(node: &Node, topic: &str) -> bool {
     let records = batch_at(TimestampMs(1), &[7; 2_000]);
-    let request = ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition: 0, records };
+    let request =
+        ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition: 0, records, is_pipelined: false };
     match node
         .runtime
         .block_on(node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()))

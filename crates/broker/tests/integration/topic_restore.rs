@@ -296,7 +296,12 @@ fn a_batch_whose_leader_dies_before_the_response_is_restored_once_in_another_clu
     let mut before = None;
     let job = store.interrupt(pack_request, async { start() }, || {
         until("the incomplete topic rejects clients", || {
-            let request = vec![ProducePartition { topic: topic_ref("new"), partition: 0, records: batch("intruder") }];
+            let request = vec![ProducePartition {
+                topic: topic_ref("new"),
+                partition: 0,
+                records: batch("intruder"),
+                is_pipelined: false,
+            }];
             matches!(
                 leader.run(leader.partitions().produce(request, Acks::Leader, Default::default()))[0],
                 Err(BrokerError::PolicyViolation(_))

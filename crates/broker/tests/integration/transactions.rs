@@ -45,7 +45,12 @@ impl Producer {
             .producer(identity.id, identity.epoch, sequence.replace(sequence.get() + 1))
             .transactional();
         batch.push_with_headers(TimestampMs(1), None, Some(value.as_bytes()), headers).unwrap();
-        ProducePartition { topic: topic(), partition, records: batch.build().unwrap().into_bytes() }
+        ProducePartition {
+            topic: topic(),
+            partition,
+            records: batch.build().unwrap().into_bytes(),
+            is_pipelined: false,
+        }
     }
 
     fn produce(&self, node: &Node, batch: &ProducePartition) -> Result<i64, BrokerError> {
@@ -249,7 +254,12 @@ fn share_group_that_reads_committed_acquires_no_aborted_record() {
 #[scenario]
 fn transactional_batch_waits_for_a_quorum_in_an_async_topic() {
     let node = Node::with_topic(&[("duolog.replication", "async")]);
-    let plain = ProducePartition { topic: topic(), partition: 0, records: batch_at(TimestampMs(1), b"plain") };
+    let plain = ProducePartition {
+        topic: topic(),
+        partition: 0,
+        records: batch_at(TimestampMs(1), b"plain"),
+        is_pipelined: false,
+    };
     let produce_plain = || {
         node.runtime.block_on(node.broker.partitions().produce(vec![plain.clone()], ACKS, Default::default())).remove(0)
     };

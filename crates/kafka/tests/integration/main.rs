@@ -19,6 +19,7 @@ mod offsets_topic;
 mod outages;
 mod quotas;
 mod routing;
+mod sequence_gaps;
 mod share_groups;
 mod split;
 mod support;

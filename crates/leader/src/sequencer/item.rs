@@ -56,6 +56,8 @@ pub struct ProduceItem {
     /// Whether the topic's configuration lets a failover lose acknowledged batches, which leaves a gap in the producer's sequence.
     /// It does not follow from `durability`: a new leader stamps `sync/sync` until it has applied its whole log.
     pub allows_sequence_gap: bool,
+    /// Whether an earlier batch of the producer came directly before it on its connection.
+    pub is_pipelined: bool,
     /// The batch's flush policy.
     pub flush: FlushPolicy,
     /// `flush.messages`: flush immediately once the partition has this many records since the last immediate flush.

@@ -432,19 +432,19 @@ impl Sequencer {
         let starts_at_zero = item.transaction.is_some_and(|write| write.version == TransactionVersion::V2);
         match verdict {
             Verdict::New if starts_at_zero && claim.base_sequence != 0 => {
-                output.reject(item.waiter, self.gap_error(key, &claim, -1));
+                output.reject(item.waiter, self.gap_error(item, key, &claim, -1));
             }
             Verdict::New => match self.rejected_sequences.missing_before(key, &claim) {
-                Some(missing) => output.reject(item.waiter, self.gap_error(key, &claim, missing - 1)),
+                Some(missing) => output.reject(item.waiter, self.gap_error(item, key, &claim, missing - 1)),
                 // Nothing can come before sequence 0.
-                None if claim.base_sequence == 0 || self.is_first_to_resend(key, &claim) => {
+                None if claim.base_sequence == 0 || self.is_first_to_resend(item, key, &claim) => {
                     self.accept_claim(item, key, &claim, open_entry);
                 }
                 None => output.reject(item.waiter, ProduceError::NotLeading),
             },
             Verdict::Next => self.accept_claim(item, key, &claim, open_entry),
             Verdict::Ahead { last } if self.allows_gap(item, key, &claim) => {
-                if self.is_first_to_resend(key, &claim) {
+                if self.is_first_to_resend(item, key, &claim) {
                     let found = claim.base_sequence;
                     output.ahead.push(SequenceGap { partition: item.partition, producer_id, last, found });
                     self.accept_claim(item, key, &claim, open_entry);
@@ -452,7 +452,7 @@ impl Sequencer {
                     output.reject(item.waiter, ProduceError::NotLeading);
                 }
             }
-            Verdict::Ahead { last } => output.reject(item.waiter, self.gap_error(key, &claim, last)),
+            Verdict::Ahead { last } => output.reject(item.waiter, self.gap_error(item, key, &claim, last)),
             Verdict::Behind { last } => output.reject(item.waiter, out_of_order(&claim, last)),
             Verdict::Duplicate(original) => {
                 // The previously rejected batches were stored after all.
@@ -610,13 +610,14 @@ impl Sequencer {
     /// Whether a batch after a gap is, as far as can be known, the first that its producer has to send.
     ///
     /// Requests are pipelined: the previous batch may have just been rejected because this node was not the leader yet.
-    /// So the first attempt is rejected and recorded. The earliest recorded batch is accepted when it is resent.
-    fn is_first_to_resend(&mut self, key: ProducerKey, claim: &Claim) -> bool {
+    /// So the first attempt is rejected and recorded. The earliest recorded batch is accepted when it is resent,
+    /// unless it again follows an earlier one. That may have been rejected before it reached the sequencer.
+    fn is_first_to_resend(&mut self, item: &ProduceItem, key: ProducerKey, claim: &Claim) -> bool {
         let was_rejected = self.rejected_sequences.is_noted(key, claim);
         if !was_rejected {
             self.rejected_sequences.note(key, claim);
         }
-        was_rejected
+        was_rejected && !item.is_pipelined
     }
 
     /// The error for a batch after a gap: retriable the first time, out of order the second time.
@@ -624,8 +625,8 @@ impl Sequencer {
     /// Requests are pipelined: the previous batch may have just been rejected, here or by the previous leader, and be
     /// in flight again. After OUT_OF_ORDER, librdkafka bumps its epoch in all partitions, which duplicates batches that
     /// were stored but not acknowledged.
-    fn gap_error(&mut self, key: ProducerKey, claim: &Claim, last: i32) -> ProduceError {
-        if self.gaps.is_noted(key, claim) {
+    fn gap_error(&mut self, item: &ProduceItem, key: ProducerKey, claim: &Claim, last: i32) -> ProduceError {
+        if self.gaps.is_noted(key, claim) && !item.is_pipelined {
             // A producer that abandons this batch must get the same treatment for its next one.
             self.gaps.remove(key);
             return out_of_order(claim, last);

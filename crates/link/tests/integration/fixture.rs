@@ -133,8 +133,10 @@ impl Cluster {
         let identity = self.run(service.init_txn_producer(id.clone(), 600_000, None)).unwrap();
         let records =
             batch(BatchBuilder::new().producer(identity.id, identity.epoch, 0).transactional(), values).into_bytes();
-        let (request, acks) =
-            (vec![ProducePartition { topic: topic_ref(topic), partition: 0, records }], Acks::All { timeout: TIMEOUT });
+        let (request, acks) = (
+            vec![ProducePartition { topic: topic_ref(topic), partition: 0, records, is_pipelined: false }],
+            Acks::All { timeout: TIMEOUT },
+        );
         let _ = self
             .run(service.produce_in_txn(id.clone(), TransactionVersion::V2, request, acks, Default::default()))
             .remove(0)

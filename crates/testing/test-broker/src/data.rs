@@ -59,7 +59,7 @@ impl TestNode {
 
     /// Produces a batch to a partition that this node leads.
     pub fn produce(&self, topic: &str, partition: i32, records: Bytes) {
-        let request = vec![ProducePartition { topic: topic_ref(topic), partition, records }];
+        let request = vec![ProducePartition { topic: topic_ref(topic), partition, records, is_pipelined: false }];
         let mut results =
             self.run(self.partitions().produce(request, Acks::All { timeout: TIMEOUT }, Default::default()));
         results.remove(0).and_then(|produced| self.partitions().confirm(produced)).expect("the batch is stored");

@@ -125,7 +125,12 @@ async fn write(service: &PopService, group: BrokerGroupId, events: &[(String, Ev
     let mut batches = Vec::new();
     for events in events.chunks(BATCH_RECORDS) {
         let records = batch(events).map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
-        batches.push(ProducePartition { topic: TopicRef::Name(TRACE_TOPIC.to_owned()), partition, records });
+        batches.push(ProducePartition {
+            topic: TopicRef::Name(TRACE_TOPIC.to_owned()),
+            partition,
+            records,
+            is_pipelined: false,
+        });
     }
     // After a split, the queue may have another leader.
     if target.group != group {

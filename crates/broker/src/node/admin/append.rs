@@ -39,7 +39,12 @@ impl Call for Append {
         let mut partitions = Vec::new();
         for (partition, records) in self.batches {
             wait_for_partition(broker, topic.clone(), partition).await?;
-            partitions.push(ProducePartition { topic: topic.clone(), partition: partition.cast_signed(), records });
+            partitions.push(ProducePartition {
+                topic: topic.clone(),
+                partition: partition.cast_signed(),
+                records,
+                is_pipelined: false,
+            });
         }
         let codecs = broker.partitions().codecs.reserve(broker.partitions().codec_bytes(&partitions)).await;
         let memory = ProduceMemory { request: None, codecs };

@@ -77,7 +77,7 @@ impl Node {
 
     /// Produces to partition 0 of topic "t".
     pub fn produce_to_first_partition(&self, records: Bytes) {
-        let request = ProducePartition { topic: topic(), partition: 0, records };
+        let request = ProducePartition { topic: topic(), partition: 0, records, is_pipelined: false };
         let produced = self.runtime.block_on(self.broker.partitions().produce(
             vec![request],
             Acks::All { timeout: TIMEOUT },

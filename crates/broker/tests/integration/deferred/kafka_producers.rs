@@ -27,7 +27,7 @@ fn records(base_sequence: i32, records: &[(&str, Option<i64>)]) -> Bytes {
 }
 
 pub fn produce(node: &Node, records: &Bytes) -> ItemResult<Produced> {
-    let request = ProducePartition { topic: topic(), partition: 0, records: records.clone() };
+    let request = ProducePartition { topic: topic(), partition: 0, records: records.clone(), is_pipelined: false };
     node.runtime
         .block_on(node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }, Default::default()))
         .swap_remove(0)
@@ -113,7 +113,12 @@ fn pipelined_requests_for_many_partitions_keep_their_order() {
     node.create_topic_of(TOPIC, PARTITIONS, &[]);
     let broker = node.broker.clone();
     let request = |text: &'static str| {
-        let of = move |partition| ProducePartition { topic: topic(), partition, records: batch(text.as_bytes()) };
+        let of = move |partition| ProducePartition {
+            topic: topic(),
+            partition,
+            records: batch(text.as_bytes()),
+            is_pipelined: false,
+        };
         broker.partitions().produce(
             (0..PARTITIONS).map(of).collect(),
             Acks::All { timeout: TIMEOUT },

@@ -69,6 +69,7 @@ fn produce(node: &Node, count: usize) {
             topic: TopicRef::Name("t".to_owned()),
             partition,
             records: records.clone(),
+            is_pipelined: false,
         });
         let produced = node.runtime.block_on(node.broker.partitions().produce(
             partitions.collect(),

@@ -159,7 +159,7 @@ fn subscription_starts_where_it_asks_and_an_exclusive_one_evicts() {
 fn changing_the_binding_loses_no_message() {
     let node = Node::with_topic(&[("message.type", "LITE")]);
     for records in [batch(LITE_TOPIC_HEADER, [("v", "a b")]), batch("other", [("v", "a")])] {
-        let request = ProducePartition { topic: topic(), partition: 0, records };
+        let request = ProducePartition { topic: topic(), partition: 0, records, is_pipelined: false };
         let produced =
             node.runtime.block_on(node.broker.partitions().produce(vec![request], Acks::Leader, Default::default()));
         assert!(matches!(produced[0], Err(BrokerError::InvalidRecord(_))), "{produced:?}");

@@ -66,7 +66,12 @@ fn every_record_of_a_batch_of_any_size_is_delivered() {
     for _ in 0..20 {
         builder.push(TimestampMs(1), None, Some(&vec![0; 4 << 20])).unwrap();
     }
-    let produce = ProducePartition { topic: topic(), partition: 0, records: builder.build().unwrap().into_bytes() };
+    let produce = ProducePartition {
+        topic: topic(),
+        partition: 0,
+        records: builder.build().unwrap().into_bytes(),
+        is_pipelined: false,
+    };
     let _ = node
         .runtime
         .block_on(node.broker.partitions().produce(vec![produce], Acks::Leader, Default::default()))

@@ -115,8 +115,9 @@ impl Handler for ProduceRequest {
                     }
                     (None, Some(records)) => {
                         let topic = topic_ref(header.version >= 13, &topic.name, topic.topic_id);
+                        let is_pipelined = context.sent_sequences().note(&topic, partition.index, &records);
                         let records = detach_if_small(records, frame_bytes);
-                        partitions.push(ProducePartition { topic, partition: partition.index, records });
+                        partitions.push(ProducePartition { topic, partition: partition.index, records, is_pipelined });
                         None
                     }
                 };

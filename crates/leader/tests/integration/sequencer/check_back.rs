@@ -37,6 +37,7 @@ fn submit(cluster: &mut Cluster, steps: &[(u8, Step)]) -> Vec<WaiterId> {
             arrival: TimestampMs(1),
             durability: SYNC,
             allows_sequence_gap: false,
+            is_pipelined: false,
             flush: FlushPolicy::Now,
             flush_records: None,
             log_append_time: None,

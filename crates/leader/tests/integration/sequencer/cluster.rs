@@ -138,6 +138,7 @@ impl Cluster {
             transaction,
             durability,
             allows_sequence_gap: durability.replication == duolog_types::ReplicationMode::Async,
+            is_pipelined: false,
             flush: FlushPolicy::WithinMs(100),
             flush_records: None,
             log_append_time: None,
