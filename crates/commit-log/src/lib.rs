@@ -14,6 +14,7 @@
 
 #![warn(missing_docs)]
 
+mod activity;
 mod cold;
 mod disk;
 mod entry;
@@ -27,6 +28,7 @@ mod table;
 mod tail;
 mod write;
 
+pub use activity::Activity;
 #[cfg(feature = "test-util")]
 pub use disk::SimDisk;
 pub use disk::{Disk, DiskFile, DiskHook, DiskUsage, HookedDisk, PinnedPages, RealDisk};

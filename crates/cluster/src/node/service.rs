@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_commit_log::Activity;
 use duolog_raft::group::RaftGroup;
 use duolog_raft::group::election::VoteKind;
 use duolog_raft::group::proposals::ProposeError;
@@ -166,6 +167,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         let header = snapshot::receive_header(&mut stream).await?;
         let group = checks::find_replica(&self.0, header.group, header.replica)?;
         snapshot::check_first_index(&header, group.applied_next().0)?;
+        let _activity = Activity::begin("a snapshot");
         let scratch = self.0.group_dir(group.id()).join("snapshot");
         let shared = self.0.clone();
         // Checked for every chunk, because the disk may fill up during a large transfer.

@@ -12,6 +12,7 @@
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
+use crate::Activity;
 use crate::disk::{DIRECT_ALIGNMENT_BYTES, DiskFile};
 
 /// The size of a huge page, and of the largest direct write.
@@ -35,6 +36,7 @@ impl DirectWriter {
             *self = Self::open(file).unwrap_or_else(Self::unavailable);
         }
         if let Self::Open { direct, buffer } = self {
+            let _activity = Activity::begin("a direct write");
             match write_parts(file, &**direct, buffer.bytes(), slices, position_bytes) {
                 // The file system needs a larger alignment.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => *self = Self::unavailable(error),

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use duolog_commit_log::{CommitLog, Disk, LogOptions};
+use duolog_commit_log::{Activity, CommitLog, Disk, LogOptions};
 use duolog_scheduler::Scheduler;
 use duolog_types::topology::ReplicaId;
 use duolog_types::{BrokerGroupId, LogIndex, NodeId};
@@ -123,6 +123,7 @@ impl RaftGroup {
         options: GroupOptions,
         spawn_scrubber: impl FnOnce(Arc<StateDir>, Arc<Peers>, Arc<Scrub>, Arc<ScrubSchedule>),
     ) -> io::Result<Arc<Self>> {
+        let _activity = Activity::begin("recovery");
         let scratch = dir.join("snapshot");
         snapshot::clean_scratch(&scratch)?;
         let (observer, progress) = ProgressObserver::new();

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use duolog_commit_log::CommitLog;
+use duolog_commit_log::{Activity, CommitLog};
 use duolog_state::{AppliedEntry, Command};
 use duolog_types::split::SplitIntent;
 use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, Term};
@@ -102,6 +102,7 @@ impl Forks {
         if !self.is_due(&claimed, &intent)? {
             return Ok(());
         }
+        let _activity = Activity::begin("a split");
         let broker_group = intent.parent;
         let child = intent.child;
         let index = entry.index;

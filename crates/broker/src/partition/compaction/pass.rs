@@ -6,6 +6,7 @@ use std::hash::RandomState;
 use std::time::Duration;
 
 use duolog_cluster::DiskState;
+use duolog_commit_log::Activity;
 use duolog_leader::compaction::{Compaction, Plan};
 use duolog_record::RecordBatch;
 use duolog_scheduler::Work;
@@ -83,6 +84,7 @@ async fn compact(
         Ok(plan.map(|plan| Compaction::new(plan, term.number, limits.key_map_bytes, RandomState::new())))
     });
     let Some(mut compaction) = scheduler.step(Work::Compaction, start).await? else { return Ok(()) };
+    let _activity = Activity::begin("compaction");
     let read = |batch: &reader::Batch| -> Result<RecordBatch, Stopped> {
         Ok(read::read(replica, read::BatchRef::of_row(partition, batch))?)
     };

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use duolog_commit_log::{Caching, SegmentRole, WrittenPack};
+use duolog_commit_log::{Activity, Caching, SegmentRole, WrittenPack};
 use duolog_scheduler::Work;
 use duolog_state::reader::Cursors;
 use duolog_types::topology::Topology;
@@ -278,6 +278,7 @@ impl Task<'_> {
         let group = self.group;
         let cleaner = &self.group.cleaner;
         let _files = cleaner.files.lock().await;
+        let _activity = steps.iter().any(|step| step.copy_bytes > 0).then(|| Activity::begin("packing"));
         let live = LiveBatches {
             cursors: self.cursors.clone(),
             waiters: cleaner.waiters.clone(),
