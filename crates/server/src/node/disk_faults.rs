@@ -25,7 +25,7 @@ impl DiskHook for Faults {
         while self.0.flush_hold_path.as_ref().is_some_and(|path| path.exists()) {
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
-        file.sync_data()
+        if self.0.omit_flush { Ok(()) } else { file.sync_data() }
     }
 
     fn usage(&self, real: DiskUsage) -> DiskUsage {
