@@ -1,6 +1,7 @@
 //! A history, indexed for the checkers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use crate::history::{Event, Fault, History, PartitionKey, Subject, Sync, Topic, Value};
 
@@ -8,6 +9,8 @@ pub struct View<'a> {
     pub history: &'a History,
     pub acks: Vec<Ack>,
     pub faults: Vec<FaultAt>,
+    /// The rounds in which a majority lost power: from the cut until the machines were started again.
+    pub blackouts: Vec<Range<u64>>,
     /// Per partition, the records of the final read in the order of reading: (offset, value).
     pub finals: BTreeMap<PartitionKey, Vec<(i64, Value)>>,
     /// Per partition, the value at each offset of the final read. The first value wins if an offset repeats.
@@ -48,6 +51,7 @@ impl<'a> View<'a> {
             history,
             acks: Vec::new(),
             faults: Vec::new(),
+            blackouts: Vec::new(),
             finals: BTreeMap::new(),
             final_by_offset: BTreeMap::new(),
             final_values: BTreeMap::new(),
@@ -62,7 +66,18 @@ impl<'a> View<'a> {
                 fault.observed_ms = fault.observed_ms.or(fault.end_ms).or(Some(history.run.load_end_ms));
             }
         }
+        view.blackouts = view.find_blackouts();
         view
+    }
+
+    fn find_blackouts(&self) -> Vec<Range<u64>> {
+        let cuts = Vec::from_iter(self.faults.iter().filter(|fault| fault.fault == Fault::PowerLoss));
+        let rounds = cuts.chunk_by(|one, next| one.round == next.round);
+        let is_majority = |round: &&[&FaultAt]| {
+            BTreeSet::from_iter(round.iter().map(|cut| cut.node)).len() > self.history.run.node_count as usize / 2
+        };
+        let end_ms = |cut: &FaultAt| cut.end_ms.unwrap_or(self.history.run.load_end_ms);
+        rounds.filter(is_majority).map(|round| round[0].time_ms..end_ms(round[0])).collect()
     }
 
     pub fn topic(&self, partition_key: PartitionKey) -> &Topic {

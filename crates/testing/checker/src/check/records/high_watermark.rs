@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use super::lost::may_be_unflushed;
 use crate::check::{Findings, View};
 use crate::history::{Event, PartitionKey, WatermarkSource};
 
@@ -36,7 +37,8 @@ pub fn check(view: &View, findings: &mut Findings) {
             _ => {}
         }
     }
-    for ((source, partition_key), (known, responses)) in sequences {
+    for ((source, partition_key), (mut known, responses)) in sequences {
+        known.retain(|bound| !may_be_unflushed(view, partition_key, bound.time_ms));
         check_sequence(findings, source, partition_key, known, responses);
     }
 }

@@ -4,7 +4,8 @@
 //! record, and a fault that can end leadership (`Reach`) hit the acknowledging leader within [`EXCUSE_MS`] of the
 //! acknowledgement. A leader that an earlier fault isolated could not replicate the record. If that leader stopped
 //! acknowledging when its lease expired, the time of the isolation is used instead. A clean shutdown, a leadership
-//! transfer, a full or slow disk and a wrong clock allow no loss.
+//! transfer, a full or slow disk and a wrong clock allow no loss. With `*/async`, a power loss of a majority may take any
+//! record of the last [`EXCUSE_MS`], even one that a consumer saw.
 //!
 //! ```text
 //!     acknowledgements that may be lost
@@ -16,7 +17,7 @@
 use crate::check::loss_reports::LostRecord;
 use crate::check::view::{Ack, FaultAt};
 use crate::check::{Findings, View};
-use crate::history::{Fault, Sync};
+use crate::history::{Fault, PartitionKey, Sync};
 use crate::text;
 
 /// The documented loss window of asynchronous replication.
@@ -82,7 +83,7 @@ pub fn check(view: &View, findings: &mut Findings) {
             acked_ms: ack.time_ms,
         });
         let is_unread_acks_1 = view.has_acks_1(ack.partition_key) && !view.was_seen(ack.partition_key, ack.value);
-        if is_unread_acks_1 || excused(view, ack) {
+        if is_unread_acks_1 || excused(view, ack) || may_be_unflushed(view, ack.partition_key, ack.time_ms) {
             counts.lost_allowed += 1;
             continue;
         }
@@ -101,6 +102,13 @@ pub fn check(view: &View, findings: &mut Findings) {
         let of_topic = view.seen_values.iter().filter(|(partition_key, _)| usize::from(partition_key.topic) == topic);
         counts.consumed = of_topic.map(|(_, values)| values.len() as u64).sum();
     }
+}
+
+/// Whether a power loss of a majority may have taken what a client learned about the partition at `time_ms`.
+pub(super) fn may_be_unflushed(view: &View, partition_key: PartitionKey, time_ms: u64) -> bool {
+    let mut cuts = view.blackouts.iter();
+    cuts.any(|cut| cut.start < time_ms + EXCUSE_MS && time_ms <= cut.end + LATE_REPORT_MS)
+        && view.topic(partition_key).flush == Sync::Async
 }
 
 fn excused(view: &View, ack: &Ack) -> bool {
@@ -161,8 +169,33 @@ fn last_fault_of_leader(view: &View, ack: &Ack) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::EXCUSE_MS;
     use crate::check::fixture::{ASYNC, Fixture, SYNC, finds, passes};
-    use crate::history::Fault;
+    use crate::history::{Fault, Sync};
+
+    #[test]
+    fn only_a_power_loss_of_a_majority_takes_recent_records_with_asynchronous_flush() {
+        for (flush, is_majority, delay_ms, is_allowed) in [
+            (Sync::Async, true, 100, true),
+            (Sync::Sync, true, 100, false),
+            (Sync::Async, false, 100, false),
+            (Sync::Async, true, EXCUSE_MS + 100, false),
+        ] {
+            let mut fixture = Fixture::clean();
+            fixture.history.topics[usize::from(SYNC)].flush = flush;
+            let cut_ms = fixture.lose_last_seen(SYNC).time_ms + delay_ms;
+            fixture.fault_of_leader(cut_ms, Fault::PowerLoss);
+            if is_majority {
+                fixture.fault_of_follower(cut_ms, Fault::PowerLoss);
+            }
+            if is_allowed {
+                assert_eq!(passes(&fixture).topics[usize::from(SYNC)].lost_allowed, 1);
+            } else {
+                finds(&fixture, "lost");
+                finds(&fixture, "stable_reads");
+            }
+        }
+    }
 
     #[test]
     fn a_loss_with_synchronous_replication() {

@@ -2,25 +2,37 @@
 //!
 //! A group member may start anywhere after an assignment; `committed_offsets` checks that position.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::lost::may_be_unflushed;
 use crate::check::{Findings, View};
 use crate::history::{Event, PartitionKey};
 
 pub fn check(view: &View, findings: &mut Findings) {
     let mut next: BTreeMap<(u32, PartitionKey), i64> = BTreeMap::new();
+    // The readers that have received a record that a power loss has then taken. Each must go back once.
+    let mut truncated = BTreeSet::new();
     for event in &view.history.events {
         match event {
-            &Event::Seen { time_ms, reader, partition_key, offset, .. } => {
+            &Event::Seen { time_ms, reader, partition_key, offset, value } => {
                 if let Some(expected) = next.insert((reader, partition_key), offset + 1)
                     && expected != offset
+                    && !(offset < expected && truncated.remove(&(reader, partition_key)))
                 {
                     let text = format!("reader {reader} received offset {offset} at {time_ms} ms, expected {expected}");
                     findings.at("read_order", partition_key, text);
                 }
+                if may_be_unflushed(view, partition_key, time_ms)
+                    && view.final_value(partition_key, offset) != Some(value)
+                {
+                    truncated.insert((reader, partition_key));
+                }
             }
             Event::ReaderReset { time_ms, reader, partition_key, error } => {
                 next.remove(&(*reader, *partition_key));
+                if truncated.remove(&(*reader, *partition_key)) {
+                    continue;
+                }
                 findings.at(
                     "read_order",
                     *partition_key,

@@ -1,7 +1,8 @@
-//! Checks that a consumed record stays unchanged at its offset, in every mode.
+//! Checks that a consumed record stays unchanged at its offset, unless a majority lost power before its flush.
 
 use std::collections::BTreeSet;
 
+use super::lost::may_be_unflushed;
 use crate::check::{Findings, View};
 use crate::history::Event;
 
@@ -11,7 +12,10 @@ pub fn check(view: &View, findings: &mut Findings) {
     for event in &view.history.events {
         let &Event::Seen { time_ms, reader, partition_key, offset, value } = event else { continue };
         let now = view.final_value(partition_key, offset);
-        if now == Some(value) || !reported.insert((partition_key, offset, value)) {
+        if now == Some(value)
+            || may_be_unflushed(view, partition_key, time_ms)
+            || !reported.insert((partition_key, offset, value))
+        {
             continue;
         }
         let became = match now {
