@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests Duolog, or the real brokers, with real clients. See docs/internals/conformance.md.
+"""Tests Duolog, or the real brokers, with real clients. See docs/internals/testing.md.
 
 Exit codes: 0 if all results are as expected, 1 if any is not, 2 if the tests could not start.
 """

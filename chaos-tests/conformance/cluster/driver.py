@@ -1,4 +1,4 @@
-"""The differential test of three nodes against three: healthy, and then with one node dead. See docs/internals/conformance.md."""
+"""The differential test of three nodes against three: healthy, and then with one node dead. See docs/internals/testing.md."""
 import roles
 import tools
 from clusters import VICTIM, Clusters

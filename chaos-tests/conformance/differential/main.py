@@ -1,6 +1,6 @@
 """The differential test: sends the same seeded requests to Kafka and to Duolog, and compares the responses.
 
-See docs/internals/conformance.md.
+See docs/internals/testing.md.
 """
 import re
 from collections import Counter, defaultdict

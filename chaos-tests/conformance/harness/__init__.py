@@ -1,4 +1,4 @@
-"""What all parts of the conformance run share. See docs/internals/conformance.md."""
+"""What all parts of the conformance run share. See docs/internals/testing.md."""
 from argparse import Namespace
 from pathlib import Path
 

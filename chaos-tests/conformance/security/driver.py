@@ -1,4 +1,4 @@
-"""The part security: real clients and tools against a secured cluster. See docs/internals/conformance.md."""
+"""The part security: real clients and tools against a secured cluster. See docs/internals/testing.md."""
 import base64
 import contextlib
 import functools
