@@ -1,4 +1,4 @@
-//! The layering of the crates, and the sole owners of the large dependencies. `docs/internals/architecture.md` has the diagram.
+//! The layering of the crates, and the sole owners of the large dependencies. `docs/internals/architecture.md` has an outline.
 //!
 //! A crate may use everything below it, at any depth. An unknown crate is rejected, so that a new one gets its layer on
 //! purpose. The rules also apply to tests and build scripts. From `broker` upwards, tests may use `test-broker`.
