@@ -27,7 +27,7 @@ use crate::deferred::DeferredService;
 use crate::error::{BrokerError, ItemResult};
 use crate::message::DeferredHandle;
 use crate::message::properties::store_time;
-use crate::metadata::image::Topic;
+use crate::metadata::image::{MetadataImage, Topic};
 use crate::replica::term::LeaderTerm;
 use crate::replica::{PARK_MAX, Replica, disk_read};
 
@@ -145,7 +145,7 @@ async fn of_group(service: &DeferredService, term: &LeaderTerm) -> ItemResult<Ve
     let Some(now) = term.replica.clock().confirmed() else { return Ok(Vec::new()) };
     let is_exhausted = |due: &Due| due.checks >= due.topic.row.config.transaction_checks_max();
     let (mut to_park, mut due): (Vec<Due>, Vec<Due>) =
-        disk_read::cold(|| due(service, term, now)).await?.into_iter().partition(is_exhausted);
+        disk_read::cold(|| due(&service.metadata.catalog(), term, now)).await?.into_iter().partition(is_exhausted);
     let claims: Vec<CheckBack> = due.iter().map(|due| due.again_in(now, CLAIM_TIME_MAX)).collect();
     let claimed = propose(term, claims, |due| DeferredCommand::Claim { due }).await?;
     let mut numbers = 0_u32..;
@@ -175,27 +175,26 @@ async fn of_group(service: &DeferredService, term: &LeaderTerm) -> ItemResult<Ve
 }
 
 /// Due half messages, up to the limits of one scan: the oldest, and as many that overtake a backlog.
-fn due(service: &DeferredService, term: &LeaderTerm, now: TimestampMs) -> ItemResult<Vec<Due>> {
+fn due(catalog: &MetadataImage, term: &LeaderTerm, now: TimestampMs) -> ItemResult<Vec<Due>> {
     let tables = term.replica.unchecked_tables();
     let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, SCAN_MESSAGES_MAX);
     let timers = term.timers.check_backs.scan(read)?;
-    let (mut due, count) = with_rows(service, &*tables, &timers, now)?;
+    let (mut due, count) = with_rows(catalog, &*tables, &timers, now)?;
     let last = timers[..count].last().filter(|_| count < timers.len() || count == SCAN_MESSAGES_MAX);
     let last = last.filter(|_| timers.get(count).is_none_or(|next| next.time <= now));
     let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, TURN_ROWS);
-    due.extend(with_rows(service, &*tables, &term.timers.check_backs.take_turns(last, now, count, read)?, now)?.0);
+    due.extend(with_rows(catalog, &*tables, &term.timers.check_backs.take_turns(last, now, count, read)?, now)?.0);
     Ok(due)
 }
 
 /// The open half messages of the first timers, up to the byte limit. Also returns the number of these timers.
 fn with_rows(
-    service: &DeferredService,
+    catalog: &MetadataImage,
     tables: &dyn TableReader,
     timers: &[reader::Timer],
     now: TimestampMs,
 ) -> ItemResult<(Vec<Due>, usize)> {
     let mut due = Vec::new();
-    let catalog = service.metadata.catalog();
     let mut bytes = 0;
     let mut count = 0;
     for timer in timers.iter().take_while(|timer| timer.time <= now) {
