@@ -101,10 +101,19 @@ pub enum Subject {
     /// The run owns the nodes.
     #[default]
     Temporary,
+    /// The run owns the nodes, and each runs in an emulated machine. Its pace and its waits say nothing about Duolog.
+    VirtualMachines,
     /// A Duolog cluster whose faults are commands.
     Deployment,
     /// A deployment with Kafka's contract. Asynchronous replication stands for `acks=1` without idempotence.
     PlainKafka,
+}
+
+impl Subject {
+    /// Whether the run has started the nodes itself.
+    pub fn is_temporary(self) -> bool {
+        matches!(self, Self::Temporary | Self::VirtualMachines)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -486,6 +495,16 @@ pub enum Event {
         broker_group: u32,
         applied_index: u64,
         hash: String,
+    },
+    /// A record of the compacted topic was acknowledged. Each key has one producer.
+    KeyAcked {
+        key: u32,
+        sequence: u64,
+    },
+    /// A record of the final read of the compacted topic.
+    KeyRead {
+        key: u32,
+        value: Value,
     },
     /// The loss reports, at the end of a run.
     Losses(losses::Losses),

@@ -7,6 +7,7 @@ pub mod availability;
 pub mod bucket;
 pub mod check_back;
 pub mod committed_offsets;
+pub mod compaction;
 mod deployment;
 pub mod enough;
 pub mod fixture;
@@ -136,6 +137,7 @@ pub fn check(history: &History) -> Findings {
     records::order::check(&view, &mut findings);
     records::high_watermark::check(&view, &mut findings);
     committed_offsets::check(&view, &mut findings);
+    compaction::check(&history.events, &mut findings);
     nodes::equal_replicas::check(&view, &mut findings);
     nodes::liveness::check(&view, &mut findings);
     nodes::full_disk::check(&view, &mut findings);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::check::{Findings, View};
-use crate::history::{Event, Subject};
+use crate::history::Event;
 
 pub fn check(view: &View, findings: &mut Findings) {
     // (broker group, node) → (applied index, hash) of the last report.
@@ -15,7 +15,7 @@ pub fn check(view: &View, findings: &mut Findings) {
     }
     let run = &view.history.run;
     // Other clients may keep the replicas of a deployment at different indexes.
-    if last.is_empty() && run.subject == Subject::Temporary && run.node_count > 1 && !run.without_faults {
+    if last.is_empty() && run.subject.is_temporary() && run.node_count > 1 && !run.without_faults {
         findings.inconclusive.push("no replica reported its state hash".to_owned());
     }
     let mut reference: BTreeMap<u32, (u32, u64, &str)> = BTreeMap::new();
