@@ -78,10 +78,19 @@ impl Node {
 
     /// Like [`Node::start`], with changes to the command, such as its environment.
     pub fn start_with(&mut self, customize: impl FnOnce(&mut Command)) -> Result<()> {
+        self.spawn(self.command("start"), customize)
+    }
+
+    /// Like [`Node::start`], with another process that runs the node, such as a virtual machine.
+    pub fn start_as(&mut self, command: Command) -> Result<()> {
+        self.spawn(command, |_| {})
+    }
+
+    /// `customize` comes last, so that it can replace the output.
+    fn spawn(&mut self, mut command: Command, customize: impl FnOnce(&mut Command)) -> Result<()> {
         ensure!(self.pid().is_none(), "node {} is already running", self.id);
         let log = File::options().create(true).append(true).open(self.log());
         let log = log.with_context(|| format!("cannot write {}", self.log().display()))?;
-        let mut command = self.command("start");
         isolate(command.stdout(log.try_clone()?).stderr(log));
         let owner = process::getpid();
         // SAFETY: the closure only makes system calls that are async-signal-safe.
@@ -93,7 +102,7 @@ impl Node {
             });
         }
         customize(&mut command);
-        let child = command.spawn().with_context(|| format!("cannot start {}", self.binary.display()))?;
+        let child = command.spawn().with_context(|| format!("cannot start {}", command.get_program().display()))?;
         self.process = Process::Started { child, is_paused: false };
         Ok(())
     }

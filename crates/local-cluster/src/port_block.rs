@@ -20,7 +20,7 @@ const PORTS_PER_BROKER_GROUP: u16 = 3;
 pub struct PortBlock {
     first: u16,
     /// The UDP port with the number of each unit's first port. Binding it is atomic, and the kernel releases it with the process.
-    _locks: Vec<UdpSocket>,
+    locks: Vec<UdpSocket>,
 }
 
 impl PortBlock {
@@ -43,7 +43,7 @@ impl PortBlock {
             if let Ok(locks) = units.map(|port| UdpSocket::bind(address(port))).collect::<Result<Vec<_>, _>>()
                 && (first..first + count).all(|port| TcpListener::bind(address(port)).is_ok())
             {
-                return Ok(Self { first, _locks: locks });
+                return Ok(Self { first, locks });
             }
         }
         bail!(
@@ -55,6 +55,11 @@ impl PortBlock {
 
     pub fn ports(&self) -> Ports {
         Ports::consecutive(self.first, REMOTING_DISTANCE)
+    }
+
+    /// Every port of the block.
+    pub fn range(&self) -> Range<u16> {
+        self.first..self.first + self.locks.len() as u16 * UNIT_PORTS
     }
 
     /// The other ports of the block, for relays and further listeners.
