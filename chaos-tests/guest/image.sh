@@ -15,7 +15,7 @@ shift 2
 PATH=$PATH:/usr/sbin
 
 missing=()
-for need in qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils mmdebstrap mkfs.xfs:xfsprogs mke2fs:e2fsprogs cpio depmod:kmod xz:xz-utils; do
+for need in qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils mmdebstrap mkfs.xfs:xfsprogs mke2fs:e2fsprogs cpio depmod:kmod xz:xz-utils strip:binutils; do
   command -v "${need%:*}" > /dev/null || missing+=("${need#*:}")
 done
 if ((${#missing[@]} > 0)); then
@@ -30,8 +30,9 @@ if [ "$(cat packages.txt 2> /dev/null)" != "$packages" ]; then
   # The packages are only unpacked: no maintainer script runs.
   mmdebstrap --quiet --mode=chrootless --variant=extract --skip=chroot/mount --include="$packages" trixie packages
   kernel=$(ls packages/usr/lib/modules)
-  # An emulated CPU needs seconds to decompress a module.
+  # An emulated CPU needs seconds to decompress a module, and to verify its signature and its type information.
   find packages/usr/lib/modules -name '*.ko.xz' -print0 | xargs -0 xz --decompress
+  find packages/usr/lib/modules -name '*.ko' -print0 | xargs -0 strip --strip-debug --remove-section=.BTF
   depmod -b packages "$kernel"
   echo "$packages" > packages.txt
 fi
