@@ -1,4 +1,4 @@
-//! The intensity of a run. Both loads have the same faults and checkers.
+//! The intensity of a run. All loads have the same faults and checkers.
 //! Only the full load continues until the last membership change has ended.
 
 use std::path::Path;
@@ -11,6 +11,7 @@ use duolog_types::quick_build_notice;
 
 /// The light load polls and sends this many times less often.
 const SLOWDOWN: u32 = 5;
+const SLOWDOWN_EMULATED: u32 = 20;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Load {
@@ -19,6 +20,9 @@ pub enum Load {
     Full,
     /// Fewer requests, so that three nodes of the quick build fit on two cores.
     Light,
+    /// Still fewer requests and longer timeouts, so that three emulated machines fit on two cores.
+    #[value(skip)]
+    Emulated,
 }
 
 impl Load {
@@ -35,6 +39,7 @@ impl Load {
         match self {
             Self::Full => 1,
             Self::Light => SLOWDOWN,
+            Self::Emulated => SLOWDOWN_EMULATED,
         }
     }
 

@@ -15,9 +15,9 @@ use duolog_checker::check::{self, Findings, Verdict};
 use duolog_checker::history::{Event, History};
 use duolog_kafka_client::Address;
 
-use duolog_chaos::cluster::SCALED_NODES;
+use duolog_chaos::cluster::{FileSystem, Machines, SCALED_NODES};
 use duolog_chaos::deployment::{self, Commands};
-use duolog_chaos::faults::Kind;
+use duolog_chaos::faults::{Kind, power_cuts};
 use duolog_chaos::load::Load;
 use duolog_chaos::report::{self, ReportNotes, progress};
 use duolog_chaos::run::clients::Workloads;
@@ -114,6 +114,29 @@ struct Options {
     check: Option<PathBuf>,
     #[command(flatten)]
     deployment: DeploymentOptions,
+    #[command(flatten)]
+    machines: MachineOptions,
+}
+
+#[derive(Args)]
+#[command(next_help_heading = "Power cuts in virtual machines (cargo xtask power-cuts)")]
+#[group(requires = "machine_image")]
+struct MachineOptions {
+    /// Run each node under QEMU, and cut its power. The directory is the output of chaos-tests/guest/node.sh.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["check", "upgrade_from", "nodes", "tls", "target", "scenario", "faults", "load"])]
+    machine_image: Option<PathBuf>,
+    /// The file system of the nodes' disks.
+    #[arg(long, default_value = "xfs")]
+    file_system: FileSystem,
+    /// Comma-separated activities to interrupt, each with a cut of one machine and with one of all. Default: all.
+    #[arg(long, value_delimiter = ',', value_name = "ACTIVITIES")]
+    during: Vec<power_cuts::Activity>,
+    /// The least number of cuts. A cut of all machines counts once.
+    #[arg(long, default_value_t = 25)]
+    cuts: u32,
+    /// Omit the flush of the log, and cut all machines each time. The run must be violated. A release rejects this.
+    #[arg(long)]
+    omit_flush: bool,
 }
 
 #[derive(Args)]
@@ -202,6 +225,7 @@ fn run_new(options: &Options) -> Result<Outcome> {
     if options.rehearsal_level && Load::for_binary(&binary)? != Load::Light {
         bail!("--rehearsal-level: {} is not a quick build; omit the option", binary.display());
     }
+    let power_cuts = power_cuts(&options.machines);
     let settings = Settings {
         load: load(options, &binary)?,
         binary,
@@ -213,9 +237,10 @@ fn run_new(options: &Options) -> Result<Outcome> {
         node_count: options.nodes,
         tls: options.tls,
         workloads: workloads(options),
-        with_bucket: !options.no_bucket,
-        faults: chosen(options)?,
+        with_bucket: !options.no_bucket && power_cuts.is_none(),
+        faults: if power_cuts.is_some() { Vec::new() } else { chosen(options)? },
         scenario: options.scenario,
+        power_cuts,
         keep: options.keep,
     };
     progress(&format!("seed {seed}"));
@@ -226,8 +251,15 @@ fn run_new(options: &Options) -> Result<Outcome> {
     outcome.with_context(|| format!("data and logs are in {}", settings.dir.display()))
 }
 
+fn power_cuts(options: &MachineOptions) -> Option<power_cuts::Settings> {
+    let image = options.machine_image.clone()?;
+    let machines = Machines { image, file_system: options.file_system, omits_flush: options.omit_flush };
+    Some(power_cuts::Settings { machines, activities: options.during.clone(), count_min: options.cuts })
+}
+
 fn load(options: &Options, binary: &Path) -> Result<Load> {
     match options.load {
+        _ if options.machines.machine_image.is_some() => Ok(Load::Emulated),
         Some(load) => Ok(load),
         // Nodes that wait for a core miss their heartbeats, and the balancer then never comes to rest.
         None if options.scenario.is_some() && available_parallelism()?.get() < SCALED_NODES as usize => Ok(Load::Light),
@@ -286,6 +318,7 @@ fn workloads(options: &Options) -> Workloads {
         with_transactions: is_duolog && !options.no_transactions,
         with_share_group: is_duolog && !options.no_share_group,
         with_check_back: is_duolog && !options.no_check_back,
+        with_compaction: options.machines.machine_image.is_some(),
         config_names: if is_duolog { names } else { ConfigNames::PlainKafka },
         modes: options.mode.clone(),
         records_per_second: options.rate,

@@ -12,6 +12,7 @@ use serde::Deserialize;
 
 use crate::client;
 use crate::cluster::Node;
+use crate::load::Load;
 use crate::workload::{Shared, Stop};
 
 const EVERY: Duration = Duration::from_millis(500);
@@ -48,7 +49,7 @@ impl Leaders {
 /// Polls the metadata for leaders until stopped.
 pub fn follow_leaders(shared: &Shared, leaders: &Leaders, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
-    repeat(stop, EVERY, || {
+    repeat(stop, if shared.load == Load::Emulated { shared.load.interval(EVERY) } else { EVERY }, || {
         let Ok(metadata) = consumer.fetch_metadata(None, client::REQUEST_TIMEOUT) else { return };
         for (topic, of_topic) in (0u16..).zip(&shared.topics) {
             let found = metadata.topics().iter().find(|found| found.name() == of_topic.name);

@@ -17,6 +17,8 @@ pub struct Bootstrap {
     /// A name has addresses of both families, as `localhost` often does, and the node may listen only on IPv4.
     /// The restriction is not the default, because it fails on a machine whose only IPv4 address is 127.0.0.1.
     pub(super) prefers_ipv4: bool,
+    /// The nodes may take seconds to respond. Eager clients would then keep them busy with new connections.
+    pub(crate) is_slow: bool,
     /// librdkafka needs a group even for a reader that never joins it.
     pub(crate) unused_group: String,
 }
@@ -25,7 +27,14 @@ pub struct Bootstrap {
 impl From<String> for Bootstrap {
     fn from(servers: String) -> Self {
         let unused_group = "chaos-unused".to_owned();
-        Self { servers, security: Security::default(), tls_files: None, prefers_ipv4: false, unused_group }
+        Self {
+            servers,
+            security: Security::default(),
+            tls_files: None,
+            prefers_ipv4: false,
+            is_slow: false,
+            unused_group,
+        }
     }
 }
 

@@ -38,6 +38,15 @@ pub fn base(bootstrap: &Bootstrap) -> ClientConfig {
         .set("retry.backoff.ms", "50")
         // Closed connections are expected.
         .set("log.connection.close", "false");
+    if bootstrap.is_slow {
+        config
+            .set("reconnect.backoff.ms", "1000")
+            .set("reconnect.backoff.max.ms", "3000")
+            .set("topic.metadata.refresh.interval.ms", "10000")
+            .set("socket.connection.setup.timeout.ms", "20000")
+            .set("socket.timeout.ms", "20000")
+            .set("retry.backoff.ms", "500");
+    }
     bootstrap.configure(&mut config);
     config
 }

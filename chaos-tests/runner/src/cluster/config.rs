@@ -5,7 +5,8 @@ use std::time::Duration;
 use duolog_local_cluster::{self as local, Config, PortBlock, Ports, SecurityFiles, address};
 use serde_json::json;
 
-use super::node::{BOOT_ID_FILE, FREE_BYTES_FILE};
+use super::machine::{DATA_DIR, GUEST_ADDRESS, Machines};
+use super::node::{BOOT_ID_FILE, FREE_BYTES_FILE, MEMORY_LIMIT_BYTES};
 use crate::load::Load;
 use crate::net::Route;
 
@@ -37,8 +38,11 @@ const INITIAL_REBALANCE_DELAY_MS: u64 = 500;
 /// Every clock jump lasts long enough for a check of what has expired.
 const EXPIRY_INTERVAL_MS: u64 = 1_000;
 
+/// The interval of compaction and of the cleaner in a virtual machine, so that a cut can wait for the next pass.
+const MACHINE_INTERVAL_MS: u64 = 3_000;
+
 /// The fault injection mechanisms that a run needs.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Plan {
     /// Scales the intervals of the cleaner and the scrubber, whose passes cost more as the log grows.
     pub load: Load,
@@ -60,34 +64,37 @@ pub struct Plan {
     pub slow_elections: bool,
     /// The interval of the garbage collection in the bucket, if it is not the default.
     pub collect_interval: Option<Duration>,
+    /// Each node runs in a virtual machine.
+    pub machines: Option<Machines>,
 }
 
 impl Plan {
     /// The ports of `[listen]`. With TLS they are spare ones, and the runner's clients use named plaintext listeners.
-    fn listen_ports(self, block: &PortBlock) -> Ports {
+    fn listen_ports(&self, block: &PortBlock) -> Ports {
         let [kafka, rocketmq, http, ..] = block.spare();
         if self.tls { Ports { kafka, rocketmq, http, remoting: 0, ..block.ports() } } else { block.ports() }
     }
 
     /// The ports of `[[nodes]]`.
-    pub(super) fn advertised_ports(self, block: &PortBlock) -> Ports {
+    pub(super) fn advertised_ports(&self, block: &PortBlock) -> Ports {
         let ([.., grpc], listen) = (block.spare(), self.listen_ports(block));
         if self.relays { Ports { grpc, ..listen } } else { listen }
     }
 
     /// The relay of the node in this network slot.
-    pub(super) fn route(self, node: u32, block: &PortBlock) -> Route {
+    pub(super) fn route(&self, node: u32, block: &PortBlock) -> Route {
         Route { node, relay_port: self.advertised_ports(block).grpc, target_port: block.ports().grpc }
     }
 
     /// The config of a node without TLS. It joins the founders unless it is one of them. All ports are the advertised ones.
-    pub(super) fn config(self, node: &local::Node, ports: Ports, founders: &[Ports]) -> Config {
+    pub(super) fn config(&self, node: &local::Node, ports: Ports, founders: &[Ports]) -> Config {
         let mut config = match founders.contains(&ports) {
             true => Config::new("chaos", node, &Vec::from_iter((0..).zip(founders.iter().copied()))),
             false => Config::joining("chaos", node, ports, founders),
         };
         let broker_groups = match self.load {
             Load::Light if !self.scales => BROKER_GROUPS_LIGHT,
+            Load::Emulated => BROKER_GROUPS_LIGHT,
             Load::Light | Load::Full => BROKER_GROUPS,
         };
         config.merge(json!({
@@ -127,7 +134,7 @@ impl Plan {
         config
     }
 
-    pub(super) fn add_tls(self, config: &mut Config, block: &PortBlock, security: &SecurityFiles) {
+    pub(super) fn add_tls(&self, config: &mut Config, block: &PortBlock, security: &SecurityFiles) {
         let (plain, tls) = (block.ports(), self.listen_ports(block));
         let listeners =
             [("kafka", plain.kafka), ("rocketmq", plain.rocketmq), ("remoting", plain.remoting), ("http", plain.http)];
@@ -143,5 +150,31 @@ impl Plan {
             },
             "listeners": listeners.map(listener),
         }));
+    }
+}
+
+/// Changes the config for a node in a virtual machine. It has its own boot id and disk, and shares no bucket.
+pub(super) fn move_to_machine(config: &mut Config, ports: Ports, machines: &Machines) {
+    let listen = |port| format!("{GUEST_ADDRESS}:{port}");
+    config.set_host(HOST_NAME);
+    config.merge(json!({
+        "raft": { "heartbeat_interval_ms": 500, "election_timeout_min_ms": 3_000, "election_timeout_max_ms": 4_000 },
+        "data_dir": DATA_DIR,
+        "boot_id_path": null,
+        "bucket": null,
+        "memory": { "limit_bytes": MEMORY_LIMIT_BYTES },
+        "broker": { "compaction_check_interval_ms": MACHINE_INTERVAL_MS, "retention_check_interval_ms": null, "offsets_retention_check_interval_ms": null, "producer_id_expiration_check_interval_ms": null },
+        // A pass over all files every few seconds would take most of an emulated CPU.
+        "log": { "scrub_interval_ms": null, "cleaner_interval_ms": MACHINE_INTERVAL_MS },
+        "listen": {
+            "kafka": listen(ports.kafka),
+            "rocketmq": listen(ports.rocketmq),
+            "remoting": listen(ports.remoting),
+            "http": listen(ports.http),
+            "grpc": listen(ports.grpc),
+        },
+    }));
+    if machines.omits_flush {
+        config.merge(json!({ "testing": { "omit_flush": true } }));
     }
 }

@@ -10,7 +10,7 @@ use std::process::Child;
 
 use anyhow::{Context, Result};
 
-use super::{Node, Operator};
+use super::{HEALTH_LIMIT, Node, Operator};
 
 pub struct Guest {
     pub(super) node: Node,
@@ -55,7 +55,7 @@ impl Guest {
 
     /// Whether it is certainly past the checks of its first start.
     pub fn has_started(&self) -> bool {
-        self.membership != Membership::Joining || self.node.is_healthy()
+        self.membership != Membership::Joining || self.node.is_healthy_within(HEALTH_LIMIT)
     }
 
     /// Whether the process may exit because the node was removed or is being removed.

@@ -5,6 +5,7 @@
 mod bucket;
 mod config;
 mod guest;
+mod machine;
 mod node;
 mod restored;
 mod segments;
@@ -13,6 +14,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -27,9 +29,12 @@ use crate::preload::{self, Control};
 pub use bucket::Backup;
 pub use config::{DISK_FREE_BYTES_MIN, HOST_NAME, Plan, SCALED_NODES, SCRUB_BYTES_PER_SECOND};
 pub use guest::{Guest, Step};
+pub use machine::{FileSystem, Machines};
 pub use node::{Build, Node};
 pub use restored::RestoredNode;
 
+const HEALTH_LIMIT: Duration = Duration::from_millis(400);
+pub const MACHINE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const PAGE_LIMIT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy)]
@@ -89,7 +94,7 @@ impl Cluster {
             founder_count: node_count as usize,
             network,
             dir: dir.clone(),
-            plan,
+            plan: plan.clone(),
             guest: None,
             former: Vec::new(),
             port_blocks,
@@ -173,6 +178,12 @@ impl Cluster {
         self.spawn(node)
     }
 
+    /// Gives the stopped virtual machine of a node an empty disk.
+    pub fn replace_disk(&self, node: u32) -> Result<()> {
+        let machines = self.plan.machines.as_ref().context("only a virtual machine has a disk of its own")?;
+        machines.format(&self.nodes[node as usize].local)
+    }
+
     /// Restarts a stopped node with a build, which its later restarts keep.
     pub fn restart_with(&mut self, node: u32, build: Build) -> Result<()> {
         self.node(node).local.binary = self.binary_of(build).to_path_buf();
@@ -228,12 +239,17 @@ impl Cluster {
     }
 
     pub fn unhealthy(&self) -> Vec<u32> {
-        self.staying().filter(|node| !node.is_healthy()).map(|node| node.id).collect()
+        let limit = if self.plan.machines.is_some() { PAGE_LIMIT } else { HEALTH_LIMIT };
+        self.staying().filter(|node| !node.is_healthy_within(limit)).map(|node| node.id).collect()
     }
 
     /// Waits until all nodes are healthy. Fails early if a process exits.
     pub fn wait_healthy(&mut self, limit: Duration) -> Result<()> {
-        local::wait_ready(limit, || Ok(self.nodes.iter_mut().map(|node| node.local.status()).collect()))?;
+        local::wait_ready(limit, || {
+            // QEMU keeps each connection for a minute, and polls them all.
+            sleep(if self.plan.machines.is_some() { MACHINE_POLL_INTERVAL } else { Duration::ZERO });
+            Ok(self.nodes.iter_mut().map(|node| node.local.status()).collect())
+        })?;
         if self.preload.is_some() && !self.nodes.iter().all(|node| node.control.is_alive()) {
             bail!(
                 "{} did not load the preloaded library: expected a dynamically linked binary for this machine; omit \
@@ -338,13 +354,22 @@ impl Cluster {
         if let Some(security) = &self.security {
             self.plan.add_tls(&mut config, block, security);
         }
+        if let Some(machines) = &self.plan.machines {
+            config::move_to_machine(&mut config, block.ports(), machines);
+            machines.format(&node)?;
+        }
         config.write(&node)?;
         Node::new(node, build)
     }
 
     fn spawn(&mut self, id: u32) -> Result<()> {
         let node = &mut self.nodes[id as usize];
-        node.spawn(self.preload.as_deref(), self.plan.rehearsal_level)?;
+        match &self.plan.machines {
+            Some(machines) => {
+                node.local.start_as(machines.command(&node.local, self.port_blocks[id as usize].range()))?
+            }
+            None => node.spawn(self.preload.as_deref(), self.plan.rehearsal_level)?,
+        }
         if let Some(network) = &self.network {
             network.set_process(id, node.local.pid());
         }

@@ -23,7 +23,6 @@ const SHADOW_DIR: &str = "shadow";
 pub(super) const MEMORY_LIMIT_BYTES: u64 = 512 << 20;
 /// The simulated free space of a disk that is not full.
 const AMPLE_FREE_BYTES: u64 = 100 << 30;
-const HEALTH_LIMIT: Duration = Duration::from_millis(400);
 
 /// The two sides of an upgrade. Without one, all nodes run the newer build.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,8 +66,8 @@ impl Node {
         self.local.pid().is_some() && !self.local.is_paused()
     }
 
-    pub fn is_healthy(&self) -> bool {
-        self.is_running() && self.local.is_healthy_within(HEALTH_LIMIT)
+    pub(super) fn is_healthy_within(&self, limit: Duration) -> bool {
+        self.is_running() && self.local.is_healthy_within(limit)
     }
 
     pub fn send_sighup(&self) {

@@ -17,7 +17,7 @@ use crate::observe::{self, Leaders};
 use crate::workload::Shared;
 use crate::workload::defaults::{VERDICT_TIME, WaitWatch};
 
-const CALM_MS: Range<u64> = 200..1_000;
+pub const CALM_MS: Range<u64> = 200..1_000;
 /// The time from a process's exit to its restart.
 pub const DOWN_MS: Range<u64> = 0..1_500;
 

@@ -20,6 +20,7 @@ pub mod members;
 pub mod neighbours;
 mod network;
 mod pause;
+pub mod power_cuts;
 pub mod scale;
 mod surroundings;
 mod transfer;

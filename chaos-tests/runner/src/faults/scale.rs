@@ -81,7 +81,7 @@ fn split(context: &mut FaultContext, kinds: &[Kind]) -> Result<bool> {
 }
 
 /// Starts the split of one of the first `count` data groups. A group that moves or has a single partition rejects it.
-fn request_split(context: &mut FaultContext, count: u32) -> Result<bool> {
+pub(super) fn request_split(context: &mut FaultContext, count: u32) -> Result<bool> {
     wait_for(context, 0, "accept a split", |context| {
         let group = context.random.random_range(1..=count).to_string();
         let has_begun = context.cluster.operate(&["split", "--broker-group", &group, "--no-wait", "--yes"])?;

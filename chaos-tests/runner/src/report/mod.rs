@@ -201,7 +201,7 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
 
 fn origin(history: &History) -> Option<String> {
     let Origin { started_at, versions, cluster, addresses } = history.run.origin.as_ref()?;
-    let kind = if history.run.subject == Subject::Temporary { "temporary cluster" } else { "cluster" };
+    let kind = if history.run.subject.is_temporary() { "temporary cluster" } else { "cluster" };
     let versions = duolog_checker::text::list(&Vec::from_iter(versions), "unknown");
     Some(format!("{started_at}; {kind} {cluster} at {addresses}; version {versions}"))
 }

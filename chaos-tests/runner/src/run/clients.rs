@@ -6,10 +6,12 @@ use std::time::Duration;
 use anyhow::Result;
 use duolog_checker::history::Sync;
 
+use crate::load::Load;
 use crate::observe::{self, Leaders};
 use crate::report::ReportNotes;
 use crate::watchdog::Watchdog;
 use crate::workload::check_back::CheckBack;
+use crate::workload::compacted::Compacted;
 use crate::workload::defaults::Defaults;
 use crate::workload::messages::{self, Messages};
 use crate::workload::shares::Shares;
@@ -33,6 +35,7 @@ pub struct Workloads {
     pub with_transactions: bool,
     pub with_share_group: bool,
     pub with_check_back: bool,
+    pub with_compaction: bool,
     pub config_names: ConfigNames,
     /// Modes to test, as `sync-async`; empty: all.
     pub modes: Vec<String>,
@@ -48,13 +51,14 @@ pub(crate) struct Clients {
     transactions: Option<Transactions>,
     shares: Option<Shares>,
     check_back: Option<CheckBack>,
+    compacted: Option<Compacted>,
     defaults: Option<Defaults>,
 }
 
 impl Workloads {
-    /// Their topic has Duolog's configs.
-    fn has_default_clients(&self) -> bool {
-        self.config_names != ConfigNames::PlainKafka
+    /// Their topic has Duolog's configs. They only measure waits, which say nothing on an emulated machine.
+    fn has_default_clients(&self, shared: &Shared) -> bool {
+        self.config_names != ConfigNames::PlainKafka && shared.load != Load::Emulated
     }
 
     /// Admin requests are not retried, so they all precede the load.
@@ -76,11 +80,14 @@ impl Workloads {
         if self.with_share_group {
             Shares::create_topics(shared, alter_group)?;
         }
-        if self.has_default_clients() {
+        if self.has_default_clients(shared) {
             Defaults::create_topic(shared)?;
         }
         if self.with_check_back {
             CheckBack::create_topics(shared)?;
+        }
+        if self.with_compaction {
+            Compacted::create_topic(shared)?;
         }
         Ok(())
     }
@@ -100,7 +107,8 @@ impl Workloads {
             transactions: self.with_transactions.then(|| Transactions::start(shared)),
             shares: self.with_share_group.then(|| Shares::start(shared)),
             check_back: self.with_check_back.then(|| CheckBack::start(shared)),
-            defaults: self.has_default_clients().then(|| Defaults::start(shared)),
+            compacted: self.with_compaction.then(|| Compacted::start(shared)),
+            defaults: self.has_default_clients(shared).then(|| Defaults::start(shared)),
         })
     }
 }
@@ -113,7 +121,8 @@ impl Clients {
 
     /// Waits for outstanding records and messages, probes each topic, and stops all clients.
     pub fn finish(self, shared: &Arc<Shared>, watchdog: &Watchdog) -> Result<()> {
-        let Self { messages, readers, observers, producers, transactions, shares, check_back, defaults } = self;
+        let Self { messages, readers, observers, producers, transactions, shares, check_back, compacted, defaults } =
+            self;
         watchdog.begin("the clients with default settings");
         let finished = defaults.map_or(Ok(()), Defaults::finish);
         watchdog.begin("the Kafka producers and the probes");
@@ -126,6 +135,8 @@ impl Clients {
         let finished = finished.and(check_back.map_or(Ok(()), CheckBack::finish));
         watchdog.begin("the Kafka transactions");
         let finished = finished.and(transactions.map_or(Ok(()), Transactions::finish));
+        watchdog.begin("the compacted topic");
+        let finished = finished.and(compacted.map_or(Ok(()), Compacted::finish));
         watchdog.begin("the readers to stop");
         readers.join()?;
         watchdog.begin("the observers to stop");

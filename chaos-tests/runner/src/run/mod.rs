@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use duolog_checker::check::{self, Findings, Verdict};
-use duolog_checker::history::{BucketCounts, Event, History, Run, Subject};
+use duolog_checker::history::{BucketCounts, Event, History, Run, Subject, Sync};
 use duolog_checker::recorder::{Recorder, wait_until};
 
 use crate::client::Bootstrap;
 use crate::cluster::{Cluster, HOST_NAME, Plan};
-use crate::faults::{self, FaultContext, Kind, members, neighbours, scale};
+use crate::faults::{self, FaultContext, Kind, members, neighbours, power_cuts, scale};
 use crate::load::Load;
 use crate::observe::{self, Leaders};
 use crate::report::ReportNotes;
@@ -29,6 +29,7 @@ use clients::Workloads;
 
 /// The first startup includes the elections of all groups, on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
+const BOOT_LIMIT: Duration = Duration::from_secs(300);
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 const REPLICAS_LIMIT: Duration = Duration::from_secs(120);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
@@ -68,6 +69,7 @@ pub struct Settings {
     /// The faults to choose from.
     pub faults: Vec<Kind>,
     pub scenario: Option<Scenario>,
+    pub power_cuts: Option<power_cuts::Settings>,
     pub keep: bool,
 }
 
@@ -92,24 +94,14 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         host_names: settings.faults.contains(&Kind::Dns),
         slow_elections: false,
         collect_interval: Some(COLLECT_INTERVAL_MIN.max(settings.duration / COLLECTIONS_PER_RUN)),
+        machines: settings.power_cuts.as_ref().map(|cuts| cuts.machines.clone()),
     };
     let (binary, older) = (&settings.binary, settings.upgrade_from.as_deref());
-    let mut cluster = Cluster::start(binary, older, &settings.dir, settings.node_count, plan)?;
-    cluster.wait_healthy(START_LIMIT)?;
+    let mut cluster = Cluster::start(binary, older, &settings.dir, settings.node_count, plan.clone())?;
+    let has_machines = plan.machines.is_some();
+    cluster.wait_healthy(if has_machines { BOOT_LIMIT } else { START_LIMIT })?;
     progress(&format!("bootstrap servers {}, namesrvAddr {}", cluster.bootstrap(), cluster.name_servers()));
-    let shared = Arc::new(Shared {
-        bootstrap: Bootstrap::local(cluster.bootstrap(), HOST_NAME),
-        prefix: String::new(),
-        topics: topics::of_modes(&settings.workloads.modes, settings.workloads.with_groups),
-        message_topics: if settings.workloads.with_messages {
-            messages::topics::all(settings.load, settings.seed)
-        } else {
-            Vec::new()
-        },
-        load: settings.load,
-        with_bucket: settings.with_bucket,
-        recorder: Arc::new(Recorder::start()),
-    });
+    let shared = Arc::new(shared(settings, &cluster));
     let origin = origin::of_duolog(cluster.describe(START_LIMIT)?, &shared.bootstrap);
     settings.workloads.create_topics(&shared, |group, configs| cluster.alter_group(group, configs))?;
     if shared.with_bucket {
@@ -122,15 +114,19 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         neighbours::prepare(&shared, &cluster)?;
     }
 
-    progress(&format!("load and faults for {} s", settings.duration.as_secs()));
+    progress(&match &settings.power_cuts {
+        Some(cuts) => format!("load and at least {} power cuts", cuts.count_min),
+        None => format!("load and faults for {} s", settings.duration.as_secs()),
+    });
     let leaders = Arc::new(Leaders::default());
     let clients = settings.workloads.start(&shared, &leaders, plan.scales, || start_messages(&shared, &cluster))?;
     let load_begin_ms = shared.recorder.now_ms();
     let mut context = FaultContext::new(&shared, &leaders, &mut cluster, settings.seed, progress, on_fault);
-    match settings.scenario {
-        Some(Scenario::Scale) => scale::run(&mut context, &settings.faults, settings.duration)?,
-        None if older.is_some() => faults::run_with_upgrade(&mut context, &settings.faults, settings.duration)?,
-        None => faults::run(&mut context, &settings.faults, settings.duration)?,
+    match (settings.scenario, &settings.power_cuts) {
+        (_, Some(cuts)) => power_cuts::run(&mut context, cuts)?,
+        (Some(Scenario::Scale), _) => scale::run(&mut context, &settings.faults, settings.duration)?,
+        _ if older.is_some() => faults::run_with_upgrade(&mut context, &settings.faults, settings.duration)?,
+        _ => faults::run(&mut context, &settings.faults, settings.duration)?,
     }
     // Four nodes of the quick build can saturate a small machine, and each election then restarts the snapshot of a new node.
     let must_join_under_load = settings.load == Load::Full;
@@ -178,7 +174,9 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
             .notes
             .push(format!("node {node} did not stop within {} s of SIGTERM and was killed", STOP_LIMIT.as_secs()));
     }
-    cluster.record_memory(&shared.recorder);
+    if !has_machines {
+        cluster.record_memory(&shared.recorder);
+    }
     remarks.error_lines = cluster.read_logs(&shared.recorder)?;
     if let Some(backups) = backups {
         progress("restoring backups");
@@ -200,7 +198,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let faults = faults.chain(plan.scales.then(|| check::enough::SCALE_SCENARIO.to_owned())).collect();
     let run = Run {
         seed,
-        subject: Subject::Temporary,
+        subject: if has_machines { Subject::VirtualMachines } else { Subject::Temporary },
         node_count,
         faults,
         without_faults: false,
@@ -219,6 +217,26 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         fs::remove_dir_all(&settings.dir)?;
     }
     Ok(Outcome { history, findings, remarks })
+}
+
+fn shared(settings: &Settings, cluster: &Cluster) -> Shared {
+    let Workloads { modes, with_groups, with_messages, .. } = &settings.workloads;
+    let mut topics = topics::of_modes(modes, *with_groups);
+    let mut bootstrap = Bootstrap::local(cluster.bootstrap(), HOST_NAME);
+    if settings.load == Load::Emulated {
+        bootstrap.is_slow = true;
+        // The checker of groups allows no loss of a consumed record, which a cut of all machines can cause.
+        topics.iter_mut().for_each(|topic| topic.has_group &= topic.flush == Sync::Sync);
+    }
+    Shared {
+        bootstrap,
+        prefix: String::new(),
+        topics,
+        message_topics: if *with_messages { messages::topics::all(settings.load, settings.seed) } else { Vec::new() },
+        load: settings.load,
+        with_bucket: settings.with_bucket,
+        recorder: Arc::new(Recorder::start()),
+    }
 }
 
 /// Restarts all nodes, and completes a backup. A failure to recover is recorded, not returned.

@@ -1,11 +1,12 @@
 //! The clients of a run. Each Kafka topic has two idempotent producers, a tail reader and optionally a group of two
 //! members. The RocketMQ clients are in [`messages`], and the transactional Kafka clients in [`transactions`].
-//! [`shares`], [`check_back`] and [`defaults`] have topics of their own.
+//! [`shares`], [`check_back`], [`compacted`] and [`defaults`] have topics of their own.
 //!
 //! Each Kafka client is a thread that runs until stopped and writes its events to the recorder.
 
 mod batches;
 pub mod check_back;
+pub mod compacted;
 pub mod defaults;
 pub mod final_read;
 pub mod group;

@@ -37,7 +37,7 @@ pub fn run(shared: &Arc<Shared>, settings: &Settings, stop: &Stop) -> Result<()>
     let &Settings { topic, producer, records_per_second, .. } = settings;
     let mut kafka = connect(shared, settings)?;
     // The records of a burst share their requests. The two producers of a topic alternate.
-    let burst = if shared.load == Load::Light { records_per_second } else { 1 };
+    let burst = if shared.load == Load::Full { 1 } else { records_per_second };
     let pause = Duration::from_secs(1) * burst / records_per_second;
     let mut next_at = Instant::now() + pause * (producer % 2) / 2;
     let mut partitions = (0..kafka.context().outstanding.len()).cycle();
@@ -75,9 +75,13 @@ pub fn connect(shared: &Arc<Shared>, settings: &Settings) -> Result<ThreadedProd
     let outstanding = (0..shared.topics[usize::from(topic)].partition_count).map(|_| AtomicU32::new(0)).collect();
     let context = Reports { shared: Arc::clone(shared), topic, producer, outstanding };
     let mut config = client::producer(&shared.bootstrap);
-    if shared.load == Load::Light {
+    if shared.load != Load::Full {
         // A burst becomes one batch per partition.
         config.set("linger.ms", "50");
+    }
+    if shared.load == Load::Emulated {
+        // Several boots in a row outlast any timeout.
+        config.set("message.timeout.ms", "0");
     }
     if settings.has_acks_1 {
         config.set("acks", "1").set("enable.idempotence", "false");

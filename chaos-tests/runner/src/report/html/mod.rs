@@ -6,7 +6,7 @@ mod series;
 use std::fmt::Write;
 
 use duolog_checker::check::{Findings, TopicCounts, Verdict};
-use duolog_checker::history::{History, Subject};
+use duolog_checker::history::History;
 
 use super::{
     ReportNotes, besides, describe, guarantee, longest_wait_ms, mode, origin, shown, violations_of, workloads,
@@ -27,7 +27,7 @@ pub fn page(history: &History, findings: &Findings, remarks: &ReportNotes) -> St
     );
     html += &header(history, findings, timeline.bands.len());
     // The ids of a deployment need not start at 0.
-    let numbered_nodes = if history.run.subject == Subject::Temporary { history.run.node_count } else { 0 };
+    let numbered_nodes = if history.run.subject.is_temporary() { history.run.node_count } else { 0 };
     let hint = "<p class='muted'>Shaded periods have a fault. Point at a bar to see its details.</p>";
     html += &section("Timeline", &(plot::timeline(&timeline, numbered_nodes) + hint));
     html += &list("Violations", findings.violations.len(), shown(findings).map(|found| describe(history, found)));

@@ -15,13 +15,16 @@ pub fn all(load: Load, seed: u64) -> Vec<MessageTopic> {
     for (bit, kind) in [Kind::Normal, Kind::Fifo, Kind::Delay, Kind::Transaction].into_iter().enumerate() {
         let flushes: &[Sync] = match load {
             Load::Full => &[Sync::Sync, Sync::Async],
+            // A cut of all machines can take consumed messages with asynchronous flush, which no checker allows.
+            Load::Emulated => &[Sync::Sync],
             Load::Light if (seed >> bit) & 1 == 0 => &[Sync::Sync],
             Load::Light => &[Sync::Async],
         };
         topics.extend(flushes.iter().map(|flush| topic(kind, *flush)));
     }
-    topics.push(topic(Kind::Letters, Sync::Async));
-    topics.push(topic(Kind::Filtered, Sync::Async));
+    if load != Load::Emulated {
+        topics.extend([Kind::Letters, Kind::Filtered].map(|kind| topic(kind, Sync::Async)));
+    }
     topics.push(remoting());
     topics
 }

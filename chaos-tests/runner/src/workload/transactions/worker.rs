@@ -139,6 +139,10 @@ impl Worker<'_> {
             .set("message.timeout.ms", &timeout_ms)
             // In librdkafka 2.16, `send_offsets_to_transaction` can ignore its timeout, and block until a connection closes.
             .set("connections.max.idle.ms", CALL_LIMIT.as_millis().to_string());
+        if self.shared.bootstrap.is_slow {
+            // This must not exceed it either.
+            config.set("socket.timeout.ms", &timeout_ms);
+        }
         let producer: Kafka = config.create().expect("valid settings");
         producer.init_transactions(CALL_LIMIT).ok()?;
         Some(producer)
