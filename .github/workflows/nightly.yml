@@ -18,7 +18,8 @@ jobs:
           - { name: bugs, steps: bugs }
           - { name: seeds, steps: seeds determinism }
           - { name: deploy, steps: deploy, prefix: 'sudo -E env "PATH=$PATH"' }
-          - { name: others, steps: "--except conformance,bucket,bugs,seeds,determinism,deploy" }
+          - { name: power-cuts, steps: power-cuts, prefix: 'sudo -E env "PATH=$PATH"' }
+          - { name: others, steps: "--except conformance,bucket,bugs,seeds,determinism,deploy,power-cuts" }
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:

@@ -19,7 +19,9 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 
 use crate::build::console;
-use crate::suites::{bench, bucket_test, chaos, conformance, deploy_check, fuzz, sim, soak, test, workflow_check};
+use crate::suites::{
+    bench, bucket_test, chaos, conformance, deploy_check, fuzz, power_cuts, sim, soak, test, workflow_check,
+};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Duolog's development commands")]
@@ -56,6 +58,8 @@ enum Command {
     Advisories,
     /// Inject faults into real nodes under load, then check the client history.
     Chaos(chaos::Options),
+    /// Cut the power of three nodes in virtual machines, on XFS and on ext4. It takes hours.
+    PowerCuts(power_cuts::Options),
     /// Simulate clusters with faults in virtual time. Each seed is one deterministic run.
     Sim(sim::Options),
     /// Run every check, which takes hours, and print one table. A repeated command continues after an interruption.
@@ -113,6 +117,7 @@ fn run(command: Command) -> Result<()> {
         Command::Lint => lint::run(),
         Command::Advisories => lint::deny::check(&["advisories"]),
         Command::Chaos(options) => chaos::run(&options),
+        Command::PowerCuts(options) => power_cuts::run(&options),
         Command::Sim(options) => sim::run(&options),
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Bench(options) => bench::run(&options),

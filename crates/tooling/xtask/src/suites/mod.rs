@@ -6,6 +6,7 @@ pub mod chaos;
 pub mod conformance;
 pub mod deploy_check;
 pub mod fuzz;
+pub mod power_cuts;
 pub mod sim;
 pub mod soak;
 pub mod test;

@@ -11,8 +11,6 @@ use crate::build::{self, ProfileArgs};
 
 const SIM: &str = "duolog-sim";
 const INJECTED_BUGS_FILE: &str = "crates/testing/sim/src/injected_bug.rs";
-/// Many unoptimized seeds take longer than the optimization. A separate profile would compile the macros and build scripts again.
-const OPTIMIZED: [&str; 2] = ["--config=profile.dev.opt-level=1", "--config=profile.dev.debug-assertions=false"];
 
 #[derive(Args)]
 pub struct Options {
@@ -59,7 +57,7 @@ fn compile(options: &Options) -> Result<PathBuf> {
     let profile: &[&str] = match (options.build.release, options.quick) {
         (true, _) => &["--release"],
         (false, true) => &[],
-        (false, false) => &OPTIMIZED,
+        (false, false) => &build::OPTIMIZED,
     };
     build::prepare()?;
     build::cargo(&[&["build", "--workspace", "--bin", SIM], profile].concat())?;

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use clap::ValueEnum;
 
 use super::inputs::Prebuilt;
-use crate::suites::{bucket_test, fuzz};
+use crate::suites::{bucket_test, fuzz, power_cuts};
 
 /// So many consecutive seeds include the rare themes `scale` and `lost-quorum`.
 const SEEDS_PER_BATCH: u32 = 20;
@@ -63,7 +63,9 @@ impl Requirement {
     /// Returns why this machine does not meet the requirement, or `None` if it does.
     pub fn obstacle(self) -> Option<&'static str> {
         match self {
-            Self::Root => (!rustix::process::geteuid().is_root()).then_some("it needs root to create namespaces"),
+            Self::Root => {
+                (!rustix::process::geteuid().is_root()).then_some("it needs root to create namespaces or guests")
+            }
             Self::AdvisoryDatabase => {
                 let mut git = Command::new("git");
                 git.args(["ls-remote", ADVISORY_DATABASE, "HEAD"]).env("GIT_TERMINAL_PROMPT", "0");
@@ -87,6 +89,11 @@ pub fn all(parts: &[String], injected_bugs: &[String], prebuilt: &Prebuilt) -> V
         Step::new("test/bench", "test --package bench"),
     ];
     steps.extend(of_server(parts, prebuilt));
+    // These build their own server: a release cannot omit its flush, and the quick build is too slow for an emulated CPU.
+    for part in power_cuts::Part::value_variants().iter().map(|part| part.name()) {
+        steps
+            .push(Step::new(&format!("power-cuts/{part}"), &format!("power-cuts {part}")).requiring(Requirement::Root));
+    }
     steps.extend(of_simulation(injected_bugs, prebuilt));
     for target in fuzz::Target::value_variants() {
         let name = target.name();

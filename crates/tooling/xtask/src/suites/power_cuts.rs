@@ -1,0 +1,105 @@
+//! `power-cuts`: makes a guest with the server, and lets the chaos runner cut the power of three such machines.
+
+use std::fs;
+use std::path::{self, PathBuf};
+use std::process::{self, Command, Stdio};
+
+use anyhow::{Context, Result};
+use clap::{Args, ValueEnum};
+
+use crate::build::{self, Profile};
+
+/// The records per second and topic that three emulated machines take on two cores.
+const RATE: &str = "40";
+const CONTROL_CUTS: u32 = 2;
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Part {
+    /// Nodes that omit the flush of their logs must lose `sync/sync` records.
+    Control,
+    /// XFS, and only `sync/sync` topics, so that followers write directly.
+    XfsSync,
+    /// XFS, and all modes.
+    XfsModes,
+    /// The same on ext4.
+    Ext4Sync,
+    Ext4Modes,
+}
+
+impl Part {
+    pub fn name(self) -> String {
+        self.to_possible_value().expect("no part is hidden").get_name().to_owned()
+    }
+
+    fn arguments(self) -> &'static [&'static str] {
+        match self {
+            Self::Control => &["--file-system=xfs", "--mode=sync-sync", "--omit-flush", "--during=load", "--json"],
+            Self::XfsSync => &["--file-system=xfs", "--mode=sync-sync"],
+            Self::XfsModes => &["--file-system=xfs"],
+            Self::Ext4Sync => &["--file-system=ext4", "--mode=sync-sync"],
+            Self::Ext4Modes => &["--file-system=ext4"],
+        }
+    }
+}
+
+#[derive(Args)]
+pub struct Options {
+    /// The runs. Default: all.
+    #[arg(value_name = "PART")]
+    parts: Vec<Part>,
+    /// The least number of cuts in each run but the control.
+    #[arg(long, default_value_t = 25)]
+    cuts: u32,
+    /// The server to test. The control needs a quick build, optimized or not. Default: build it.
+    #[arg(long, value_name = "FILE", requires = "chaos_runner")]
+    binary: Option<PathBuf>,
+    /// The `duolog-chaos` to run. Default: build it.
+    #[arg(long, value_name = "FILE", requires = "binary")]
+    chaos_runner: Option<PathBuf>,
+    /// More options of the runner, after `--`.
+    #[arg(last = true)]
+    rest: Vec<String>,
+}
+
+pub fn run(options: &Options) -> Result<()> {
+    let (server, runner) = match (&options.binary, &options.chaos_runner) {
+        (Some(server), Some(runner)) => (path::absolute(server)?, path::absolute(runner)?),
+        _ => compile()?,
+    };
+    let image = build::cache_dir()?.join("power-cuts");
+    build::run(Command::new(build::root().join("chaos-tests/guest/node.sh")).arg(&image).arg(&server))?;
+    for part in if options.parts.is_empty() { Part::value_variants() } else { &options.parts } {
+        eprintln!("power-cuts: {}", part.name());
+        let cuts = if *part == Part::Control { CONTROL_CUTS } else { options.cuts };
+        let mut command = Command::new(&runner);
+        command.arg("--binary").arg(&server).arg("--machine-image").arg(&image).args(part.arguments());
+        command.args(["--rate", RATE, "--cuts", &cuts.to_string()]).args(&options.rest);
+        match part {
+            Part::Control => check_control(&mut command)?,
+            _ => build::run(&mut command).with_context(|| format!("power-cuts: {} has not passed", part.name()))?,
+        }
+    }
+    Ok(())
+}
+
+fn compile() -> Result<(PathBuf, PathBuf)> {
+    build::prepare()?;
+    build::console::bundle()?;
+    let command = ["build", "--workspace", "--bin", build::SERVER, "--bin", build::CHAOS_RUNNER];
+    build::cargo(&[&command[..], &build::OPTIMIZED].concat())?;
+    Ok((Profile::Quick.dir().join(build::SERVER), Profile::Quick.dir().join(build::CHAOS_RUNNER)))
+}
+
+/// Runs the control, and fails unless the checker finds lost records.
+fn check_control(command: &mut Command) -> Result<()> {
+    let dir = build::target_dir().join(format!("power-cuts-control-{}", process::id()));
+    let output = command.arg("--dir").arg(&dir).stderr(Stdio::inherit()).output().context("cannot run the runner")?;
+    let report = String::from_utf8_lossy(&output.stdout);
+    let is_loss = |line: &&str| {
+        serde_json::from_str(line).is_ok_and(|line: serde_json::Value| line["violation"]["property"] == "lost")
+    };
+    let loss = report.lines().find(is_loss);
+    let loss = loss.with_context(|| format!("power-cuts: nodes without a flush have lost nothing:\n{report}"))?;
+    eprintln!("power-cuts: the control has lost records, as it must: {loss}");
+    Ok(fs::remove_dir_all(dir)?)
+}
