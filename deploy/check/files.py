@@ -1,6 +1,7 @@
 """Checks the deployment files with their own tools and schemas."""
 
 import json
+import re
 
 from tools import DEPLOY, attempt, compose_config, compose_project, expect, helm, helm_objects, expect_failure, run, succeeded
 
@@ -11,8 +12,33 @@ SECRET = {"tls": {"existingSecret": "tls"}}
 PLAINTEXT = {"plaintext": True, "auth": {}}
 PEERS = [{"namespaceSelector": {"matchLabels": {"a": "b"}}}]
 TOPICS = {"topics": [{"name": "a", "partitions": 2, "durability": "sync/async", "config": {"retention.ms": 86_400_000_000}}, {"name": "b"}]}
+DIGEST = "sha256:" + "0" * 64
+PLATFORM = SECRET | TOPICS | {
+    "enabled": True,
+    "fullnameOverride": "brokers",
+    "commonLabels": {"team": "a", "app.kubernetes.io/name": "other", "app.kubernetes.io/component": "other"},
+    "image": {"repository": "duolog", "tag": "1", "digest": DIGEST},
+    "ipFamilies": ["IPv6"],
+    "openShift": True,
+    "service": {"annotations": {"a": "bootstrap"}, "headlessAnnotations": {"a": "headless"}},
+    "external": {"enabled": True, "host": "2001:db8::1", "bootstrap": True, "remoting": True, "http": True, "tlsSecret": "public"}
+    | {"annotations": {"a": "all"}, "annotationsByService": {"1": {"a": "one"}, "shared": {"a": "shared"}}},
+    "ingress": {"enabled": True, "host": "console.example"},
+    "grafanaDashboard": {"enabled": True},
+    "updateStrategy": {"rollingUpdate": {"partition": 2}},
+    "podDisruptionBudget": {"maxUnavailable": 0, "unhealthyPodEvictionPolicy": "IfHealthyBudget"},
+    "livenessProbe": {"failureThreshold": 12},
+    "startupProbe": {"failureThreshold": 60},
+    "dnsConfig": {"options": [{"name": "ndots", "value": "2"}]},
+    "hostAliases": [{"ip": "2001:db8::2", "hostnames": ["bucket.example"]}],
+    "schedulerName": "own",
+    "runtimeClassName": "own",
+    "statefulSetAnnotations": {"a": "b"},
+}
 VALID_VALUES = [
     SECRET,
+    PLATFORM,
+    SECRET | {"ipFamilies": ["IPv4", "IPv6"], "updateStrategy": {"type": "OnDelete"}, "podDisruptionBudget": {"enabled": False}},
     SECRET | TOPICS,
     PLAINTEXT | TOPICS,
     PLAINTEXT | {"serviceMonitor": {"enabled": True}},
@@ -39,6 +65,8 @@ VALID_VALUES = [
             "host": "example.com",
             "remoting": True,
             "http": True,
+            "bootstrap": True,
+            "loadBalancerClass": "example.com/own",
             "annotations": {"a": "b"},
             "loadBalancerSourceRanges": ["192.0.2.0/24"],
         },
@@ -67,6 +95,12 @@ INVALID_VALUES = [
     (SECRET | {"extraContainers": [{"name": "sidecar"}]}, "image"),
     (SECRET | {"topics": [{"name": "it's"}]}, "pattern"),
     (SECRET | {"replica": 3}, "replica"),
+    (SECRET | {"replicas": 2}, "two nodes lose their quorum"),
+    (SECRET | {"podDisruptionBudget": {"maxUnavailable": 2}}, "maxUnavailable"),
+    (SECRET | {"updateStrategy": {"rollingUpdate": {"maxUnavailable": 2}}}, "maxUnavailable"),
+    (SECRET | {"readinessProbe": {"httpGet": {"path": "/live"}}}, "httpGet"),
+    (SECRET | {"external": {"enabled": True, "host": "h:9092"}}, "pattern"),
+    (SECRET | {"external": {"enabled": True, "type": "LoadBalancer", "host": "::1"}}, "to a domain"),
     (SECRET | {"external": {"enabled": True, "host": "h"}, "replicas": 11}, "room for 10 pods"),
     (SECRET | {"external": {"enabled": True}}, "external.host"),
     (SECRET | {"external": {"nodePorts": {"kafka": 30092}}}, "multipleOf"),
@@ -85,6 +119,8 @@ def check(directory):
     check_compose(directory)
     print("  docker compose config")
     check_chart()
+    check_platform_values()
+    check_outage()
     check_network_policy()
     print(f"  helm lint, helm template, and the schemas of Kubernetes {' and '.join(KUBERNETES_VERSIONS)}")
 
@@ -137,6 +173,58 @@ def check_chart():
     expect(not pod(SECRET)["spec"]["enableServiceLinks"], "Kubernetes would add DUOLOG_ variables")
     [headless] = [found["spec"] for found in helm_objects(SECRET) if found["metadata"]["name"] == "duolog-headless"]
     expect(headless["publishNotReadyAddresses"], "the pods could not resolve each other before they are ready")
+
+
+def by_name(values):
+    return {(found["kind"], found["metadata"]["name"]): found for found in helm_objects(values)}
+
+
+def check_platform_values():
+    objects = by_name(PLATFORM)
+    nodes = objects["StatefulSet", "brokers"]["spec"]
+    pods = [nodes["template"], objects["Job", "brokers-topics"]["spec"]["template"]]
+    for metadata in (found["metadata"] for found in [*objects.values(), *pods]):
+        labels = metadata["labels"]
+        expect(labels["team"] == "a" and labels["app.kubernetes.io/name"].startswith("duolog"), f"wrong labels: {metadata}")
+        expect(metadata.get("name", "brokers").startswith("brokers"), f"fullnameOverride is ignored: {metadata}")
+    for pod in (found["spec"] for found in pods):
+        expect(pod["containers"][0]["image"] == f"duolog@{DIGEST}", f"the digest is ignored: {pod}")
+        expect(pod["dnsConfig"] == PLATFORM["dnsConfig"], f"dnsConfig is ignored: {pod}")
+        context = pod["securityContext"]
+        expect(context["runAsNonRoot"] and not {"runAsUser", "runAsGroup", "fsGroup"} & set(context), f"OpenShift rejects {context}")
+    expect(nodes["updateStrategy"] == {"type": "RollingUpdate", "rollingUpdate": {"partition": 2}}, f"{nodes['updateStrategy']}")
+
+    [container] = pods[0]["spec"]["containers"]
+    probes = [(container[name]["failureThreshold"], container[name]["httpGet"]["path"]) for name in ["startupProbe", "livenessProbe"]]
+    expect(probes == [(60, "/live"), (12, "/live")] and container["livenessProbe"]["periodSeconds"] == 10, f"wrong probes: {container}")
+    variables = {variable["name"]: variable.get("value") for variable in container["env"]}
+    # The image's own listeners are IPv4, so each needs a variable.
+    listeners = re.findall(r"(DUOLOG_LISTEN_\w+)=0.0.0.0:", (DEPLOY / "Dockerfile").read_text())
+    addresses = [variables.get(name, "") for name in listeners + [name for name in variables if name.endswith("_ADDRESS")]]
+    expect(len(addresses) == 10 and all(address.startswith("[::]:") for address in addresses), f"the nodes listen on {addresses}")
+    expect(variables["DUOLOG_LISTENERS_1_ADVERTISED"] == "[2001:db8::1]:3009$(POD_INDEX)", f"wrong external address: {variables}")
+    [mount] = [mount["mountPath"] for mount in container["volumeMounts"] if mount["name"] == "external-tls"]
+    certificates = [value for name, value in variables.items() if re.fullmatch(r"DUOLOG_LISTENERS_\d_CERTIFICATE_PATH", name)]
+    expect(certificates == [f"{mount}/tls.crt"] * 4, f"the external listeners present {certificates}")
+
+    services = {name.removeprefix("brokers"): found for (kind, name), found in objects.items() if kind == "Service"}
+    expect(all(found["spec"]["ipFamilies"] == ["IPv6"] for found in services.values()), "a Service ignores ipFamilies")
+    for name, expected in {"": "bootstrap", "-headless": "headless", "-0-external": "all", "-1-external": "one", "-external": "shared"}.items():
+        expect(services[name]["metadata"]["annotations"] == {"a": expected}, f"wrong annotations: {services[name]['metadata']}")
+    expect(services["-headless"]["metadata"]["labels"]["app.kubernetes.io/component"] == "headless", "Prometheus would find no pod")
+    expect(services["-1-external"]["spec"]["selector"]["statefulset.kubernetes.io/pod-name"] == "brokers-1", "a Service lacks its pod")
+    shared = services["-external"]["spec"]
+    ports = {port["name"]: port["nodePort"] for port in shared["ports"]}
+    expect(ports.items() >= {"kafka": 30060, "rocketmq": 30061, "https": 30062, "remoting": 31000}.items(), f"the shared ports are {ports}")
+    expect(shared["selector"] == nodes["selector"]["matchLabels"], f"the bootstrap Service selects {shared['selector']}")
+
+
+def check_outage():
+    """Without a quorum, no pod is ready."""
+    objects = by_name(SECRET | {"ingress": {"enabled": True, "host": "h"}})
+    expect(objects["Service", "duolog-console"]["spec"]["publishNotReadyAddresses"], "the console would be unreachable")
+    budget = objects["PodDisruptionBudget", "duolog"]["spec"]
+    expect((budget["maxUnavailable"], budget["unhealthyPodEvictionPolicy"]) == (1, "AlwaysAllow"), f"a drain would hang: {budget}")
 
 
 def check_network_policy():

@@ -1,19 +1,28 @@
 # Required: image.repository. Unless plaintext is set, also auth.existingSecret, and tls.existingSecret or tls.certManager.enabled.
 # See ../README.md.
 
+# For the `condition` of a parent chart. This chart ignores it.
+enabled: true
+# The name of the StatefulSet, and the prefix of all other names. An upgrade cannot change it. Default: RELEASE-duolog.
+fullnameOverride: ""
+# For every object, including the pods.
+commonLabels: {}
+
 image:
   # Built from deploy/Dockerfile. No image is published.
   repository: ""
   # Default: the chart's appVersion.
   tag: ""
+  # sha256:… It takes precedence over the tag.
+  digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# The number of nodes. A node's id is its pod's ordinal. Raise it at any time; before you lower it, see "Scale" in ../README.md.
+# The number of nodes: 1, or at least 3. A node's id is its pod's ordinal. Before you lower it, see "Scale" in ../README.md.
 replicas: 3
 
-# The label of a pod that names its rack, such as topology.kubernetes.io/zone. See "Racks" in ../README.md.
-rackLabel: ""
+# The label of a pod that names its rack. A pod without the label has no rack. See "Racks" in ../README.md.
+rackLabel: topology.kubernetes.io/zone
 
 # Further keys of docs/reference/config.md, by their dotted names: {"broker.num_partitions": 12}.
 config: {}
@@ -47,6 +56,15 @@ tls:
     # An issuer that provides ca.crt and serves only this cluster. Default: the chart creates a CA.
     issuerRef: {}
 
+# Of all Services: [IPv4], [IPv6] or both. With IPv6, the nodes listen on [::]. Default: IPv4 listeners, and the cluster's family.
+ipFamilies: []
+
+service:
+  # For the bootstrap Service inside Kubernetes.
+  annotations: {}
+  # For the Service that gives the pods their names.
+  headlessAnnotations: {}
+
 # A listener for Kafka and RocketMQ clients outside Kubernetes, with one Service per pod.
 external:
   enabled: false
@@ -54,7 +72,11 @@ external:
   type: NodePort
   # NodePort: a name or address that leads to the Kubernetes nodes. LoadBalancer: a domain; clients connect to POD.DOMAIN.
   host: ""
-  # Whether it also serves RocketMQ's classic clients. They get one Service for all pods.
+  # A Secret with a certificate for the host, such as a public one: tls.crt and tls.key. Default: the node certificate.
+  tlsSecret: ""
+  # Whether the Service for all pods also offers one bootstrap address for Kafka, RocketMQ 5 and HTTP clients.
+  bootstrap: false
+  # Whether it also serves RocketMQ's classic clients. They use the Service for all pods.
   remoting: false
   # Whether it also serves the HTTP API, for the command line and for `duolog chaos`.
   http: false
@@ -63,12 +85,18 @@ external:
     kafka: 30090
     rocketmq: 30080
     http: 30070
+    # The first of three bootstrap ports: Kafka, RocketMQ and HTTP.
+    bootstrap: 30060
     # The first of three ports per broker group, for all pods.
     remoting: 31000
   # With Local, ACLs and the audit log see the client's address. A NodePort then works only on the machines of its pods.
   externalTrafficPolicy: Cluster
   loadBalancerSourceRanges: []
+  loadBalancerClass: ""
+  # For every external Service.
   annotations: {}
+  # Further ones for single Services, by the pod's ordinal, or `shared` for the Service of all pods: {"0": {…}, shared: {…}}.
+  annotationsByService: {}
 
 # An Ingress for the console and the HTTP API. See "Console" in ../README.md.
 ingress:
@@ -80,6 +108,8 @@ ingress:
   annotations: {}
   # For the Service behind the Ingress.
   serviceAnnotations: {}
+  # Without a quorum, no pod is ready. So the Service also leads to unready pods, and the controller must retry on another pod.
+  publishNotReadyAddresses: true
 
 # Limits incoming connections, if the cluster's network plugin enforces it. Only the nodes reach port 7070.
 networkPolicy:
@@ -157,9 +187,35 @@ nodeAffinity: {}
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+schedulerName: ""
+runtimeClassName: ""
+dnsPolicy: ""
+dnsConfig: {}
+hostAliases: []
+statefulSetAnnotations: {}
+# Also for the pod that creates the topics.
 podAnnotations: {}
 podLabels: {}
 clusterDomain: cluster.local
+
+# RollingUpdate, optionally with rollingUpdate.partition, or OnDelete.
+updateStrategy:
+  type: RollingUpdate
+
+podDisruptionBudget:
+  enabled: true
+  # 0 forbids the eviction of a ready pod. More than 1 could end the quorum of a broker group.
+  maxUnavailable: 1
+  # AlwaysAllow lets a machine be drained while the cluster has no quorum. Use IfHealthyBudget if a drain can destroy a volume.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+
+# The timing of the probes. /live responds during log recovery, so a long start needs no startup probe.
+livenessProbe: { periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
+readinessProbe: { periodSeconds: 3, timeoutSeconds: 3 }
+startupProbe: {}
+
+# Omits runAsUser, runAsGroup and fsGroup, which OpenShift assigns. Default: true if the cluster has OpenShift's API.
+openShift: null
 
 podSecurityContext:
   runAsNonRoot: true
@@ -182,6 +238,7 @@ securityContext:
 shareProcessNamespace: null
 
 # How long a pod delays its stop while the cluster cannot do without it (`duolog cluster can-stop`).
+# It does not wait for a cluster that has no quorum.
 stopWaitSeconds: 300
 
 # Runs the pods without their nodes, for example to prepare a restore.

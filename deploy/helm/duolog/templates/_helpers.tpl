@@ -1,6 +1,7 @@
 {{/* Short enough for the StatefulSet's revision label and for the suffixes of the Services. */}}
 {{- define "duolog.name" -}}
-{{- ternary .Release.Name (printf "%s-duolog" .Release.Name) (contains "duolog" .Release.Name) | trunc 50 | trimSuffix "-" -}}
+{{- $default := ternary .Release.Name (printf "%s-duolog" .Release.Name) (contains "duolog" .Release.Name) -}}
+{{- .Values.fullnameOverride | default $default | trunc 50 | trimSuffix "-" -}}
 {{- end }}
 
 {{- define "duolog.selector" -}}
@@ -13,11 +14,65 @@ app.kubernetes.io/name: duolog-topics
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{/* Takes the root context and an object's own labels. No value replaces a label of the chart, because selectors rely on those. */}}
+{{- define "duolog.labelsWith" -}}
+{{- $root := first . -}}
+{{- $chart := printf "%s-%s" $root.Chart.Name $root.Chart.Version -}}
+{{- $release := dict "app.kubernetes.io/version" $root.Chart.AppVersion "app.kubernetes.io/managed-by" $root.Release.Service "helm.sh/chart" $chart -}}
+{{- merge (include "duolog.selector" $root | fromYaml) $release (last .) $root.Values.commonLabels | toYaml -}}
+{{- end }}
+
 {{- define "duolog.labels" -}}
-{{ include "duolog.selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{ include "duolog.labelsWith" (list . dict) }}
+{{- end }}
+
+{{/* Takes the root context and the name of the pod's selector. The chart's version is left out, so that it restarts no pod. */}}
+{{- define "duolog.podMetadata" -}}
+{{- $root := first . -}}
+labels: {{- merge (include (last .) $root | fromYaml) $root.Values.podLabels $root.Values.commonLabels | toYaml | nindent 2 }}
+{{- with $root.Values.podAnnotations }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* What the pods of the nodes and of the Job have in common. */}}
+{{- define "duolog.podSpec" -}}
+automountServiceAccountToken: false
+# The variables for a Service named duolog-… would start with DUOLOG_, like those of the config.
+enableServiceLinks: false
+{{- $context := .Values.podSecurityContext }}
+{{- if ternary .Values.openShift (.Capabilities.APIVersions.Has "security.openshift.io/v1") (kindIs "bool" .Values.openShift) }}
+{{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" }}
+{{- end }}
+securityContext: {{- toYaml $context | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . | quote }}
+  {{- end }}
+{{- end }}
+{{- range $key, $value := pick .Values "nodeSelector" "tolerations" "schedulerName" "runtimeClassName" "dnsPolicy" "dnsConfig" "hostAliases" }}
+{{- if $value }}{{ dict $key $value | toYaml | nindent 0 }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{- define "duolog.image" -}}
+{{- $repository := required "set image.repository to an image built from deploy/Dockerfile" .Values.image.repository -}}
+{{ $repository }}{{ with .Values.image.digest }}@{{ . }}{{ else }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ end }}
+{{- end }}
+
+{{/* The address that stands for all interfaces. [::] also accepts IPv4. */}}
+{{- define "duolog.anyAddress" -}}
+{{ ternary "[::]" "0.0.0.0" (has "IPv6" .Values.ipFamilies) }}
+{{- end }}
+
+{{/* The part of the spec that all Services share. It ends with the selector, which a caller may extend. */}}
+{{- define "duolog.serviceSpec" -}}
+{{- with .Values.ipFamilies -}}
+ipFamilies: {{ toJson . }}
+ipFamilyPolicy: {{ ternary "SingleStack" "RequireDualStack" (eq (len .) 1) }}
+{{ end -}}
+selector: {{- include "duolog.selector" . | nindent 2 }}
 {{- end }}
 
 {{/* The domain of the pods' names. */}}
@@ -78,7 +133,17 @@ http: {container: 18090, service: 8090, node: {{ $external.nodePorts.http }}}
 {{- end }}
 {{- end }}
 
-{{/* The ports of the external Service for classic RocketMQ clients, by name. The first is `remoting`. */}}
+{{/* The bootstrap ports of the external Service for all pods. */}}
+{{- define "duolog.externalBootstrapPorts" -}}
+{{- if .Values.external.bootstrap }}
+{{- range $protocol, $port := include "duolog.externalPodPorts" . | fromYaml }}
+{{- $distance := get (dict "kafka" 0 "rocketmq" 1 "http" 2) $protocol }}
+{{ $protocol }}: {{ set $port "node" (add $.Values.external.nodePorts.bootstrap $distance) | toJson }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Its ports for classic RocketMQ clients, by name. The first is `remoting`. */}}
 {{- define "duolog.externalRemotingPorts" -}}
 {{- $external := .Values.external -}}
 {{- if and $external.enabled $external.remoting }}
@@ -102,7 +167,7 @@ http: {container: 18090, service: 8090, node: {{ $external.nodePorts.http }}}
 {{ $name }}.{{ .Release.Namespace }}.svc
 {{ $name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 127.0.0.1
-{{- if .Values.external.enabled }}
+{{- if and .Values.external.enabled (not .Values.external.tlsSecret) }}
 {{ if eq .Values.external.type "LoadBalancer" }}*.{{ end }}{{ include "duolog.externalHost" . }}
 {{- end }}
 {{- end }}

@@ -39,7 +39,7 @@ spec:
 {{- $names := list $nodeName }}
 {{- $addresses := list }}
 {{- range include "duolog.certificateHosts" . | splitList "\n" }}
-{{- if regexMatch "^[0-9.]+$" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $names = append $names . }}{{ end }}
+{{- if regexMatch "^[0-9.]+$|:" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $names = append $names . }}{{ end }}
 {{- end }}
 apiVersion: cert-manager.io/v1
 kind: Certificate

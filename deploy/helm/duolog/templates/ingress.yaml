@@ -12,7 +12,8 @@ metadata:
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  selector: {{- include "duolog.selector" . | nindent 4 }}
+  {{- include "duolog.serviceSpec" . | nindent 2 }}
+  publishNotReadyAddresses: {{ .Values.ingress.publishNotReadyAddresses }}
   ports:
     - { name: https, port: 8090, targetPort: https, appProtocol: https }
 ---

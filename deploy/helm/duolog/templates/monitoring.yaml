@@ -5,9 +5,7 @@ kind: PrometheusRule
 metadata:
   name: {{ include "duolog.name" . }}
   namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- include "duolog.labels" . | nindent 4 }}
-    {{- with .Values.prometheusRule.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  labels: {{- include "duolog.labelsWith" (list . .Values.prometheusRule.labels) | nindent 4 }}
 spec:
   {{- .Files.Get "files/alerts.yaml" | replace $runbook (.Values.prometheusRule.runbookUrl | default $runbook) | fromYaml | toYaml | nindent 2 }}
 {{- end }}
@@ -18,9 +16,7 @@ kind: ConfigMap
 metadata:
   name: {{ include "duolog.name" . }}-dashboard
   namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- include "duolog.labels" . | nindent 4 }}
-    {{- with .Values.grafanaDashboard.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  labels: {{- include "duolog.labelsWith" (list . .Values.grafanaDashboard.labels) | nindent 4 }}
 data:
   duolog.json: {{ .Files.Get "files/dashboard.json" | quote }}
 {{- end }}

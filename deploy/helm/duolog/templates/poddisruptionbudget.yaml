@@ -1,3 +1,4 @@
+{{- if .Values.podDisruptionBudget.enabled }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -5,6 +6,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "duolog.labels" . | nindent 4 }}
 spec:
-  maxUnavailable: 1
+  {{- omit .Values.podDisruptionBudget "enabled" | toYaml | nindent 2 }}
   selector:
     matchLabels: {{- include "duolog.selector" . | nindent 6 }}
+{{- end }}

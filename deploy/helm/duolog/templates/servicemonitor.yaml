@@ -4,9 +4,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "duolog.name" . }}
   namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- include "duolog.labels" . | nindent 4 }}
-    {{- with .Values.serviceMonitor.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  labels: {{- include "duolog.labelsWith" (list . .Values.serviceMonitor.labels) | nindent 4 }}
 spec:
   # job="duolog", as in the alert rules.
   jobLabel: app.kubernetes.io/name

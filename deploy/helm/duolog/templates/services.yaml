@@ -6,14 +6,15 @@ kind: Service
 metadata:
   name: {{ $name }}-headless
   namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- include "duolog.labels" . | nindent 4 }}
-    app.kubernetes.io/component: headless
+  labels: {{- include "duolog.labelsWith" (list . (dict "app.kubernetes.io/component" "headless")) | nindent 4 }}
+  {{- with .Values.service.headlessAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
+  {{- include "duolog.serviceSpec" . | nindent 2 }}
   clusterIP: None
   # A node is ready only after it has reached the others.
   publishNotReadyAddresses: true
-  selector: {{- include "duolog.selector" . | nindent 4 }}
   ports:
     - { name: kafka, port: 9092, targetPort: kafka }
     - { name: rocketmq, port: 8081, targetPort: rocketmq }
@@ -30,8 +31,11 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "duolog.labels" . | nindent 4 }}
+  {{- with .Values.service.annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
-  selector: {{- include "duolog.selector" . | nindent 4 }}
+  {{- include "duolog.serviceSpec" . | nindent 2 }}
   ports:
     - { name: kafka, port: 9092, targetPort: kafka }
     - { name: rocketmq, port: 8081, targetPort: rocketmq }
@@ -45,14 +49,16 @@ spec:
 {{- range $ordinal := until (int .Values.replicas) }}
 {{- $services = append $services (dict "name" (printf "%s-%d" $name $ordinal) "ordinal" $ordinal "ports" (include "duolog.externalPodPorts" $)) }}
 {{- end }}
-{{- if $external.remoting }}
-{{- $services = append $services (dict "name" $name "ports" (include "duolog.externalRemotingPorts" $)) }}
+{{- if or $external.bootstrap $external.remoting }}
+{{- $ports := print (include "duolog.externalBootstrapPorts" $) (include "duolog.externalRemotingPorts" $) }}
+{{- $services = append $services (dict "name" $name "ports" $ports) }}
 {{- end }}
 {{- range $service := $services }}
 {{- $annotations := deepCopy $external.annotations }}
 {{- if eq $external.type "LoadBalancer" }}
 {{- $_ := set $annotations "external-dns.alpha.kubernetes.io/hostname" (printf "%s.%s" $service.name $external.host) }}
 {{- end }}
+{{- $annotations = mergeOverwrite $annotations (dig (dig "ordinal" "shared" $service | toString) dict $external.annotationsByService) }}
 ---
 apiVersion: v1
 kind: Service
@@ -66,11 +72,10 @@ metadata:
 spec:
   type: {{ $external.type }}
   externalTrafficPolicy: {{ $external.externalTrafficPolicy }}
-  {{- if and (eq $external.type "LoadBalancer") $external.loadBalancerSourceRanges }}
-  loadBalancerSourceRanges: {{- toYaml $external.loadBalancerSourceRanges | nindent 4 }}
+  {{- range $key, $value := pick $external "loadBalancerSourceRanges" "loadBalancerClass" }}
+  {{- if and $value (eq $external.type "LoadBalancer") }}{{ dict $key $value | toYaml | nindent 2 }}{{ end }}
   {{- end }}
-  selector:
-    {{- include "duolog.selector" $ | nindent 4 }}
+  {{- include "duolog.serviceSpec" $ | nindent 2 }}
   {{- if hasKey $service "ordinal" }}
     statefulset.kubernetes.io/pod-name: {{ $service.name }}
   # A node may lead a broker group before its pod is ready.

@@ -1,5 +1,7 @@
 {{- $name := include "duolog.name" . -}}
 {{- $scheme := include "duolog.scheme" . -}}
+{{- $anyAddress := include "duolog.anyAddress" . -}}
+{{- $hasExternalCertificate := and .Values.external.enabled .Values.external.tlsSecret -}}
 {{- $externalPorts := pick (include "duolog.externalPorts" . | fromYaml) "http" "kafka" "remoting" "rocketmq" -}}
 {{- $config := dict
   "cluster_name" $name
@@ -10,6 +12,9 @@
   "auth.authorization_enabled" true
   "auth.init_user" .Values.auth.adminUser
 -}}
+{{- if eq (int .Values.replicas) 2 }}
+  {{- fail "set replicas to 1, or to at least 3: two nodes lose their quorum when either of them stops" }}
+{{- end }}
 {{- if .Values.plaintext }}
   {{- if or .Values.auth.existingSecret .Values.tls.existingSecret .Values.tls.certManager.enabled }}
     {{- fail "set either plaintext, or auth and tls: plaintext turns both off" }}
@@ -18,6 +23,11 @@
     {{- fail "plaintext allows neither external nor ingress, which would publish an open cluster: set auth and tls instead" }}
   {{- end }}
   {{- $config = dict "cluster_name" $name "listen.allow_insecure" true }}
+{{- end }}
+{{- if has "IPv6" .Values.ipFamilies }}
+  {{- range $listener, $port := dict "kafka" 9092 "rocketmq" 8081 "remoting" 9876 "http" 8090 "grpc" 7070 }}
+    {{- $_ := set $config (print "listen." $listener) (printf "%s:%d" $anyAddress $port) }}
+  {{- end }}
 {{- end }}
 {{- with .Values.bucket }}
   {{- if and .url .existingClaim }}{{ fail "set either bucket.url or bucket.existingClaim: a cluster has one bucket" }}{{ end }}
@@ -29,6 +39,10 @@
 {{- range $index, $protocol := keys $externalPorts | sortAlpha }}
   {{- $port := get $externalPorts $protocol }}
   {{- $host := include "duolog.externalHost" $ }}
+  {{- if contains ":" $host }}
+    {{- if ne $.Values.external.type "NodePort" }}{{ fail "set external.host to a domain: each load balancer gets a name in it" }}{{ end }}
+    {{- $host = printf "[%s]" $host }}
+  {{- end }}
   {{- $isShared := eq $protocol "remoting" }}
   {{- $advertised := printf "%s.%s:%v" (ternary $name "$(POD_NAME)" $isShared) $host $port.service }}
   {{- if eq $.Values.external.type "NodePort" }}
@@ -36,8 +50,11 @@
     {{- /* Kubernetes cannot add, so the ordinal becomes the last digit. */}}
     {{- $advertised = printf "%s:%v" $host (ternary $port.node (printf "%d$(POD_INDEX)" (div $port.node 10)) $isShared) }}
   {{- end }}
-  {{- $address := printf "0.0.0.0:%v" $port.container }}
-  {{- range $key, $value := dict "name" "external" "protocol" $protocol "address" $address "advertised" $advertised }}
+  {{- $listener := dict "name" "external" "protocol" $protocol "address" (printf "%s:%v" $anyAddress $port.container) "advertised" $advertised }}
+  {{- if $hasExternalCertificate }}
+    {{- $listener = merge $listener (dict "certificate_path" "/etc/duolog/external-tls/tls.crt" "key_path" "/etc/duolog/external-tls/tls.key") }}
+  {{- end }}
+  {{- range $key, $value := $listener }}
     {{- $_ := set $config (printf "listeners.%d.%s" $index $key) $value }}
   {{- end }}
 {{- end }}
@@ -49,7 +66,7 @@
 {{- $index := regexFindAll `listeners\.\d+\.name` (keys $config | join " ") -1 | len }}
 {{- $advertised := printf "%s.%s.svc.%s:9876" $name .Release.Namespace .Values.clusterDomain }}
 {{- $isInsecure := dig "listen.allow_insecure" false $config }}
-{{- range $key, $value := dict "name" "balanced" "protocol" "remoting" "address" "0.0.0.0:20876" "advertised" $advertised "allow_insecure" $isInsecure }}
+{{- range $key, $value := dict "name" "balanced" "protocol" "remoting" "address" (print $anyAddress ":20876") "advertised" $advertised "allow_insecure" $isInsecure }}
   {{- $_ := set $config (printf "listeners.%d.%s" $index $key) $value }}
 {{- end -}}
 apiVersion: apps/v1
@@ -58,8 +75,12 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "duolog.labels" . | nindent 4 }}
+  {{- with .Values.statefulSetAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
   replicas: {{ .Values.replicas }}
+  updateStrategy: {{- toYaml .Values.updateStrategy | nindent 4 }}
   serviceName: {{ $name }}-headless
   # A cluster forms only when all of its nodes run. Updates still restart one pod at a time.
   podManagementPolicy: Parallel
@@ -68,30 +89,15 @@ spec:
   selector:
     matchLabels: {{- include "duolog.selector" . | nindent 6 }}
   template:
-    metadata:
-      labels:
-        {{- include "duolog.selector" . | nindent 8 }}
-        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+    metadata: {{- include "duolog.podMetadata" (list . "duolog.selector") | nindent 6 }}
     spec:
       serviceAccountName: {{ include "duolog.serviceAccount" . | quote }}
-      automountServiceAccountToken: false
-      # The variables for a Service named duolog-… would start with DUOLOG_, like those of the config.
-      enableServiceLinks: false
+      {{- include "duolog.podSpec" . | nindent 6 }}
       shareProcessNamespace: {{ ternary .Values.shareProcessNamespace (empty .Values.extraContainers) (kindIs "bool" .Values.shareProcessNamespace) }}
       {{- $shutdownWaitSeconds := div (dig "broker.shutdown_wait_max_ms" 60000 $config) 1000 }}
       terminationGracePeriodSeconds: {{ ternary 1 (add 60 .Values.stopWaitSeconds $shutdownWaitSeconds) .Values.maintenance }}
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ . | quote }}
-        {{- end }}
-      {{- end }}
-      {{- range $key, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
-      {{- if $value }}{{ dict $key $value | toYaml | nindent 6 }}{{ end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ . | quote }}
       {{- end }}
       affinity:
         {{- with .Values.nodeAffinity }}
@@ -120,8 +126,7 @@ spec:
       {{- end }}
       containers:
         - name: duolog
-          {{- $repository := required "set image.repository to an image built from deploy/Dockerfile" .Values.image.repository }}
-          image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          image: {{ include "duolog.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
@@ -174,16 +179,14 @@ spec:
           {{- else }}
           # The image's default is an open development node.
           args: [start]
-          # /live responds during log recovery, so a long start needs no startup probe.
-          livenessProbe:
-            httpGet: { path: /live, port: {{ $scheme }}, scheme: {{ upper $scheme }} }
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          readinessProbe:
-            httpGet: { path: /health, port: {{ $scheme }}, scheme: {{ upper $scheme }} }
-            periodSeconds: 3
-            timeoutSeconds: 3
+          {{- range $probe, $path := dict "startupProbe" "/live" "livenessProbe" "/live" "readinessProbe" "/health" }}
+          {{- /* Rolling updates and the disruption budget rely on readiness, so that probe cannot be removed. */}}
+          {{- if or (get $.Values $probe) (eq $probe "readinessProbe") }}
+          {{ $probe }}:
+            httpGet: { path: {{ $path }}, port: {{ $scheme }}, scheme: {{ upper $scheme }} }
+            {{- with get $.Values $probe }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- end }}
+          {{- end }}
           lifecycle:
             # The pod first leaves the bootstrap Service. On the SIGTERM that follows, the node drains: it transfers every
             # leadership, and waits for the route refresh of RocketMQ clients. `duolog cluster drain` would outlast the restart.
@@ -204,6 +207,9 @@ spec:
             {{- if not .Values.plaintext }}
             - { name: tls, mountPath: /etc/duolog/tls, readOnly: true }
             {{- end }}
+            {{- if $hasExternalCertificate }}
+            - { name: external-tls, mountPath: /etc/duolog/external-tls, readOnly: true }
+            {{- end }}
             - { name: nodes, mountPath: /etc/duolog/nodes, readOnly: true }
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
         {{- with .Values.extraContainers }}
@@ -218,6 +224,10 @@ spec:
             secretName: {{ include "duolog.tlsSecret" . | quote }}
             # 0440. The files belong to root and to fsGroup.
             defaultMode: 288
+        {{- end }}
+        {{- if $hasExternalCertificate }}
+        - name: external-tls
+          secret: { secretName: {{ .Values.external.tlsSecret | quote }}, defaultMode: 288 }
         {{- end }}
         {{- with .Values.bucket.existingClaim }}
         - name: bucket

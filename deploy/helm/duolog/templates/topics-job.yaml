@@ -16,24 +16,13 @@ spec:
   template:
     metadata:
       # Not the labels of the nodes, which the Services select.
-      labels: {{- include "duolog.topicsSelector" . | nindent 8 }}
+      {{- include "duolog.podMetadata" (list . "duolog.topicsSelector") | nindent 6 }}
     spec:
       restartPolicy: Never
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ . | quote }}
-        {{- end }}
-      {{- end }}
-      {{- range $key, $value := pick .Values "nodeSelector" "tolerations" }}
-      {{- if $value }}{{ dict $key $value | toYaml | nindent 6 }}{{ end }}
-      {{- end }}
+      {{- include "duolog.podSpec" . | nindent 6 }}
       containers:
         - name: topics
-          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          image: {{ include "duolog.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
           resources:
