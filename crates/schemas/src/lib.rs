@@ -52,12 +52,18 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// Decodes a whole key or value; `None` if it has no schema id. It blocks for at most a few seconds.
+    /// Decodes a whole key or value; `None` if it has no schema id. It blocks for at most a few seconds of CPU time.
     #[must_use]
     pub fn decode(&self, payload: &[u8]) -> Option<Decoded> {
+        self.decode_sized(payload, payload.len())
+    }
+
+    /// Like [`Self::decode`], for a key or value of `size` bytes. Above [`PAYLOAD_BYTES_MAX`], `payload` may be only its start.
+    #[must_use]
+    pub fn decode_sized(&self, payload: &[u8], size: usize) -> Option<Decoded> {
         let schema_id = schema_id(payload)?;
         let json = match self.schemas.get(&schema_id) {
-            _ if payload.len() > PAYLOAD_BYTES_MAX => Err("only keys and values of up to 1 MiB are decoded".to_owned()),
+            _ if size > PAYLOAD_BYTES_MAX => Err("only keys and values of up to 1 MiB are decoded".to_owned()),
             Some(Ok(source)) => self.decode_body(schema_id, source, &payload[PREFIX_BYTES..]),
             Some(Err(reason)) => Err(reason.clone()),
             None => Err(format!("schema {schema_id} was not loaded in time")),
@@ -75,6 +81,7 @@ impl Decoder {
             }
             Failure::Record(reason) => format!("the bytes cannot be read with schema {id}: {reason}"),
             Failure::Start(error) => format!("the decoder's process cannot start: {error}"),
+            Failure::Timeout => "the decoder's process did not respond in time: try again".to_owned(),
         })
     }
 }

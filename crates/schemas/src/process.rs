@@ -9,7 +9,10 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 
+use bincode::error::DecodeError;
+use rustix::process::{Resource, Rlimit, setrlimit};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +28,8 @@ const ARGUMENTS: &[&str] = &["--exact", "tests::a_killed_child_process_is_replac
 const MEMORY_BYTES_MAX: u64 = 128 << 20;
 /// The CPU time of one request.
 const CPU_SECONDS_MAX: libc::time_t = 2;
+/// How long the parent waits at the socket. A stopped child uses no CPU time. The limit leaves room for a busy machine.
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(30);
 /// A new process replaces one that has parsed this many schemas.
 const SCHEMAS_MAX: usize = 64;
 /// A library's error may quote a whole schema or value.
@@ -45,6 +50,8 @@ pub(crate) enum Failure {
     Schema(String),
     Record(String),
     Start(io::Error),
+    /// A new child did not respond. That says nothing about the schema or the record.
+    Timeout,
 }
 
 /// The parent's side. The child starts with the first record, and ends with this value or with the parent.
@@ -62,7 +69,7 @@ impl Process {
     pub(crate) fn decode(&mut self, id: u32, source: &Arc<Source>, body: &[u8]) -> Result<String, Failure> {
         self.0.take_if(|running| running.parsed.len() >= SCHEMAS_MAX && !running.parsed.contains_key(&id));
         loop {
-            // A used process may have been killed, or may have spent its memory on other schemas.
+            // A used process may have been killed or stopped, or may have spent its memory on other schemas.
             let is_used = self.0.is_some();
             let mut running = self.0.take().map_or_else(Running::start, Ok).map_err(Failure::Start)?;
             let mut failure: fn(String) -> Failure = Failure::Schema;
@@ -77,6 +84,7 @@ impl Process {
                     return response.map_err(failure);
                 }
                 Err(_) if is_used => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(Failure::Timeout),
                 Err(_) => return Err(failure(EXCEEDED.to_owned())),
             }
         }
@@ -86,11 +94,23 @@ impl Process {
     pub(crate) fn kill(&mut self) {
         self.0.as_mut().expect("it runs").child.kill().expect("it is our child");
     }
+
+    /// Sends SIGSTOP, and shortens the socket's timeout if it has one.
+    #[cfg(test)]
+    pub(crate) fn stop(&mut self) {
+        use rustix::process::{Pid, Signal, kill_process};
+        let Running { child, socket, .. } = self.0.as_ref().expect("it runs");
+        kill_process(Pid::from_child(child), Signal::STOP).expect("it is our child");
+        let timeout = socket.get_ref().read_timeout().unwrap();
+        socket.get_ref().set_read_timeout(timeout.map(|timeout| timeout / 100)).unwrap();
+    }
 }
 
 impl Running {
     fn start() -> io::Result<Self> {
         let (socket, other_end) = UnixStream::pair()?;
+        socket.set_read_timeout(Some(SOCKET_TIMEOUT))?;
+        socket.set_write_timeout(Some(SOCKET_TIMEOUT))?;
         // This path stays valid when an upgrade replaces the file.
         let mut command = Command::new("/proc/self/exe");
         command.args(ARGUMENTS).stdin(OwnedFd::from(other_end)).stdout(Stdio::null()).stderr(Stdio::null());
@@ -127,24 +147,15 @@ impl Drop for Running {
 /// # Errors
 /// A limit cannot be set, or standard input is no socket.
 pub fn serve() -> io::Result<()> {
-    for (resource, bytes) in [(libc::RLIMIT_DATA, MEMORY_BYTES_MAX), (libc::RLIMIT_CORE, 0)] {
-        // SAFETY: setrlimit reads the one struct, which outlives the call.
-        check(unsafe { libc::setrlimit(resource, &libc::rlimit { rlim_cur: bytes, rlim_max: bytes }) })?;
+    for (resource, bytes) in [(Resource::Data, MEMORY_BYTES_MAX), (Resource::Core, 0)] {
+        setrlimit(resource, Rlimit { current: Some(bytes), maximum: Some(bytes) })?;
     }
     // If the machine runs out of memory, the kernel ends this process before the node. A sandbox may forbid the write.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let mut socket = BufReader::new(UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?));
     let mut schemas = BTreeMap::new();
     while let Ok(request) = receive(&mut socket) {
-        let limit = libc::timeval { tv_sec: CPU_SECONDS_MAX, tv_usec: 0 };
-        // SAFETY: as above. The timer's signal has no handler, so it ends the process.
-        check(unsafe {
-            libc::setitimer(
-                libc::ITIMER_PROF,
-                &libc::itimerval { it_interval: limit, it_value: limit },
-                std::ptr::null_mut(),
-            )
-        })?;
+        restart_cpu_timer()?;
         let response = match request {
             Request::Parse(id, source) => Schema::parse(&source).map(|schema| {
                 schemas.insert(id, schema);
@@ -159,7 +170,12 @@ pub fn serve() -> io::Result<()> {
     Ok(())
 }
 
-fn check(result: libc::c_int) -> io::Result<()> {
+/// The timer's signal has no handler, so it ends the process.
+fn restart_cpu_timer() -> io::Result<()> {
+    let limit = libc::timeval { tv_sec: CPU_SECONDS_MAX, tv_usec: 0 };
+    let timer = libc::itimerval { it_interval: limit, it_value: limit };
+    // SAFETY: setitimer reads the one struct, which outlives the call.
+    let result = unsafe { libc::setitimer(libc::ITIMER_PROF, &timer, std::ptr::null_mut()) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
@@ -168,5 +184,8 @@ fn send(socket: &mut UnixStream, message: &impl Serialize) -> io::Result<()> {
 }
 
 fn receive<T: DeserializeOwned>(socket: &mut impl Read) -> io::Result<T> {
-    bincode::serde::decode_from_std_read(socket, bincode::config::standard()).map_err(io::Error::other)
+    bincode::serde::decode_from_std_read(socket, bincode::config::standard()).map_err(|error| match error {
+        DecodeError::Io { inner, .. } => inner,
+        error => io::Error::other(error),
+    })
 }

@@ -145,6 +145,14 @@ async fn a_killed_child_process_is_replaced() {
     assert_eq!(decode(&registry, 1, &[4]).await.unwrap(), "2");
 }
 
+#[tokio::test]
+async fn a_stopped_child_process_is_replaced() {
+    let (registry, _) = serve(vec![("/schemas/ids/1", json!({"schema": "\"int\""}))]).await;
+    assert_eq!(decode(&registry, 1, &[2]).await.unwrap(), "1");
+    registry.with_decoder([].into(), |decoder| decoder.process.borrow_mut().stop()).await.unwrap();
+    assert_eq!(decode(&registry, 1, &[4]).await.unwrap(), "2");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_silent_registry_delays_only_the_first_record() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -123,6 +123,8 @@ async fn keep_matches(registry: &Registry, mut page: Scanned, text: &str, deadli
     registry.with_decoder(ids, work).await.map_err(failed)
 }
 
+const DEFERRED: &str = "it is too large to decode among other records: read this record alone";
+
 /// What the records of one response may still take.
 struct Budget {
     deadline: std::time::Instant,
@@ -140,11 +142,9 @@ impl Budget {
     ) -> Option<api::Decoded> {
         let is_spent = self.bytes == 0 || std::time::Instant::now() >= self.deadline;
         let is_deferred = is_spent || (payload.len() < size && size <= PAYLOAD_BYTES_MAX);
-        let skipped = |reason: &str| Some(Decoded { schema_id: schema_id(payload)?, json: Err(reason.to_owned()) });
         let Decoded { schema_id, json } = match is_deferred {
-            true => skipped("it is too large to decode among other records: read this record alone")?,
-            false if size > PAYLOAD_BYTES_MAX => skipped("only keys and values of up to 1 MiB are decoded")?,
-            false => decoder.decode(payload)?,
+            true => Decoded { schema_id: schema_id(payload)?, json: Err(DEFERRED.to_owned()) },
+            false => decoder.decode_sized(payload, size)?,
         };
         let start = json.as_ref().ok().map(|json| json[..json.floor_char_boundary(json_bytes_max)].to_owned());
         self.bytes = self.bytes.saturating_sub(start.as_ref().map_or(0, String::len));
