@@ -58,9 +58,22 @@ pub enum HandshakeError {
 /// # Errors
 /// See [`HandshakeError`].
 pub async fn establish(
+    socket: Socket,
+    peer: SocketAddr,
+    listener: &ListenerConfig,
+) -> Result<Established, HandshakeError> {
+    establish_with(socket, peer, listener, |_| async {}).await
+}
+
+/// Like [`establish`]. If a client sends plaintext to a TLS listener, `on_plaintext` may respond before the error.
+///
+/// # Errors
+/// See [`HandshakeError`].
+pub async fn establish_with<F: Future<Output = ()>>(
     mut socket: Socket,
     mut peer: SocketAddr,
     listener: &ListenerConfig,
+    on_plaintext: impl FnOnce(Socket) -> F,
 ) -> Result<Established, HandshakeError> {
     if listener.proxy_protocol {
         first_byte(&socket).await?;
@@ -70,7 +83,10 @@ pub async fn establish(
         TlsMode::Off => None,
         TlsMode::Optional(acceptor) => (first_byte(&socket).await? == TLS_HANDSHAKE).then_some(acceptor),
         TlsMode::Required(acceptor) if first_byte(&socket).await? == TLS_HANDSHAKE => Some(acceptor),
-        TlsMode::Required(_) => return Err(HandshakeError::Plaintext),
+        TlsMode::Required(_) => {
+            on_plaintext(socket).await;
+            return Err(HandshakeError::Plaintext);
+        }
     };
     let (stream, principal) = match acceptor {
         None => (Either::Left(socket), None),

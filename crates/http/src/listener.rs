@@ -10,15 +10,18 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::Router;
-use duolog_frontend::handshake::{self, Established, HandshakeError, Stream, UNEXPECTED_TLS, establish, log_rejection};
+use duolog_frontend::handshake::{
+    self, Established, HandshakeError, Stream, UNEXPECTED_TLS, establish_with, log_rejection,
+};
 use duolog_frontend::listener::{Accepted, EvictionGuard, Listener, Port};
+use duolog_net::Socket;
 use duolog_security::login::CREDENTIALS_BYTES_MAX;
 use duolog_types::Principal;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -32,6 +35,11 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest head of a request.
 const HEAD_BYTES_MAX: usize = CREDENTIALS_BYTES_MAX + (8 << 10);
+/// The response to `http://` on a port with TLS. It is no redirect, because the request may already have exposed a password.
+const TLS_REQUIRED: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
+    This port requires TLS. Use https:// instead of http://.\n";
+/// How long such a client has to read that response.
+const LINGER: Duration = Duration::from_secs(1);
 
 /// The connection of a request, as a request extension.
 #[derive(Clone)]
@@ -60,7 +68,7 @@ pub async fn serve(ports: Vec<Port>, connections_max: usize, router: Router) {
 async fn serve_connection(Accepted { stream, peer, config, permit }: Accepted, connections_max: usize, router: Router) {
     let is_loopback = stream.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback());
     let opening = async {
-        let established = establish(stream, peer, &config).await?;
+        let established = establish_with(stream, peer, &config, explain_tls).await?;
         let is_tls =
             matches!(&established.stream, Stream::Left(plain) if plain.peek().await? == Some(handshake::TLS_HANDSHAKE));
         Ok((established, is_tls))
@@ -103,6 +111,21 @@ async fn serve_connection(Accepted { stream, peer, config, permit }: Accepted, c
     if let Err(error) = served {
         tracing::debug!(%peer, %error, "HTTP connection closed");
     }
+}
+
+/// Responds to a plaintext HTTP request on a port with TLS. Other protocols get no response.
+async fn explain_tls(mut socket: Socket) {
+    let respond = async {
+        if socket.peek().await?.is_some_and(|byte| byte.is_ascii_uppercase()) {
+            socket.write_all(TLS_REQUIRED).await?;
+            socket.shutdown().await?;
+            // Closing a socket with unread bytes resets the connection, which may discard the response.
+            tokio::io::copy(&mut socket, &mut tokio::io::sink()).await?;
+        }
+        io::Result::Ok(())
+    };
+    // The connection is rejected in any case.
+    let _ = timeout(LINGER, respond).await;
 }
 
 /// Number of in-flight requests on a connection that may outlast its lifetime.

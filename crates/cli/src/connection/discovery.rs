@@ -63,7 +63,9 @@ async fn query_seed(Seed { address, scheme }: &Seed, security: &Security, limit:
     let path = format!("{PREFIX}/addresses");
     let body = match Api::new(vec![address.clone()], security.clone(), limit).get_text_at(address, &path).await {
         Ok(body) => body,
-        Err(error) if error.code == ErrorCode::TimedOut => return Err(unless_tls(address, security, error).await),
+        Err(error) if matches!(error.code, ErrorCode::TimedOut | ErrorCode::Internal) => {
+            return Err(unless_tls(address, security, error).await);
+        }
         Err(error) if error.message.contains(&address.to_string()) => return Err(error),
         Err(error) => return Err(Error { message: format!("{address}: {error}"), ..error }),
     };
@@ -72,14 +74,14 @@ async fn query_seed(Seed { address, scheme }: &Seed, security: &Security, limit:
     Ok(Nodes { http: with_seed(parsed(http)), kafka: parsed(kafka) })
 }
 
-/// Replaces the error of a plaintext connection if the port has TLS. Such a port closes it without a reason.
+/// Replaces the error of a plaintext connection if the port has TLS. Such a port closes it, or responds without the admin API.
 async fn unless_tls(address: &Address, security: &Security, error: Error) -> Error {
     // A RocketMQ port accepts TLS even in a cluster without it.
     match security.tls.is_none() && has_tls(address).await {
         true => Error {
             code: ErrorCode::Unauthenticated,
             message: format!(
-                "{address} requires TLS; set --tls-ca. If the cluster has no TLS, this is not its HTTP or Kafka port"
+                "{address} is a RocketMQ port, or it requires TLS; set --tls-ca if the cluster has TLS, and name its HTTP or Kafka port"
             ),
         },
         false => error,

@@ -265,6 +265,9 @@ fn tls_listeners_accept_passwords_and_certificates() {
     let logged = || cluster.node(0).output().matches("the client sent plaintext").count();
     wait_for("the log names the cause", || logged() > 0);
     assert_eq!(logged(), 1);
+
+    let (status, response) = http_on(ports.http, None, "", "GET /", "");
+    assert!(status == 400 && response.contains("Use https://"), "{response}");
 }
 
 #[test]
