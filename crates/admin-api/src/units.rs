@@ -51,13 +51,20 @@ pub fn format_duration(duration: Duration) -> String {
     }
 }
 
-/// Parses `512B`, `1.5GiB` or `20MB` into bytes. A number without a unit counts bytes.
+/// Parses `512B`, `1.5GiB` or `20MB` into bytes, ignoring case. A number without a unit counts bytes. As in Docker and the
+/// JVM, `10G` is binary.
 ///
 /// # Errors
 /// Any other text, or a size above `i64::MAX`.
 pub fn parse_size(text: &str) -> Result<u64, UnitError> {
-    let with_unit = SIZE_UNITS.into_iter().find_map(|(unit, bytes)| Some((text.strip_suffix(unit)?.trim(), bytes)));
-    let (number, unit_bytes) = with_unit.unwrap_or((text, 1));
+    let invalid = || UnitError("expected a size such as 512B, 64KiB, 50MiB or 10GiB".to_owned());
+    let (number, unit) = text.split_at(text.trim_end_matches(char::is_alphabetic).len());
+    // A prefix stands for the first unit that has it.
+    let is_meant = |name: &str| name.get(..unit.len()).is_some_and(|start| start.eq_ignore_ascii_case(unit));
+    let (number, unit_bytes) = match unit {
+        "" => (number, 1),
+        _ => (number.trim(), SIZE_UNITS.into_iter().find(|(name, _)| is_meant(name)).ok_or_else(invalid)?.1),
+    };
     let bytes = match number.parse::<u64>() {
         Ok(whole) => whole.checked_mul(unit_bytes),
         Err(_) => {
@@ -66,7 +73,7 @@ pub fn parse_size(text: &str) -> Result<u64, UnitError> {
         }
     };
     let bytes = bytes.filter(|bytes| i64::try_from(*bytes).is_ok());
-    bytes.ok_or_else(|| UnitError("expected a size such as 512B, 64KiB, 50MiB or 10GiB".to_owned()))
+    bytes.ok_or_else(invalid)
 }
 
 /// `512 B`, `1.5 KiB`, `20.0 GiB`.
@@ -152,6 +159,9 @@ mod tests {
             ("log.retention.bytes", "1.5GiB", "1610612736"),
             ("retention.bytes", "10 GB", "10000000000"),
             ("retention.bytes", "1B", "1"),
+            ("retention.bytes", "10G", "10737418240"),
+            ("retention.bytes", "2Mi", "2097152"),
+            ("retention.bytes", "1gb", "1000000000"),
             ("message.max.bytes", "8MiB", "8388608"),
             ("lite.bind.topic", "7d", "7d"),
         ] {
@@ -170,7 +180,7 @@ mod tests {
             ("retention.ms", "1.5", "whole milliseconds"),
             ("retention.ms", "1week", "7d"),
             ("flush.ms", "500us", "whole milliseconds"),
-            ("retention.bytes", "10G", "10GiB"),
+            ("retention.bytes", "10Gbit", "10GiB"),
             ("retention.bytes", "1e30GiB", "10GiB"),
         ] {
             let error = config_value(key, value).expect_err(value).to_string();
