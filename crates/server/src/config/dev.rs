@@ -4,10 +4,13 @@ use std::net::SocketAddr;
 
 use super::Loaded;
 use super::keys::KEYS;
+use super::memory::{DEFAULT_LIMIT_BYTES, MIB};
 
 /// The listeners that `[[nodes]]` advertises, and their ports.
 /// The image's environment moves them from loopback to all interfaces.
 const PORTS: [(&str, u16); 4] = [("kafka", 9092), ("rocketmq", 8081), ("remoting", 9876), ("grpc", 7070)];
+/// A smaller container lowers it.
+const MEMORY_BYTES_MAX: usize = 512 * MIB;
 const CONFIG: &str = r#"
 cluster_name = "duolog-dev"
 node_id = 0
@@ -17,9 +20,6 @@ broker_groups = 2
 [log]
 segment_size_bytes = 67108864
 disk_free_bytes_min = 268435456
-
-[memory]
-limit_bytes = 536870912
 
 [broker]
 group_initial_rebalance_delay_ms = 0
@@ -32,11 +32,13 @@ impl Loaded {
     /// # Errors
     /// A variable is invalid, or names another node.
     pub fn dev() -> anyhow::Result<Self> {
-        parse(&super::load::variables()).map_err(|error| anyhow::anyhow!("--dev: {}", error.trim_end()))
+        parse(&super::load::variables(), *DEFAULT_LIMIT_BYTES)
+            .map_err(|error| anyhow::anyhow!("--dev: {}", error.trim_end()))
     }
 }
 
-fn parse(variables: &[(String, String)]) -> Result<Loaded, String> {
+/// `available_bytes` is the default of `memory.limit_bytes` for other nodes.
+fn parse(variables: &[(String, String)], available_bytes: usize) -> Result<Loaded, String> {
     let variable = |key: &str, list_index| {
         let name = KEYS.iter().find(|known| known.name == key).expect("the key exists").variable(list_index);
         variables.iter().find(|(known, _)| *known == name)
@@ -55,7 +57,8 @@ fn parse(variables: &[(String, String)]) -> Result<Loaded, String> {
         let moved = variable(&format!("listen.{listener}"), 0).and_then(|(_, value)| value.parse::<SocketAddr>().ok());
         node += &format!("{listener}_port = {}\n", moved.map_or(default, |address| address.port()));
     }
-    let mut loaded = super::load::parse(&format!("{CONFIG}{listen}{node}"), variables)?;
+    let memory = format!("[memory]\nlimit_bytes = {}\n", available_bytes.min(MEMORY_BYTES_MAX));
+    let mut loaded = super::load::parse(&format!("{CONFIG}{memory}{listen}{node}"), variables)?;
     loaded.config.is_development = true;
     let access = if loaded.config.auth.authentication_enabled {
         "this is a development node"
@@ -76,7 +79,13 @@ mod tests {
     use super::*;
 
     fn with(name: &str, value: &str) -> Result<Loaded, String> {
-        parse(&[(name.to_owned(), value.to_owned())])
+        parse(&[(name.to_owned(), value.to_owned())], usize::MAX)
+    }
+
+    #[test]
+    fn a_small_container_lowers_the_memory_limit() {
+        let limit_mib = |available_mib| parse(&[], available_mib * MIB).unwrap().config.memory_plan().limit_bytes / MIB;
+        assert_eq!([288, 512, 4_096].map(limit_mib), [288, 512, 512]);
     }
 
     #[test]

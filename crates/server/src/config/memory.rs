@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 
 use super::NodeConfig;
 
-const MIB: usize = 1 << 20;
+pub(super) const MIB: usize = 1 << 20;
 const LIMIT_BYTES_MIN: usize = 256 * MIB;
 /// The program, its threads and its open stores.
 const BASE_BYTES: usize = 96 * MIB;
 /// An estimate for a pop delivery of one message, with its entries in the indexes of its queue.
 const DELIVERY_BYTES: usize = 300;
 
-static DEFAULT_LIMIT_BYTES: LazyLock<usize> = LazyLock::new(|| default_limit_bytes(Path::new("/")));
+pub(super) static DEFAULT_LIMIT_BYTES: LazyLock<usize> = LazyLock::new(|| default_limit_bytes(Path::new("/")));
 
 /// Memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
