@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use duolog_admin_api::{BrokerGroup, Error, Health, HealthStatus, Problem};
+use duolog_admin_api::{BrokerGroup, Cluster, Error, Health, HealthStatus, Problem};
 
 use super::CommonArgs;
 use crate::connection::is_outage;
@@ -35,7 +35,7 @@ pub struct HealthCommand {
 
 pub async fn run(HealthCommand { common }: HealthCommand) -> anyhow::Result<Exit> {
     let health = match after_elections(&common).await {
-        Ok(health) => health,
+        Ok(cluster) => cluster.health,
         Err(error) if error.downcast_ref::<Error>().is_some_and(is_outage) => {
             let status = HealthStatus::Unavailable;
             Health { status, problems: vec![Problem { status, message: error.to_string() }] }
@@ -54,19 +54,23 @@ pub async fn run(HealthCommand { common }: HealthCommand) -> anyhow::Result<Exit
     })
 }
 
-/// The health once no election is in progress, or after [`ELECTION_LIMIT`].
-async fn after_elections(common: &CommonArgs) -> anyhow::Result<Health> {
+/// The cluster's state once no election is in progress, or after [`ELECTION_LIMIT`].
+pub(super) async fn after_elections(common: &CommonArgs) -> anyhow::Result<Cluster> {
     let (api, mut cluster) = common.connect().await?;
     let end = Instant::now() + ELECTION_LIMIT;
     while cluster.broker_groups.iter().any(is_electing) && Instant::now() < end {
         tokio::time::sleep(POLL_INTERVAL).await;
         cluster = api.get("/cluster").await?;
     }
-    Ok(cluster.health)
+    Ok(cluster)
 }
 
 /// Whether the group has no leader, although a majority of its voters is reachable.
-fn is_electing(group: &BrokerGroup) -> bool {
+pub(super) fn is_electing(group: &BrokerGroup) -> bool {
+    group.leader.is_none() && has_reachable_majority(group)
+}
+
+pub(super) fn has_reachable_majority(group: &BrokerGroup) -> bool {
     let voters = || group.replicas.iter().filter(|replica| replica.voter);
-    group.leader.is_none() && voters().filter(|replica| replica.reachable).count() > voters().count() / 2
+    voters().filter(|replica| replica.reachable).count() > voters().count() / 2
 }

@@ -4,6 +4,7 @@ use clap::Args;
 use duolog_admin_api::{BrokerGroup, Cluster, DiskState, Node, Replica};
 
 use super::CommonArgs;
+use super::health::{after_elections, is_electing};
 use crate::terminal::output::{Out, Table, list, or_dash, or_unknown, size, word};
 
 const LIVE_NOTE: &str = "LIVE is from the cleaner's last pass, and omits newer records.";
@@ -12,7 +13,9 @@ const LIVE_NOTE: &str = "LIVE is from the cleaner's last pass, and omits newer r
 #[command(after_help = "Examples:
   duolog cluster status
   duolog cluster status --replicas
-  duolog cluster status -b 10.0.0.1:8090 --output json")]
+  duolog cluster status -b 10.0.0.1:8090 --output json
+
+While a broker group has a reachable majority but no leader, the command waits up to 5 s for the election.")]
 pub struct StatusCommand {
     #[command(flatten)]
     common: CommonArgs,
@@ -22,7 +25,7 @@ pub struct StatusCommand {
 }
 
 pub async fn run(command: StatusCommand) -> anyhow::Result<()> {
-    let (_, cluster) = command.common.connect().await?;
+    let cluster = after_elections(&command.common).await?;
     let mut out = Out::default();
     if command.common.output.is_json() {
         return out.json(&cluster);
@@ -31,6 +34,9 @@ pub async fn run(command: StatusCommand) -> anyhow::Result<()> {
     let health = word(cluster.health.status);
     out.line(&format!("cluster {} ({id}) is {health}, as seen by node {}", cluster.name, cluster.node_id))?;
     cluster.health.problems.iter().try_for_each(|problem| out.line(&format!("  {}", problem.message)))?;
+    if cluster.broker_groups.iter().any(is_electing) {
+        out.line("  an election is in progress: run the command again")?;
+    }
     let groups = if command.replicas { replica_table(&cluster) } else { group_table(&cluster) };
     out.text(&format!("\n{}{LIVE_NOTE}\n\n{groups}", node_table(&cluster)))
 }
