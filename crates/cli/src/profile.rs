@@ -59,6 +59,7 @@ pub struct NameArgs {
 // Only flags are saved: a variable that happens to be set must not change a profile.
 #[derive(Debug, Args)]
 #[command(mut_args(|arg| arg.env(None::<&str>)))]
+#[command(mut_arg("token_file", |arg| arg.conflicts_with_all(["username", "oauth_token_endpoint"])))]
 struct SavedArgs {
     #[command(flatten)]
     settings: Settings,

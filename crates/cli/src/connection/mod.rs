@@ -97,7 +97,7 @@ impl ConnectionArgs {
     async fn discover(&self, local: &str, known: fn(&Discovered) -> &Vec<String>) -> anyhow::Result<Cluster> {
         let profile = self.profile()?;
         let stored = profile.as_ref().map(|(_, profile)| profile.settings.clone()).unwrap_or_default();
-        let settings = self.settings.clone().or(stored.with_implied_tls());
+        let settings = self.settings.clone().with_one_login()?.or(stored.with_implied_tls());
         let security = settings.security()?;
         let mut seeds = settings.seeds()?;
         let is_given = self.settings.bootstrap_server.is_some();
@@ -118,7 +118,10 @@ impl ConnectionArgs {
                     error.message = format!("profile {name}: {error}; `duolog profile set` changes the saved settings");
                 }
                 Some((name, _)) => error.message = format!("profile {name}: {error}"),
-                None if !is_given && is_outage(&error) => error.message = format!("{error}. Set the address with -b"),
+                None if !is_given && is_outage(&error) => {
+                    error.message =
+                        format!("{error}. Set the address with -b, or start a local cluster with `duolog dev`")
+                }
                 None => {}
             }
             error

@@ -1,5 +1,6 @@
 //! The settings that flags, the environment and profiles have in common.
 
+use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -62,7 +63,7 @@ pub(crate) struct Settings {
     #[arg(skip)]
     pub(crate) signing_secret: Option<String>,
     /// A file with an OAuth token to log in with. Each login reads it again.
-    #[arg(long, help_heading = HEADING, env = "DUOLOG_CLIENT_TOKEN_FILE", value_name = "FILE", conflicts_with_all = ["username", "oauth_token_endpoint"])]
+    #[arg(long, help_heading = HEADING, env = "DUOLOG_CLIENT_TOKEN_FILE", value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
     /// Log in with tokens from this URL. --username and --password are then the OAuth client's id and secret.
     #[arg(long, help_heading = HEADING, env = "DUOLOG_CLIENT_OAUTH_TOKEN_ENDPOINT", value_name = "URL")]
@@ -105,7 +106,30 @@ impl std::fmt::Debug for Settings {
     }
 }
 
+/// Whether a value is set, and is not that of the variable.
+fn is_from_flag(value: Option<&impl AsRef<OsStr>>, variable: &str) -> bool {
+    value.is_some_and(|value| std::env::var_os(variable).is_none_or(|inherited| inherited != value.as_ref()))
+}
+
 impl Settings {
+    /// Keeps either the token file or the user. A flag of one kind overrides the variables of the other.
+    pub(super) fn with_one_login(self) -> anyhow::Result<Self> {
+        if self.token_file.is_none() || (self.username.is_none() && self.oauth_token_endpoint.is_none()) {
+            return Ok(self);
+        }
+        let has_token_flag = is_from_flag(self.token_file.as_ref(), "DUOLOG_CLIENT_TOKEN_FILE");
+        let has_user_flag = is_from_flag(self.username.as_ref(), "DUOLOG_CLIENT_USERNAME")
+            || is_from_flag(self.oauth_token_endpoint.as_ref(), "DUOLOG_CLIENT_OAUTH_TOKEN_ENDPOINT");
+        ensure!(
+            has_token_flag != has_user_flag,
+            "two logins are given: set either --token-file, or --username and --oauth-token-endpoint. The same holds for their variables"
+        );
+        Ok(match has_token_flag {
+            true => Self { username: None, password: None, oauth_token_endpoint: None, ..self },
+            false => Self { token_file: None, ..self },
+        })
+    }
+
     /// Takes what is not set from `stored`. The stored password and signing secret apply only to the stored user.
     pub(crate) fn or(self, stored: Self) -> Self {
         let is_same_user = self.username.is_none() || stored.username.is_none() || self.username == stored.username;

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use duolog_admin_api::{
     Decoded, Deliver, Delivered, Payload, Resend, Resent, SearchQuery, SearchResult, Trace, TraceEvent, segment,
 };
@@ -29,20 +29,21 @@ pub enum MessageCommand {
 }
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("criterion").required(true))]
 struct SearchArgs {
     /// The topic.
     topic: String,
     /// The message id assigned by a RocketMQ client.
-    #[arg(long, required_unless_present_any = ["key", "value", "header"], value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, group = "criterion", value_parser = NonEmptyStringValueParser::new())]
     id: Option<String>,
     /// A key of the message, its message group, or the key of a Kafka record.
-    #[arg(short, long, conflicts_with = "id", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(short, long, group = "criterion", value_parser = NonEmptyStringValueParser::new())]
     key: Option<String>,
     /// A text that occurs in the value, or in its JSON if the nodes have a schema registry. The search is case-sensitive, and reads every record from --since on.
-    #[arg(long, value_name = "TEXT", conflicts_with_all = ["id", "key"], value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "TEXT", group = "criterion", value_parser = NonEmptyStringValueParser::new())]
     value: Option<String>,
     /// A header or a RocketMQ property: NAME=VALUE, or NAME for any value. The search reads every record from --since on.
-    #[arg(long, value_name = "NAME=VALUE", conflicts_with_all = ["id", "key", "value"], value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "NAME=VALUE", group = "criterion", value_parser = NonEmptyStringValueParser::new())]
     header: Option<String>,
     /// Search from this time: RFC 3339, an age such as 1h, or milliseconds since 1970. Default: ten minutes before the id was created, or
     /// else the earliest offset.

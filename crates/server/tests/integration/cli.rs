@@ -5,7 +5,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::common::{Cluster, Layout, command, duolog, wait_for};
+use crate::common::{Cluster, Layout, command, duolog, wait_for, wait_for_some};
 use serde_json::{Value, json};
 
 const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\n[broker]\ngroup_initial_rebalance_delay_ms = 100\n";
@@ -440,8 +440,42 @@ fn health_has_three_exit_codes_with_reasons() {
     let rows = status.lines().filter(|line| line.contains("127.0.0.1:") && line.contains("unknown"));
     assert!(rows.map(str::len).filter(|width| *width <= 100).count() >= 2, "{status}");
 
+    // The chart's stop hook must not wait for its whole limit.
+    let can_stop = commands.output(&["cluster", "can-stop", "--id", "0", "--wait", "1m"]);
+    let notes = String::from_utf8_lossy(&can_stop.stderr);
+    assert!(can_stop.status.code() == Some(1) && notes.contains("not waiting any longer"), "{can_stop:?}");
+
     cluster.node_mut(0).kill();
     assert_eq!(health().0, Some(2), "no node responds");
+}
+
+#[test]
+fn status_waits_for_an_election_or_names_it() {
+    let mut cluster = start(3);
+    let leader = wait_for_some("a leader", || {
+        Commands::of(&cluster).json(&["cluster", "status"])["broker_groups"][1]["leader"].as_u64()
+    });
+    cluster.node_mut(leader).kill();
+    let output = duolog(&["cluster", "status", "-b", &cluster.node((leader + 1) % 3).http_address()]);
+    let status = String::from_utf8_lossy(&output.stdout);
+    assert!(status.contains("is degraded") || status.contains("an election is in progress"), "{output:?}");
+}
+
+#[test]
+fn usage_errors_name_every_choice_and_a_flag_overrides_the_variables_of_another_login() {
+    let error = |variable: &str, line: &str| {
+        let output = command().env(variable, "from-variable").args(words(line)).args(["-b", "127.0.0.1:1"]).output();
+        String::from_utf8(output.unwrap().stderr).unwrap()
+    };
+    for (variable, line, expected) in [
+        ("OTHER", "message query t --since 1h", "--id <ID>|--key <KEY>|--value <TEXT>|--header"),
+        ("DUOLOG_CLIENT_USERNAME", "topic list --token-file f", "the token"),
+        ("DUOLOG_CLIENT_TOKEN_FILE", "topic list --username ann", "no password was given for user \"ann\""),
+        ("OTHER", "topic list --token-file f --username ann", "set either --token-file"),
+    ] {
+        let error = error(variable, line);
+        assert!(error.contains(expected), "{line}: {error}");
+    }
 }
 
 #[test]
