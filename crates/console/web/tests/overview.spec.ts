@@ -12,7 +12,7 @@ test("the console outlives the node that serves it @short", async ({ page, clust
   await page.getByRole("link", { name: `Continue on node ${other}` }).click();
   await expect(page.getByText("Degraded.")).toBeVisible();
   await expect(page.getByRole("columnheader", { name: `Node ${node}` })).toContainText("Unreachable");
-  await expect(row(page, "Group 1").getByText("Leader", { exact: true })).toBeVisible();
+  await expect(row(page, "Broker group 1").getByText("Leader", { exact: true })).toBeVisible();
 
   await cluster.startAll();
   await expect(page.getByText("Healthy.")).toBeVisible();
@@ -31,7 +31,7 @@ test("without a quorum, values are unknown instead of zero", async ({ page, clus
   await page.goto(cluster.url());
   await Promise.all([cluster.kill(1), cluster.kill(2)]);
   await expect(page.getByRole("alert")).toContainText("no quorum");
-  await expect(row(page, "Group 1")).toContainText("No leader");
+  await expect(row(page, "Broker group 1")).toContainText("No leader");
 
   await page.goto(cluster.url("durability/stranded"));
   await expect(page.getByText("The exposure is unknown")).toBeVisible();
@@ -49,8 +49,8 @@ test("a node's page shows its build and its replicas, and whether it can stop", 
   await page.getByRole("link", { name: "Node 1" }).click();
   await expect(figure("Version")).toHaveText(version);
   await expect(figure("Highest feature level")).toHaveText(`${level}`);
-  await expect(row(page, "Group 1")).toContainText("Leader");
-  await expect(row(page, "Group 2")).toContainText("Follower");
+  await expect(row(page, "Broker group 1")).toContainText("Leader");
+  await expect(row(page, "Broker group 2")).toContainText("Follower");
   await page.getByLabel("Filter keys").fill("slow_request_ms");
   await expect(row(page, "logging.slow_request_ms")).toContainText("500");
   await page.getByRole("button", { name: "Log level: default" }).click();
@@ -63,7 +63,7 @@ test("a node's page shows its build and its replicas, and whether it can stop", 
   await cluster.kill(2);
   await expect(page.getByText("This node cannot stop now.")).toBeVisible();
   await page.goto(cluster.url("nodes/2"));
-  await expect(row(page, "Group 1")).toContainText("Unreachable");
+  await expect(row(page, "Broker group 1")).toContainText("Unreachable");
   await expect(figure("Cluster's feature level")).toHaveText(`${level}`);
   await expect(figure("Highest feature level")).toHaveText("unknown");
 

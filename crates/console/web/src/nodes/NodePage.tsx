@@ -107,7 +107,7 @@ function state({ group, reachable, guarded, voter, in_sync }: Row) {
 }
 
 const COLUMNS: Column<Row>[] = [
-  { title: "Broker group", cell: ({ group }) => `Group ${group.id}`, sort: ({ group }) => group.id },
+  { title: "Broker group", cell: ({ group }) => `Broker group ${group.id}`, sort: ({ group }) => group.id },
   { title: "Role", cell: role, sort: role },
   { title: "State", cell: state },
   numberColumn("Partitions", (row) => row.group.partitions, count),
@@ -122,7 +122,7 @@ const COLUMNS: Column<Row>[] = [
 function Replicas({ node, groups }: { node: Node; groups: BrokerGroup[] }) {
   const all = groups.flatMap((group) => group.replicas.map((replica) => ({ ...replica, group })));
   return (
-    <Card title="Replicas" hint="Group 0 stores the catalog. The sizes are from the log cleaner's last pass.">
+    <Card title="Replicas" hint="Broker group 0 stores the catalog. The sizes are from the log cleaner's last pass.">
       <Table
         label="Replicas"
         columns={COLUMNS}

@@ -72,7 +72,7 @@ function GroupRow(props: { group: BrokerGroup; nodes: Node[]; nowMs: number; mov
     <tr>
       <th scope="row">
         <div class="row">
-          <strong>Group {group.id}</strong>
+          <strong>Broker group {group.id}</strong>
           {group.status === "unavailable" && (
             <Badge tone="bad">{group.leader == null ? "No leader" : "Read-only"}</Badge>
           )}
