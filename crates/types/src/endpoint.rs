@@ -87,7 +87,12 @@ impl Endpoint {
     /// `HOST:PORT`, with an IPv6 address in brackets.
     #[must_use]
     pub fn address(&self) -> String {
-        let Self { host, port, .. } = self;
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+        format_address(&self.host, self.port)
     }
+}
+
+/// `HOST:PORT`, with an IPv6 address in brackets.
+#[must_use]
+pub fn format_address(host: &str, port: impl std::fmt::Display) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

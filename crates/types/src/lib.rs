@@ -44,7 +44,7 @@ pub use access::{EncryptedSecret, Password, ScramMechanism, ScramVerifier, check
 pub use broker_switch::BrokerSwitch;
 pub use config::{ConfigError, ConfigKey, ConfigSource, ConfigValue};
 pub use durability::{AckPoint, Durability, FlushMode, FlushPolicy, ReplicationMode, VisibilityPoint};
-pub use endpoint::{BrokerPorts, DEFAULT_LISTENER, Endpoint, HTTP_ADDRESSES_TAG, Protocol};
+pub use endpoint::{BrokerPorts, DEFAULT_LISTENER, Endpoint, HTTP_ADDRESSES_TAG, Protocol, format_address};
 pub use feature_level::FeatureLevel;
 pub use group_config::{
     AssignmentStrategy, ConsumptionMode, ConsumptionOrder, ConsumptionStart, GROUP_CONFIG_KEYS, GroupConfig,

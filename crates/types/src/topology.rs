@@ -80,7 +80,7 @@ pub struct Member {
 
 impl fmt::Display for Member {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.host, self.grpc_port)
+        f.write_str(&crate::format_address(&self.host, self.grpc_port))
     }
 }
 

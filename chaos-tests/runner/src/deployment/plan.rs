@@ -43,7 +43,8 @@ pub fn confirm(target: &Target) -> Result<()> {
 
 fn describe(Target { settings, monitor, nodes, shared, .. }: &Target) -> Result<String> {
     let Settings { commands, duration, .. } = settings;
-    let nodes_text = nodes.iter().map(|node| format!("node {} at {}:{}", node.id, node.host, node.port));
+    let nodes_text =
+        nodes.iter().map(|node| format!("node {} at {}", node.id, duolog_types::format_address(&node.host, node.port)));
     let faults = commands
         .faults
         .iter()

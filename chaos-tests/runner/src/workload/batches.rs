@@ -58,7 +58,7 @@ fn record_from_leader(
     let leader =
         partitions.find(|partition| partition.id() == partition_key.partition).map(|partition| partition.leader());
     let leader = metadata.brokers().iter().find(|broker| Some(broker.id()) == leader).context("it has no leader")?;
-    let mut link = Link::open(&shared.bootstrap, &format!("{}:{}", leader.host(), leader.port()), TIMEOUT)?;
+    let mut link = Link::open(&shared.bootstrap, &duolog_types::format_address(leader.host(), leader.port()), TIMEOUT)?;
     while !offsets.is_empty() {
         let (records, start) = (fetch(&mut link, topic, partition_key.partition, offsets.start)?, offsets.start);
         let mut rest = &records[..];

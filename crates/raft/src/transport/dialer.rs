@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use duolog_net::{Network, Resolver};
 use duolog_security::tls::Connector;
-use duolog_types::NodeId;
 use duolog_types::topology::Topology;
+use duolog_types::{NodeId, format_address};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
@@ -234,7 +234,8 @@ impl Dialer {
     /// Explains a failed request, if TLS is the cause.
     pub async fn tls_mismatch(&self, host: &str, port: u16) -> Option<String> {
         let found = tls::mismatch(&self.network, host, port, self.tls.as_ref()).await?;
-        Some(format!("{host}:{port} {found}; set [tls] on all nodes or on none, with the same CA and tls.node_name"))
+        let address = format_address(host, port);
+        Some(format!("{address} {found}; set [tls] on all nodes or on none, with the same CA and tls.node_name"))
     }
 }
 

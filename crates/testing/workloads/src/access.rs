@@ -60,8 +60,8 @@ impl Access {
     }
 }
 
-/// The host and the port of an address.
+/// The host and the port of an address. An IPv6 host loses its brackets.
 pub fn split(address: &str) -> (&str, u16) {
     let (host, port) = address.rsplit_once(':').expect("an address has a port");
-    (host, port.parse().expect("a port is a number"))
+    (host.trim_matches(['[', ']']), port.parse().expect("a port is a number"))
 }

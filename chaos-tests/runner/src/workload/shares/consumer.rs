@@ -115,8 +115,11 @@ impl Consumer<'_> {
             vec![MetadataRequestTopic::default().with_name(Some(TopicName(self.shared.prefixed(NAME).into())))];
         let request = MetadataRequest::default().with_topics(Some(topics)).with_allow_auto_topic_creation(false);
         let response = link.call(METADATA_VERSION, &request)?;
-        let mut addresses: BTreeMap<_, _> =
-            response.brokers.iter().map(|node| (node.node_id.0, format!("{}:{}", node.host, node.port))).collect();
+        let mut addresses: BTreeMap<_, _> = response
+            .brokers
+            .iter()
+            .map(|node| (node.node_id.0, duolog_types::format_address(&node.host, node.port)))
+            .collect();
         self.nodes.extend(addresses.values().cloned());
         let topic = response.topics.first().context("the topic is unknown")?;
         let partition = topic

@@ -12,7 +12,7 @@ use duolog_raft::transport::client;
 use duolog_raft::transport::codec::{level_from_wire, member_from_wire, member_to_wire, proto};
 use duolog_raft::transport::dialer::Address;
 use duolog_types::topology::ReplicaId;
-use duolog_types::{FeatureLevel, NodeId};
+use duolog_types::{FeatureLevel, NodeId, format_address};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Request};
@@ -194,7 +194,8 @@ async fn found(shared: &Shared, replies: &Replies) -> Result<(), String> {
 fn check_founder(shared: &Shared, node: &NodeAddress, reply: &proto::ProbeReply) -> Result<(), String> {
     let NodeAddress { id, host, grpc_port, .. } = node;
     if reply.node_id != id.0 {
-        return Err(format!("{host}:{grpc_port} is node {}, but [[nodes]] lists it as node {id}", reply.node_id));
+        let address = format_address(host, grpc_port);
+        return Err(format!("{address} is node {}, but [[nodes]] lists it as node {id}", reply.node_id));
     }
     if !reply.may_found {
         return Err(format!(

@@ -11,7 +11,7 @@ use duolog_raft::local::identity::IdentityError;
 use duolog_raft::transport::client;
 use duolog_raft::transport::codec::proto;
 use duolog_raft::transport::dialer::Address;
-use duolog_types::NodeId;
+use duolog_types::{NodeId, format_address};
 use tokio::time::MissedTickBehavior;
 
 use crate::control::Shared;
@@ -106,9 +106,10 @@ pub(crate) fn poll(shared: &Arc<Shared>, (host, port): Address) {
         if was_admitted && is_forgotten(&shared, &reply) {
             stop_as_lost(&shared);
         } else if is_duplicate_cluster(&shared, &reply) {
+            let address = format_address(&host, port);
             shared.fail(format!(
-                "node {} founded a new cluster in an empty data directory, but it is a member of the cluster of {host}:{port}. To \
-                 refill it from there, move data_dir away, set join = [\"{host}:{port}\"] in node.toml, and start it again. To keep \
+                "node {} founded a new cluster in an empty data directory, but it is a member of the cluster of {address}. To \
+                 refill it from there, move data_dir away, set join = [\"{address}\"] in node.toml, and start it again. To keep \
                  the new cluster, stop the nodes of the old one first",
                 shared.node_id()
             ));

@@ -9,7 +9,7 @@ use duolog_raft::local::clock::monotonic_us;
 use duolog_raft::transport::client;
 use duolog_raft::transport::codec::{self, proto};
 use duolog_raft::types::type_config::{CommandResponse, Member};
-use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
+use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId, format_address};
 use tonic::Request;
 
 use crate::control::Shared;
@@ -81,9 +81,10 @@ impl Shared {
             return Err(reason);
         }
         self.peers.tls_mismatches.lock().remove(&address);
-        let reply = reply.map_err(|status| format!("{host}:{grpc_port} is unreachable: {}", status.message()))?;
+        let address = format_address(host, grpc_port);
+        let reply = reply.map_err(|status| format!("{address} is unreachable: {}", status.message()))?;
         if self.is_fenced(&reply.incarnation) {
-            return Err(format!("{host}:{grpc_port} has a data directory that was declared lost"));
+            return Err(format!("{address} has a data directory that was declared lost"));
         }
         decommission::stop_if_departed(self, &reply);
         if self.identity.get().cluster_id.as_ref() == Some(&reply.cluster_id) {

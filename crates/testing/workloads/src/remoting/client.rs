@@ -90,7 +90,7 @@ impl Client {
     fn next_address(&mut self, broker_group: u16) -> String {
         self.turn += 1;
         let (host, first_port) = split(&self.context.setup.nodes[self.context.node_at(self.turn)].remoting);
-        format!("{host}:{}", BrokerPorts::of(first_port, BrokerGroupId(broker_group.into())).vip)
+        duolog_types::format_address(host, BrokerPorts::of(first_port, BrokerGroupId(broker_group.into())).vip)
     }
 }
 
