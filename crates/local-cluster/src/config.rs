@@ -1,12 +1,13 @@
 //! The content of a local node's `node.toml`.
 
 use std::fs;
+use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
 use crate::node::Node;
-use crate::ports::{Ports, address};
+use crate::ports::Ports;
 
 /// A tree of config keys. The node validates it when it starts.
 #[derive(Clone)]
@@ -18,7 +19,7 @@ impl Config {
         let member = |(id, ports): &(u64, Ports)| {
             json!({
                 "id": id,
-                "host": "127.0.0.1",
+                "host": node.loopback(),
                 "kafka_port": ports.kafka,
                 "rocketmq_port": ports.rocketmq,
                 "remoting_port": ports.remoting,
@@ -26,28 +27,33 @@ impl Config {
                 "grpc_port": ports.grpc,
             })
         };
-        Self(json!({
+        let listen = |port| SocketAddr::new(node.listen, port);
+        let mut config = Self(json!({
             "cluster_name": cluster_name,
             "node_id": node.id,
             "data_dir": node.data(),
             "bucket": { "url": format!("file://{}", node.bucket_dir().display()) },
             "listen": {
-                "kafka": address(node.ports.kafka),
-                "rocketmq": address(node.ports.rocketmq),
-                "remoting": address(node.ports.remoting),
-                "http": address(node.ports.http),
-                "grpc": address(node.ports.grpc),
+                "kafka": listen(node.ports.kafka),
+                "rocketmq": listen(node.ports.rocketmq),
+                "remoting": listen(node.ports.remoting),
+                "http": listen(node.ports.http),
+                "grpc": node.address(node.ports.grpc),
             },
             "memory": { "limit_bytes": 512 << 20 },
             "broker": { "shutdown_wait_max_ms": 0 },
             "nodes": members.iter().map(member).collect::<Vec<_>>(),
-        }))
+        }));
+        if !node.listen.is_loopback() {
+            config.merge(json!({ "listen": { "allow_insecure": true } }));
+        }
+        config
     }
 
     /// The config of a node that joins a running cluster through the members at `via`.
     pub fn joining(cluster_name: &str, node: &Node, advertised: Ports, via: &[Ports]) -> Self {
         let mut config = Self::new(cluster_name, node, &[(node.id, advertised)]);
-        config.merge(json!({ "join": via.iter().map(|ports| address(ports.grpc)).collect::<Vec<_>>() }));
+        config.merge(json!({ "join": via.iter().map(|ports| node.address(ports.grpc)).collect::<Vec<_>>() }));
         config
     }
 

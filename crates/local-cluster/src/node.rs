@@ -1,6 +1,7 @@
 //! One node: its files, its process and its HTTP port.
 
 use std::fs::{self, File};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -13,17 +14,28 @@ use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal};
 
 use crate::directory::{create_private, node_dir};
-use crate::ports::{Ports, address};
+use crate::ports::Ports;
 use crate::status::{NodeState, NodeStatus};
 
 const HEALTH_LIMIT: Duration = Duration::from_secs(1);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// The image sets these for a single node. They would give all nodes the same directory and ports.
+const IGNORED_VARIABLES: [&str; 6] = [
+    "DUOLOG_DATA_DIR",
+    "DUOLOG_LISTEN_KAFKA",
+    "DUOLOG_LISTEN_ROCKETMQ",
+    "DUOLOG_LISTEN_REMOTING",
+    "DUOLOG_LISTEN_HTTP",
+    "DUOLOG_LISTEN_GRPC",
+];
 
 /// A node that is running, paused or down. Dropping it kills the process and keeps the files.
 pub struct Node {
     pub id: u64,
     pub ports: Ports,
+    /// The address of its client listeners: loopback, or all interfaces. It takes effect with a new [`Config`](crate::Config).
+    pub listen: IpAddr,
     /// The `duolog` binary of the next start.
     pub binary: PathBuf,
     dir: PathBuf,
@@ -45,7 +57,18 @@ impl Node {
     pub fn create(binary: &Path, cluster_dir: &Path, id: u64, ports: Ports) -> Result<Self> {
         let dir = node_dir(cluster_dir, id);
         create_private(&dir)?;
-        Ok(Self { id, ports, binary: binary.to_owned(), dir, process: Process::Stopped, peak_resident_bytes: 0 })
+        let (listen, binary) = (Ipv4Addr::LOCALHOST.into(), binary.to_owned());
+        Ok(Self { id, ports, listen, binary, dir, process: Process::Stopped, peak_resident_bytes: 0 })
+    }
+
+    /// The host that it advertises: the loopback address of its listeners' family.
+    pub fn loopback(&self) -> IpAddr {
+        if self.listen.is_ipv6() { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() }
+    }
+
+    /// The address at which this machine reaches a port of the node.
+    pub fn address(&self, port: u16) -> SocketAddr {
+        SocketAddr::new(self.loopback(), port)
     }
 
     /// A file in the node's directory.
@@ -193,7 +216,7 @@ impl Node {
     /// # Errors
     /// The node is unreachable, or the response is not HTTP, is too large, or is incomplete after `limit`.
     pub fn get(&self, path: &str, limit: Duration) -> Result<Response> {
-        let address = address(self.ports.http);
+        let address = self.address(self.ports.http);
         let request = Request::get(path).header(header::HOST, address.to_string()).body(String::new())?;
         let send = move || -> Result<Response> {
             let exchange = async move {
@@ -227,10 +250,10 @@ impl Node {
             state,
             pid: self.pid(),
             exit: exit.map(|status| status.to_string()),
-            kafka: address(self.ports.kafka),
-            rocketmq: address(self.ports.rocketmq),
-            remoting: address(self.ports.remoting),
-            url: format!("{}://{}", if has_tls { "https" } else { "http" }, address(self.ports.http)),
+            kafka: self.address(self.ports.kafka),
+            rocketmq: self.address(self.ports.rocketmq),
+            remoting: self.address(self.ports.remoting),
+            url: format!("{}://{}", if has_tls { "https" } else { "http" }, self.address(self.ports.http)),
             log: self.log(),
         }
     }
@@ -245,6 +268,9 @@ impl Node {
     fn command(&self, subcommand: &str) -> Command {
         let mut command = Command::new(&self.binary);
         command.args([subcommand, "--config"]).arg(self.config()).stdin(Stdio::null());
+        for name in IGNORED_VARIABLES {
+            command.env_remove(name);
+        }
         command
     }
 }
@@ -284,6 +310,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
+    use crate::ports::address;
 
     #[test]
     fn only_200_is_healthy() {

@@ -32,7 +32,7 @@ impl SecurityFiles {
             fs::remove_dir_all(&self.dir)?;
         }
         create_private(&self.dir)?;
-        for arguments in [&["ca"][..], &["node", "node", "--host", "127.0.0.1,localhost"], &["user", SUPER_USER]] {
+        for arguments in [&["ca"][..], &["node", "node", "--host", "127.0.0.1,::1,localhost"], &["user", SUPER_USER]] {
             let output = Command::new(binary).arg("cert").args(arguments).arg("--dir").arg(&self.dir).output()?;
             ensure!(output.status.success(), "duolog cert failed: {}", String::from_utf8_lossy(&output.stderr));
         }

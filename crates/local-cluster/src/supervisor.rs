@@ -1,6 +1,7 @@
 //! The parent process of the nodes of `duolog dev`. It restarts a node only on request.
 
 use std::io::Write;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +17,7 @@ use crate::control::{self, Request};
 use crate::directory::{Directory, node_dir};
 use crate::node::{Node, stop_all};
 use crate::port_block::PortBlock;
-use crate::ports::{PortChoice, Ports, address_list};
+use crate::ports::{PortChoice, Ports};
 use crate::security::{SecurityFiles, client_command};
 use crate::status::ClusterStatus;
 
@@ -34,6 +35,8 @@ pub struct Settings {
     pub binary: PathBuf,
     pub node_count: u16,
     pub ports: PortChoice,
+    /// See [`Node::listen`].
+    pub listen: IpAddr,
     /// Whether every port requires TLS, a login and ACLs.
     pub is_secure: bool,
     /// A file with further keys of `node.toml`. `{node}` in its path stands for the node id.
@@ -85,13 +88,16 @@ impl Supervisor {
     }
 
     pub fn status(&mut self) -> ClusterStatus {
-        let ports = || self.nodes.iter().map(|node| node.ports);
+        let list = |port: fn(Ports) -> u16, separator: &str| {
+            let addresses = self.nodes.iter().map(|node| node.address(port(node.ports)).to_string());
+            addresses.collect::<Vec<_>>().join(separator)
+        };
         ClusterStatus {
             data_dir: self.dir.path.clone(),
             pid: std::process::id(),
-            bootstrap_servers: address_list(ports().map(|ports| ports.kafka), ","),
-            rocketmq_endpoints: address_list(ports().map(|ports| ports.rocketmq), ";"),
-            name_servers: address_list(ports().map(|ports| ports.remoting), ";"),
+            bootstrap_servers: list(|ports| ports.kafka, ","),
+            rocketmq_endpoints: list(|ports| ports.rocketmq, ";"),
+            name_servers: list(|ports| ports.remoting, ";"),
             security_dir: self.settings.is_secure.then(|| self.dir.security()),
             nodes: self.nodes.iter_mut().map(Node::status).collect(),
         }
@@ -174,7 +180,8 @@ impl Settings {
     fn create_nodes(&self, dir: &Directory, members: &[(u64, Ports)], restored: Option<&Value>) -> Result<Vec<Node>> {
         let security = self.is_secure.then(|| SecurityFiles::create(&self.binary, dir.security())).transpose()?;
         let create = |&(id, ports): &(u64, Ports)| {
-            let node = Node::create(&self.binary, &dir.path, id, ports)?;
+            let mut node = Node::create(&self.binary, &dir.path, id, ports)?;
+            node.listen = self.listen;
             let mut config = Config::new("local", &node, members);
             if let Some(security) = &security {
                 config.merge(security.config()?);
@@ -234,9 +241,11 @@ impl Settings {
             PortChoice::Base(base) => format!(" --base-port {base}"),
             PortChoice::Free => " --free-ports".to_owned(),
         };
+        let listen =
+            if self.listen == Ipv4Addr::LOCALHOST { String::new() } else { format!(" --listen {}", self.listen) };
         let secure = if self.is_secure { " --secure" } else { "" };
         let config = self.config.as_ref().map(|path| format!(" --config {path}")).unwrap_or_default();
         let bucket = self.bucket.as_ref().map(|url| format!(" --bucket {url}")).unwrap_or_default();
-        format!("{} dev --nodes {}{ports}{secure}{config}{bucket}", self.binary.display(), self.node_count)
+        format!("{} dev --nodes {}{ports}{listen}{secure}{config}{bucket}", self.binary.display(), self.node_count)
     }
 }

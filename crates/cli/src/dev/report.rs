@@ -1,5 +1,7 @@
 //! The text that `duolog dev` prints for people.
 
+use std::net::IpAddr;
+
 use duolog_local_cluster::{ClusterStatus, SUPER_USER};
 
 use crate::terminal::output::{Table, or_dash};
@@ -38,6 +40,13 @@ every port requires TLS and a login; the files of the super user {SUPER_USER} ar
         );
     }
     text
+}
+
+pub(super) fn open_warning(listen: IpAddr) -> String {
+    format!(
+        "this cluster is open: whoever reaches its ports on {listen} can read and change everything
+from a container, publish them only on 127.0.0.1, and under the same numbers"
+    )
 }
 
 pub(super) fn examples(status: &ClusterStatus, dir_option: &str) -> String {

@@ -1,5 +1,6 @@
 //! The start of a local cluster, whose supervisor is this process or a detached copy of it.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -43,6 +44,15 @@ pub(super) struct StartArgs {
     /// Give each node 100 ports, starting with this one. A node's first port is its Kafka port.
     #[arg(long, value_name = "PORT", conflicts_with = "free_ports", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     base_port: Option<u16>,
+    /// The address of the client ports. With 0.0.0.0 or ::, a container can publish them; the nodes still advertise loopback.
+    #[arg(
+        long,
+        env = "DUOLOG_DEV_LISTEN",
+        value_name = "IP",
+        default_value = "127.0.0.1",
+        value_parser = PossibleValuesParser::new(["127.0.0.1", "::1", "0.0.0.0", "::"]).try_map(|text| text.parse::<IpAddr>())
+    )]
+    listen: IpAddr,
     /// A file with further keys for each node.toml. `{node}` in its path stands for the node id.
     #[arg(long, value_name = "FILE")]
     config: Option<String>,
@@ -75,6 +85,7 @@ impl StartArgs {
             binary: std::env::current_exe().context("cannot locate the current executable")?,
             node_count: self.nodes,
             ports: self.base_port.map_or(ports, PortChoice::Base),
+            listen: self.listen,
             is_secure: self.secure,
             config: self.config.clone(),
             bucket: self.bucket.clone(),
@@ -163,6 +174,7 @@ impl StartArgs {
     fn print(&self, status: &ClusterStatus, stop_with: &str) -> Result<()> {
         let mut paragraphs = vec![report::addresses(status)];
         paragraphs.extend(self.example_topics.then(|| report::examples(status, &self.dir_option(status))));
+        paragraphs.extend((!self.listen.is_loopback() && !self.secure).then(|| report::open_warning(self.listen)));
         paragraphs.extend(quick_build_notice(VERSION).map(String::from));
         paragraphs
             .push(format!("stop with {stop_with}; the data is {}", if self.temporary { "deleted" } else { "kept" }));

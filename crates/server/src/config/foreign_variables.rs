@@ -3,7 +3,8 @@
 use super::keys::VARIABLE_PREFIX;
 
 /// Those of the command line, Compose and the tests.
-const NAMES: [&str; 7] = ["SOURCE_PASSWORD", "IMAGE", "BINARY", "CLIENTS_DIR", "IN_FLIGHT", "SEED", "SEEDS"];
+const NAMES: [&str; 8] =
+    ["SOURCE_PASSWORD", "DEV_LISTEN", "IMAGE", "BINARY", "CLIENTS_DIR", "IN_FLIGHT", "SEED", "SEEDS"];
 const PREFIXES: [&str; 2] = ["CLIENT_", "CHAOS_"];
 
 pub(super) fn is_foreign(name: &str, value: &str) -> bool {

@@ -143,6 +143,11 @@ impl NodeConfig {
         self.tls.files().is_some() || !is_exposed(self.listen.grpc)
     }
 
+    /// Whether it is open on other addresses, but sends its clients to loopback, as `duolog dev` does in a container.
+    pub fn advertises_loopback_insecurely(&self) -> bool {
+        self.listen.allow_insecure && self.own_node().host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    }
+
     /// This node's entry in `[[nodes]]`.
     pub fn own_node(&self) -> &Node {
         self.nodes.iter().find(|node| node.id == self.node_id).expect("validation found this node")
@@ -367,6 +372,20 @@ mod tests {
             parse(&format!("{exposed}{SECURE}")).unwrap();
             parse(&exposed.replacen("[listen]", "[listen]\nallow_insecure = true", 1)).unwrap();
         }
+    }
+
+    #[test]
+    fn open_node_that_advertises_loopback_is_recognized() {
+        let open = GOOD.replacen("[listen]", "[listen]\nallow_insecure = true", 1);
+        let with_host = |text: &str, host: &str| {
+            let variables = [("DUOLOG_NODES_0_HOST".to_owned(), host.to_owned())];
+            load::parse(text, &variables).unwrap().config.advertises_loopback_insecurely()
+        };
+        assert_eq!(
+            ["127.0.0.1", "::1", "192.0.2.1", "b1"].map(|host| with_host(&open, host)),
+            [true, true, false, false]
+        );
+        assert!(!with_host(GOOD, "127.0.0.1"));
     }
 
     #[test]

@@ -38,7 +38,7 @@ use duolog_link::Links;
 use duolog_net::Network;
 use duolog_rocketmq::{AccessConfig, FrontEnds, RemotingConfig, RocketmqConfig};
 use duolog_security::scram;
-use duolog_types::{NodeId, Protocol, User, UserType, VERSION, quick_build_notice};
+use duolog_types::{NodeId, Protocol, User, UserType, VERSION, format_address, quick_build_notice};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use tokio::runtime::Runtime;
@@ -268,7 +268,7 @@ fn http_config(config: &NodeConfig, environment: &[FromEnvironment]) -> HttpConf
     HttpConfig {
         data_dir: config.data_dir.clone(),
         route_refresh_interval: Duration::from_millis(config.broker.route_refresh_interval_ms),
-        is_development: config.is_development,
+        is_development: config.is_development || config.advertises_loopback_insecurely(),
         has_public_metrics: config.auth.public_metrics,
         init_user: config.auth.init_user.clone(),
         schema_registry: config
@@ -287,7 +287,7 @@ fn rocketmq_config(config: &NodeConfig, limits: ConnectionLimits) -> RocketmqCon
     let own = config.own_node();
     let auth = &config.auth;
     RocketmqConfig {
-        own_address: format!("{}:{}", own.host, own.rocketmq_port),
+        own_address: format_address(&own.host, own.rocketmq_port),
         connections_max: limits.rocketmq,
         access: AccessConfig {
             signature_age_ms_max: auth.signature_max_age_ms,

@@ -167,3 +167,28 @@ fn unknown_backup_or_forgotten_bucket_keeps_the_cluster() {
     dev.fails(plain, "holds a cluster with --bucket file://");
     assert!(has_example_topics(&dev.succeeds(start)));
 }
+
+/// The variables of the image, which are those of a single node, must not reach the nodes.
+#[test]
+fn secure_cluster_runs_on_ipv6_alone_and_ignores_the_variables_of_a_single_node() {
+    let parent = tempfile::tempdir().unwrap();
+    let (dev, single) = (Dev(parent.path().join("dev")), parent.path().join("single"));
+    let mut start = command();
+    start.args(["dev", "--detach", "--free-ports", "--secure", "--output", "json", "--data-dir"]).arg(&dev.0);
+    start.env("DUOLOG_DEV_LISTEN", "::1").env("DUOLOG_LISTEN_KAFKA", "127.0.0.1:1").env("DUOLOG_DATA_DIR", &single);
+    let output = start.output().unwrap();
+    assert!(output.status.success() && !single.exists(), "{output:?}");
+    let status: ClusterStatus = serde_json::from_slice(&output.stdout).unwrap();
+    assert!(status.nodes.iter().all(|node| node.kafka.is_ipv6()), "{status:?}");
+
+    let login = SecurityFiles { dir: status.security_dir.unwrap() }.client_environment().unwrap();
+    let run = |line: &str, address: &str| {
+        let output = command().envs(login.clone()).args(line.split(' ')).args(["-b", address]).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    run("topic create t --partitions 3", &status.nodes[1].url);
+    run("consume t --until-end", &status.bootstrap_servers);
+    let cluster = run("cluster status --output json", &status.bootstrap_servers);
+    assert!(cluster.contains("[::1]:") && !cluster.contains("\"::1:") && !cluster.contains("127.0.0.1"), "{cluster}");
+}
