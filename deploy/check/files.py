@@ -144,6 +144,7 @@ def check_compose(directory):
         services = json.loads(succeeded(compose_config(*(project / file for file in files))))["services"].values()
         addresses = {port["host_ip"] for service in services for port in service.get("ports", [])}
         expect(addresses == {"127.0.0.1"}, f"{files} publish ports on {addresses} by default")
+        expect(all(service["logging"]["options"]["max-size"] for service in services), f"a log of {files} has no size limit")
 
 
 def check_chart():

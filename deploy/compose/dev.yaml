@@ -14,6 +14,7 @@ services:
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
+    logging: { driver: json-file, options: { max-size: 20m, max-file: "5" } }
     # The default listeners advertise 127.0.0.1, for clients on the host. Other containers use these.
     environment:
       DUOLOG_LISTENERS_0_NAME: containers

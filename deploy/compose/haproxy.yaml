@@ -20,6 +20,7 @@ services:
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
+    logging: { driver: json-file, options: { max-size: 20m, max-file: "5" } }
     restart: unless-stopped
     depends_on:
       certificates: { condition: service_completed_successfully }
