@@ -60,6 +60,7 @@ PARTS = {
     "rocketmq-classic-clients": Part("clients/rocketmq-classic/driver.py", (*JAVA, "go", "kcat"), needs_duolog=True),
     "rocketmq-restart": Part("restart/driver.py", JAVA, needs_duolog=True),
     "rocketmq-split": Part("restart/split.py", JAVA, needs_duolog=True),
+    "ipv6": Part("restart/ipv6.py", JAVA, needs_duolog=True),
     "rocketmq-migration": Part("suites/driver.py", JAVA, needs_duolog=True),
     "rocketmq-applications": Part("applications/driver.py", JAVA),
     "rocketmq-cpp": Part("suites/driver.py"),

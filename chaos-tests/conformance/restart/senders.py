@@ -1,4 +1,4 @@
-"""The load of the parts rocketmq-restart and rocketmq-split."""
+"""The load of the parts rocketmq-restart, rocketmq-split and ipv6."""
 from collections import Counter
 
 # Enough sends to use every key and every queue.
