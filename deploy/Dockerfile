@@ -1,4 +1,4 @@
-# The image of one node. Build it in the repository's root: docker build -f deploy/Dockerfile -t duolog:local .
+# The image of a node, with the chaos runner. Build it in the repository's root: docker build -f deploy/Dockerfile -t duolog:local .
 ARG BASE_IMAGE=docker.io/library/debian:13.8-slim
 ARG RUST_IMAGE=docker.io/library/rust:1.95.0-slim-trixie
 ARG MICROMAMBA_IMAGE=docker.io/mambaorg/micromamba:2.3.2
@@ -44,8 +44,8 @@ RUN groupadd --gid 10001 duolog \
     && install -d -o duolog -g duolog -m 700 /var/lib/duolog /var/backups/duolog /etc/duolog/tls
 # For a bucket in a cloud, and for an https:// address in auth.oauth_jwks_url.
 COPY --from=certificates /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-COPY --from=programs /out/bin/duolog /usr/local/bin/
-COPY --from=programs /out/lib/duolog /usr/local/lib/duolog
+COPY --from=programs /out/bin /usr/local/bin
+COPY --from=programs /out/lib /usr/local/lib
 COPY --from=programs /out/share /usr/local/share
 ARG VERSION
 ARG REVISION
@@ -62,11 +62,12 @@ ENV DUOLOG_DATA_DIR=/var/lib/duolog/data \
     DUOLOG_LISTEN_ROCKETMQ=0.0.0.0:8081 \
     DUOLOG_LISTEN_REMOTING=0.0.0.0:9876 \
     DUOLOG_LISTEN_HTTP=0.0.0.0:8090 \
-    DUOLOG_LISTEN_GRPC=0.0.0.0:7070
+    DUOLOG_LISTEN_GRPC=0.0.0.0:7070 \
+    DUOLOG_DEV_LISTEN=0.0.0.0
 USER 10001:10001
 # The remoting listener has three ports per broker group.
 EXPOSE 9092 8081 9876-9887 8090 7070
 HEALTHCHECK --interval=5s --timeout=5s --start-period=5m CMD ["duolog", "ready"]
 ENTRYPOINT ["duolog"]
-# A single open node. A node of a cluster needs the command `start`.
+# A single open node. `dev` runs three. A node of a cluster needs the command `start`.
 CMD ["start", "--dev"]

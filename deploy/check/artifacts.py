@@ -11,13 +11,15 @@ import time
 
 from confluent_kafka import Consumer, Producer
 
+from cluster import RAFT_TIMEOUTS
 from podman import CACHE, IMAGE, online
-from tools import CHART, DEPLOY, REQUIRED_VALUES, NotRun, expect, expect_failure, failure, fetch, run, wait_while
+from tools import CHART, DEPLOY, REQUIRED_VALUES, NotRun, expect, expect_failure, failure, fetch, install, run, wait_while
 
 DEBIAN_IMAGE = re.search(r"ARG BASE_IMAGE=(.*)", (DEPLOY / "Dockerfile").read_text())[1]
 UBUNTU_IMAGE = "docker.io/library/ubuntu:24.04"
 EXAMPLES = DEPLOY.parent / "docs/examples/testcontainers"
 START_SECONDS_MAX = 3
+SMALL_MEMORY_MIB = 384
 TOPIC = "first"
 
 
@@ -83,7 +85,7 @@ def expect_records(port, values):
     with Consumer(config) as consumer:
         consumer.subscribe([TOPIC])
         found = [record.value() for record in consumer.consume(len(values), 120)]
-    expect(found == values, f"expected the records {values}, found {found}")
+    expect(found == values, f"expected {len(values)} records such as {values[:2]!r:.200}, found {len(found)}: {found[:2]!r:.200}")
 
 
 def expect_console(port):
@@ -166,6 +168,61 @@ def check_image(release, engine, directory):
 
     expect_failure(engine.attempt("run", "--rm", "--env=DUOLOG_JOIN=other:7070", IMAGE), "without --dev")
     print("  the default command refuses the environment of a cluster")
+
+    published = [f"--publish=127.0.0.1:{port}:{port}" for port in [9092, 8090]]
+    with node(*published, f"--memory={SMALL_MEMORY_MIB}m", f"--memory-swap={SMALL_MEMORY_MIB}m") as container:
+        check_memory(engine, container)
+
+    # OpenShift assigns a user without an entry in /etc/passwd, and gives the volume to its group.
+    volume = install(directory / "volume", 0, 123456, 0o2770)
+    with node(*published, "--user=123456:0", "--group-add=123456", f"--volume={volume}:/var/lib/duolog", "--read-only"):
+        first_record(9092)
+    print("  an arbitrary user runs a node")
+
+    check_three_nodes(engine)
+
+
+def check_memory(engine, container):
+    """The node writes and reads more than its container's memory."""
+    first_record(9092)
+    limit_bytes = int(re.search(r"^duolog_memory_limit_bytes (\d+)", fetch("localhost", 8090, None, "/metrics")[1], re.M)[1])
+    expect(limit_bytes < SMALL_MEMORY_MIB << 20, f"the node plans for {limit_bytes} bytes in a container of {SMALL_MEMORY_MIB} MiB")
+    producer, count = Producer({"bootstrap.servers": "127.0.0.1:9092", "message.timeout.ms": 0}), 2 * SMALL_MEMORY_MIB
+    for _ in range(count):
+        producer.produce(TOPIC, bytes(900_000), partition=0)
+    expect(producer.flush(600) == 0, "records were not acknowledged")
+    expect_records(9092, [b"first"] + [bytes(900_000)] * count)
+    peak_kib = int(re.search(r"VmHWM:\s*(\d+)", engine.run("exec", container, "cat", "/proc/1/status"))[1])
+    print(f"  a container of {SMALL_MEMORY_MIB} MiB: the node plans for {limit_bytes >> 20} MiB, and had at most {peak_kib >> 10} MiB")
+
+
+def check_three_nodes(engine):
+    """The commands of "Three nodes" in artifacts.md."""
+    published = (f"--publish=127.0.0.1:{port}:{port}" for port in [8090, 9092, 9192, 9292])
+    timeouts = [f"--env={name}={value}" for name, value in RAFT_TIMEOUTS.items()]
+    engine.run("run", "--detach", "--name=duolog", *published, *timeouts, IMAGE, "dev")
+
+    def duolog(line):
+        return engine.run("exec", "duolog", "duolog", *line.split(), timeout=1800)
+
+    wait_while(lambda: failure(engine.attempt("exec", "duolog", "duolog", "dev", "status")))
+    expect("cluster is open" in engine.run("logs", "duolog"), "the log does not say that the cluster is open")
+    duolog(f"topic create {TOPIC} --durability sync/async")
+    first_record(9092)
+    expect_console(8090)
+    status = fetch("localhost", 8090, None, "/api/v1/topics", headers={"Host": "other.example"})[0]
+    expect(status == 403, f"a page of another site could use the API through its own DNS name: status {status}")
+    duolog("dev kill 1")
+    expect_records(9092, [b"first"])
+    duolog("dev restart 1")
+    duolog("chaos --target --commands dev --duration 20s --yes --report /tmp/chaos.html")
+    expect("<svg" in engine.run("exec", "duolog", "cat", "/tmp/chaos.html"), "the report has no plot")
+    engine.run("stop", "duolog")
+    expect(engine.run("inspect", "--format={{.State.ExitCode}}", "duolog").strip() == "0", "the cluster did not stop cleanly")
+    print("  `dev`: three nodes behind published ports, a durability, a killed node, and chaos")
+
+    engine.run("run", "--rm", *timeouts, IMAGE, "chaos", "--duration=20s", "--faults=kill,power", timeout=1800)
+    print("  `chaos`: a temporary cluster, with kills and a simulated power loss")
 
 
 def example_environment(engine):

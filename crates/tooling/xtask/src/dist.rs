@@ -1,7 +1,7 @@
 //! `dist`: the release archive. It has the layout of `/usr/local`, and needs only glibc.
 //!
 //! The programs are built with the `dist` profile. Their other libraries, such as that of C++, are copied to
-//! `lib/PROGRAM`, where a relative run path finds them. The image thus omits the chaos runner's OpenSSL.
+//! `lib/PROGRAM`, where a relative run path finds them. The server thus never loads the chaos runner's OpenSSL.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
