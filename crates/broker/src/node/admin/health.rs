@@ -45,6 +45,10 @@ enum Finding {
         unreachable: Vec<u64>,
     },
     NoLeader,
+    /// Too few voters are unguarded, so the election needs the logs of all.
+    GuardsWait {
+        unreachable: Vec<u64>,
+    },
     ReadOnly {
         writable: usize,
         voters: usize,
@@ -83,9 +87,11 @@ enum Finding {
 impl Finding {
     fn status(&self) -> HealthStatus {
         match self {
-            Self::NoQuorum { .. } | Self::NoLeader | Self::ReadOnly { .. } | Self::Disk { is_follower: false, .. } => {
-                Unavailable
-            }
+            Self::NoQuorum { .. }
+            | Self::NoLeader
+            | Self::GuardsWait { .. }
+            | Self::ReadOnly { .. }
+            | Self::Disk { is_follower: false, .. } => Unavailable,
             _ => Degraded,
         }
     }
@@ -100,6 +106,11 @@ impl Finding {
             }
             Self::ScrubOverdue { node } => format!("{node} has not verified {groups} within log.scrub_interval_ms"),
             Self::NoLeader => format!("{groups} {has} no leader"),
+            Self::GuardsWait { unreachable } => format!(
+                "{groups} {has} no leader after a power loss, until the data of {} is back; if it is lost for good, run \
+                 `duolog cluster recover --id N --accept-loss` for each guarded node",
+                named("node", unreachable)
+            ),
             Self::ReadOnly { writable, voters } => format!(
                 "{groups} {is} read-only: {writable} of {voters} voters have free disk space, {} are needed",
                 quorum(*voters)
@@ -213,11 +224,13 @@ fn findings(group: &GroupStatus) -> Vec<Finding> {
     let mut findings = Vec::new();
     let count = voters(group).count();
     let writable = voters(group).filter(|replica| replica.reachable && replica.disk == DiskState::Writable).count();
+    let unreachable = Vec::from_iter(voters(group).filter(|replica| !replica.reachable).map(|replica| replica.node_id));
     if count > 0 && !has_quorum(group) {
-        let unreachable = voters(group).filter(|replica| !replica.reachable).map(|replica| replica.node_id);
-        findings.push(Finding::NoQuorum { unreachable: unreachable.collect() });
+        findings.push(Finding::NoQuorum { unreachable });
     } else if leader(group).is_none() {
-        findings.push(Finding::NoLeader);
+        let unguarded = voters(group).filter(|replica| replica.reachable && !replica.guarded).count();
+        let waits = unguarded < quorum(count) && !unreachable.is_empty();
+        findings.push(if waits { Finding::GuardsWait { unreachable } } else { Finding::NoLeader });
     } else if writable < quorum(count) {
         findings.push(Finding::ReadOnly { writable, voters: count });
     }
@@ -326,6 +339,17 @@ pub(crate) mod tests {
             })
         });
         check(&groups, Degraded, &["node 1 (h1) is unfit to lead: its clock is 91 s ahead"]);
+    }
+
+    #[test]
+    fn guards_that_wait_for_a_missing_node_name_the_remedy() {
+        let waiting = group(1, |group| {
+            group.leader = None;
+            group.replicas[0].guarded = true;
+            group.replicas[1].reachable = false;
+        });
+        let first = "broker group 1 has no leader after a power loss, until the data of node 1 is back; if it is lost";
+        check(&[waiting], Unavailable, &[first, "node 1 (h1) is unreachable", "node 0 (h0) is guarded"]);
     }
 
     #[test]
