@@ -375,7 +375,7 @@ pub(crate) fn submit_batch(
         transaction,
         arrival,
         durability,
-        allows_sequence_gap: config.durability.replication == ReplicationMode::Async,
+        allows_sequence_gap: config.durability != Durability::SYNC_SYNC,
         is_pipelined,
         flush: flush_policy(flush, deferred),
         flush_records: config.flush_messages,

@@ -1,11 +1,11 @@
-//! A batch after a sequence gap must not overtake a predecessor that was rejected before it reached the sequencer.
+//! When a batch may follow a gap in its producer's sequence.
 
 use std::rc::Rc;
 
 use duolog_record::BatchBuilder;
 use duolog_simulator::scenario;
 use duolog_types::{ProducerEpoch, ProducerId, TimestampMs};
-use kafka_protocol::ResponseError::{CorruptMessage, NotLeaderOrFollower};
+use kafka_protocol::ResponseError::{CorruptMessage, NotLeaderOrFollower, OutOfOrderSequenceNumber};
 
 use crate::connections::produce;
 use crate::support::{Client, TestNode, TestServer};
@@ -41,6 +41,25 @@ async fn a_batch_behind_a_rejected_one_is_retriable_however_often_it_arrives() {
             assert_eq!(send(&mut client, 1, false).await, NotLeaderOrFollower.code());
         }
         assert_eq!([send(&mut client, 1, false).await, send(&mut client, 2, false).await], [0, 0]);
+        server.stop().await;
+    }
+}
+
+/// A power loss of all machines can take acknowledged batches with asynchronous flush too.
+#[scenario]
+async fn a_producer_continues_after_a_gap_in_every_mode_that_allows_a_loss() {
+    for (replication, flush, expected) in [
+        ("async", "sync", 0),
+        ("sync", "async", 0),
+        ("async", "async", 0),
+        ("sync", "sync", OutOfOrderSequenceNumber.code()),
+    ] {
+        let node = Rc::new(TestNode::start());
+        node.create_topic("t", 1, &[("duolog.replication", replication), ("duolog.flush", flush)]);
+        let (server, mut client) = TestServer::with_client(node).await;
+        assert_eq!(send(&mut client, 0, false).await, 0);
+        assert_eq!(send(&mut client, 2, false).await, NotLeaderOrFollower.code());
+        assert_eq!(send(&mut client, 2, false).await, expected, "{replication}/{flush}");
         server.stop().await;
     }
 }

@@ -53,7 +53,7 @@ pub struct ProduceItem {
     pub arrival: TimestampMs,
     /// The topic's durability now; it is stamped on the batch.
     pub durability: Durability,
-    /// Whether the topic's configuration lets a failover lose acknowledged batches, which leaves a gap in the producer's sequence.
+    /// Whether the topic's configuration lets a failover or a power loss take acknowledged batches. That leaves a sequence gap.
     /// It does not follow from `durability`: a new leader stamps `sync/sync` until it has applied its whole log.
     pub allows_sequence_gap: bool,
     /// Whether an earlier batch of the producer came directly before it on its connection.
