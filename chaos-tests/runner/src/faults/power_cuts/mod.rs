@@ -77,6 +77,8 @@ struct PowerCuts<'a, 'b> {
     logs: Vec<ActivityLog>,
     /// The cuts so far, by what they have hit.
     counts: BTreeMap<(Activity, Scope), u32>,
+    /// Whether all machines have lost power while one had an empty disk. The guards of the others then wait for an operator.
+    needs_operator: bool,
 }
 
 /// A run whose nodes are in virtual machines, and whose faults are power cuts.
@@ -90,7 +92,8 @@ pub struct Settings {
 
 pub fn run(context: &mut FaultContext, settings: &Settings) -> Result<()> {
     let logs = context.cluster.nodes().iter().map(|node| ActivityLog::open(&node.local.log()));
-    let mut cuts = PowerCuts { logs: logs.collect::<Result<_>>()?, context, counts: BTreeMap::new() };
+    let mut cuts =
+        PowerCuts { logs: logs.collect::<Result<_>>()?, context, counts: BTreeMap::new(), needs_operator: false };
     let mut targets = cuts.targets(settings);
     let mut is_alive = true;
     for target in &targets {
@@ -167,6 +170,7 @@ impl PowerCuts<'_, '_> {
             }
             Activity::Load | Activity::DirectWrite | Activity::Packing | Activity::Compaction => {}
         }
+        self.needs_operator = (activity, scope) == (Activity::Snapshot, Scope::All);
         let busy = if activity == Activity::Load { Some(victim) } else { self.wait_for(activity)? };
         match busy {
             Some(node) => self.cut(activity, if scope == Scope::One { vec![node] } else { all }, None)?,
@@ -182,6 +186,10 @@ impl PowerCuts<'_, '_> {
             let sick = self.context.wait_healthy_within(Duration::ZERO, end)?;
             if sick.is_none() && self.context.cluster.is_fully_replicated() {
                 return Ok(true);
+            }
+            for node in self.context.nodes().filter(|_| self.needs_operator) {
+                // It fails while the node is down, and does nothing to one that is not guarded.
+                self.context.cluster.operate(&["recover", "--id", &node.to_string(), "--accept-loss", "--yes"])?;
             }
             if Instant::now() >= end {
                 let event =
