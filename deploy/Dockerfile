@@ -65,8 +65,8 @@ ENV DUOLOG_DATA_DIR=/var/lib/duolog/data \
     DUOLOG_LISTEN_GRPC=0.0.0.0:7070 \
     DUOLOG_DEV_LISTEN=0.0.0.0
 USER 10001:10001
-# The remoting listener has three ports per broker group.
-EXPOSE 9092 8081 9876-9887 8090 7070
+# The remoting listener has three ports per broker group. podman would store a range as it is, which Docker Compose cannot parse.
+EXPOSE 9092 8081 9876 9877 9878 9879 9880 9881 9882 9883 9884 9885 9886 9887 8090 7070
 HEALTHCHECK --interval=5s --timeout=5s --start-period=5m CMD ["duolog", "ready"]
 ENTRYPOINT ["duolog"]
 # A single open node. `dev` runs three. A node of a cluster needs the command `start`.
