@@ -14,31 +14,55 @@ from pathlib import Path
 
 import artifacts
 import compose
+import docker
 import files
 import helm
+import helm_guest
+import kubernetes
 import monitoring
 import podman
 import ratios
 import systemd
 from tools import Failure, NotRun, prepare_outside
 
-# Each entry has the part, the variant's name and the cluster.
+# Each entry has the part, the variant's name, the engine and the cluster. Neighbours with the same engine share its guest.
 CLUSTERS = [
-    ("systemd", "systemd", systemd.Systemd),
-    ("compose", "compose-dev", compose.Development),
-    ("compose", "compose", compose.Compose),
-    ("helm", "helm-trial", helm.Trial),
-    ("helm", "helm-node-port", helm.NodePorts),
-    ("helm", "helm-load-balancer", helm.LoadBalancers),
+    ("systemd", "systemd", podman.Podman, systemd.Systemd),
+    ("compose", "compose", podman.Podman, compose.Compose),
+    ("helm", "helm-node-port", podman.Podman, helm.NodePorts),
+    ("helm", "helm-load-balancer", podman.Podman, helm.LoadBalancers),
+    ("docker", "docker-compose", docker.Docker, compose.DockerCompose),
+    ("docker", "docker-compose-dev", docker.Docker, compose.Development),
+    ("kubelet", "kubelet-three-pods", kubernetes.Kubernetes, helm_guest.ThreePods),
+    ("kubelet", "kubelet-trial", kubernetes.Kubernetes, helm_guest.Trial),
 ]
 # The parts that run no nodes.
 STATIC = {"files": files.check, "monitoring": monitoring.check}
-PARTS = [*STATIC, "systemd", "compose", "helm"]
+PARTS = [*STATIC, "systemd", "compose", "helm", "docker", "kubelet"]
 # The parts that need --archive.
 RELEASE_PARTS = ["archive", "image", "testcontainers", "ratios"]
 
 
-def run_cluster(engine, binary, runner, cluster, directory):
+class Engines:
+    """Starts a guest when a check needs it. It stops the previous one, because both use the same addresses."""
+
+    def __init__(self, host):
+        self.host, self.current, self.stack = host, host, contextlib.ExitStack()
+
+    def get(self, kind):
+        if not isinstance(self.current, kind):
+            self.close()
+            if not isinstance(self.host, kind):
+                self.current = kind(self.stack, self.host)
+        return self.current
+
+    def close(self):
+        self.current = self.host
+        self.stack.close()
+
+
+def run_cluster(engines, kind, binary, runner, cluster, directory):
+    engine = engines.get(kind)
     with contextlib.ExitStack() as stack:
         stack.callback(engine.clear)
         cluster(stack, directory, engine, binary, runner).check()
@@ -118,14 +142,16 @@ def main():
         prepare_outside()
         engine = podman.Podman()
         atexit.register(engine.close)
+        engines = Engines(engine)
+        atexit.register(engines.close)
         debian = options.base_image or (artifacts.DEBIAN_IMAGE if options.pull else None)
         ubuntu = options.ubuntu_image or (artifacts.UBUNTU_IMAGE if options.pull else None)
         if not passes("build", lambda _: release.build(engine, debian, options.source) if release else engine.build_from_binary(binary)):
             return 1
         checks += [(name, check) for part, name, check in release_checks(engine, release, debian, ubuntu) if part in parts]
-    for part, name, cluster in CLUSTERS:
+    for part, name, kind, cluster in CLUSTERS:
         if part in parts:
-            checks.append((name, partial(run_cluster, engine, binary, runner, cluster)))
+            checks.append((name, partial(run_cluster, engines, kind, binary, runner, cluster)))
     results = [passes(name, check) for name, check in checks]
     print(f"{results.count(True)} passed, {results.count(False)} failed, {results.count(None)} not run")
     return 1 if False in results else 0

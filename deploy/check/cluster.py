@@ -13,6 +13,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaExcepti
 from confluent_kafka.admin import AdminClient, NewTopic
 
 import classic
+from guest import WAIT_SECONDS_MAX
 from tools import Hosts, attempt, expect, failure, in_background, run, succeeded, wait_while
 
 TOPIC = "orders"
@@ -35,11 +36,14 @@ class Cluster:
 
     # None means that the cluster has neither TLS nor authentication.
     ca = None
+    # The limit of each wait.
+    seconds = 120
+    record_interval_seconds = 0.1
 
     def __init__(self, stack, directory, engine, binary, runner):
         self.stack, self.directory, self.engine, self.binary, self.runner = stack, directory, engine, binary, runner
         self.hosts, self.password, self.signing_secret = Hosts(stack, directory), secrets.token_hex(24), secrets.token_hex(24)
-        self.acknowledged = set()
+        self.acknowledged, self.errors = set(), []
         self.logger = logging.Logger("librdkafka")
         self.logger.addHandler(logging.FileHandler(directory / "client.log"))
 
@@ -47,12 +51,13 @@ class Cluster:
         self.deploy()
         self.await_health()
         admin = AdminClient(self.client())
-        admin.create_topics([NewTopic(TOPIC, PARTITIONS)])[TOPIC].result(60)
+        admin.create_topics([NewTopic(TOPIC, PARTITIONS)])[TOPIC].result(self.seconds)
         for name in self.procedures:
+            started = time.monotonic()
             # A restore stops the cluster.
             self.restore() if name == "restore" else self.under_load(getattr(self, name))
             self.check_records()
-            print(f"  {name}: read all {len(self.acknowledged)} acknowledged records")
+            print(f"  {name}: read all {len(self.acknowledged)} acknowledged records ({time.monotonic() - started:.0f} s)")
 
     def issue(self, hosts):
         """Creates a CA and a node certificate on the operator's machine, and returns their directory."""
@@ -82,7 +87,7 @@ class Cluster:
         return succeeded(self.duolog(*arguments))
 
     def await_health(self):
-        wait_while(lambda: failure(self.duolog("cluster", "health")))
+        wait_while(lambda: failure(self.duolog("cluster", "health")), self.seconds)
         expected = dict(enumerate(self.addresses("kafka")))
 
         def difference():
@@ -90,7 +95,7 @@ class Cluster:
             found = {broker.id: (broker.host, broker.port) for broker in admin.list_topics(timeout=60).brokers.values()}
             return found != expected and f"the advertised brokers are {found}, not {expected}"
 
-        wait_while(difference)
+        wait_while(difference, self.seconds)
 
     def connect(self):
         context = ssl.create_default_context(cafile=self.ca)
@@ -145,7 +150,7 @@ class Cluster:
 
     def under_load(self, procedure):
         """Every record must be acknowledged, and records must flow before and after the procedure."""
-        producer, errors, stopped = Producer(self.client(enable_idempotence=True)), [], threading.Event()
+        producer, errors, stopped = Producer(self.client(enable_idempotence=True)), self.errors, threading.Event()
 
         def delivered(error, message):
             errors.append(error) if error else self.acknowledged.add(message.value())
@@ -154,28 +159,28 @@ class Cluster:
             for number in itertools.count(len(self.acknowledged)):
                 producer.produce(TOPIC, b"%d" % number, partition=number % PARTITIONS, on_delivery=delivered)
                 producer.poll(0)
-                if stopped.wait(0.1):
+                if stopped.wait(self.record_interval_seconds):
                     return
-
-        def await_records():
-            goal = len(self.acknowledged) + 5 * PARTITIONS
-            wait_while(lambda: not errors and len(self.acknowledged) < goal and "no records are acknowledged")
 
         thread = in_background(produce)
         try:
-            await_records()
+            self.await_records()
             procedure()
             self.await_health()
-            await_records()
+            self.await_records()
         finally:
             stopped.set()
             thread.join()
-        expect(producer.flush(120) == 0 and not errors, f"the producer failed: {errors[:3]}")
+        expect(producer.flush(self.seconds) == 0 and not errors, f"the producer failed: {errors[:3]}")
+
+    def await_records(self):
+        goal = len(self.acknowledged) + 5 * PARTITIONS
+        wait_while(lambda: not self.errors and len(self.acknowledged) < goal and "no records are acknowledged", self.seconds)
 
     def check_records(self):
         consumer = Consumer(self.client(group_id="check", enable_auto_commit=False, enable_partition_eof=True))
         consumer.assign([TopicPartition(TOPIC, partition, OFFSET_BEGINNING) for partition in range(PARTITIONS)])
-        values, finished, deadline = [], set(), time.monotonic() + 120
+        values, finished, deadline = [], set(), time.monotonic() + self.seconds
         while len(finished) < PARTITIONS:
             expect(time.monotonic() < deadline, f"the consumer finished only the partitions {finished}")
             for message in consumer.consume(1000, 0.2):
@@ -192,6 +197,18 @@ class Cluster:
         """Only the bucket survives."""
         self.restore_from(json.loads(self.administer("backup", "create", "--output=json"))["id"])
         self.await_health()
+
+
+class GuestCluster(Cluster):
+    """Its nodes share an emulated CPU."""
+
+    seconds = WAIT_SECONDS_MAX
+    record_interval_seconds = 0.5
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.engine.guest.set_clock()
+        self.stack.callback(self.engine.guest.save_logs, self.directory)
 
 
 def expect_clean_stop(engine, container):

@@ -1,4 +1,4 @@
-"""The procedures of compose/README.md, run by Docker Compose against podman's Docker API."""
+"""The procedures of compose/README.md, run by Docker Compose against podman's Docker API, or on Docker's engine in a guest."""
 
 import contextlib
 import json
@@ -6,7 +6,7 @@ import socket
 import ssl
 import time
 
-from cluster import RAFT_TIMEOUTS, TOPIC, Cluster, expect_clean_stop
+from cluster import RAFT_TIMEOUTS, TOPIC, Cluster, GuestCluster, expect_clean_stop
 from podman import IMAGE
 from tools import DEPLOY, attempt, compose_project, expect, expect_failure, fetch, in_background, run, succeeded, wait_while
 
@@ -14,16 +14,18 @@ FIRST_PORTS = {"kafka": 9092, "rocketmq": 8081, "remoting": 9876, "http": 8090}
 
 
 class Project(Cluster):
+    overrides = {}
+
     def __init__(self, *arguments):
         super().__init__(*arguments)
         self.project = compose_project(self.directory)
-        services = {service: {"environment": RAFT_TIMEOUTS} for service in self.services}
+        services = {service: {"environment": RAFT_TIMEOUTS, **self.overrides} for service in self.services}
         (self.project / "timeouts.json").write_text(json.dumps({"services": services}))
         self.stack.callback(lambda: (self.directory / "nodes.log").write_text(self.attempt("logs").stdout))
 
     def attempt(self, *arguments):
         environment = self.engine.environment | {"DUOLOG_IMAGE": IMAGE, "COMPOSE_FILE": f"{self.file}:timeouts.json"}
-        return attempt("docker-compose", *arguments, cwd=self.project, env=environment, timeout=600)
+        return attempt("docker-compose", *arguments, cwd=self.project, env=environment, timeout=5 * self.seconds)
 
     def compose(self, *arguments):
         return succeeded(self.attempt(*arguments))
@@ -108,7 +110,19 @@ class Compose(Project):
         self.run_chaos("compose", "--name-server=127.0.0.1:10876")
 
 
-class Development(Project):
+class DockerProject(GuestCluster, Project):
+    # At the image's interval, the health checks would take most of the emulated CPU.
+    overrides = {"healthcheck": {"interval": "30s", "timeout": "30s", "start_interval": "10s", "start_period": "5m"}}
+
+    def up(self, *arguments):
+        self.compose("up", "--detach", "--wait", *arguments)
+
+
+class DockerCompose(DockerProject, Compose):
+    procedures = ["connect"]
+
+
+class Development(DockerProject):
     file, services = "dev.yaml", ["duolog"]
     procedures = ["connect", "restart"]
 

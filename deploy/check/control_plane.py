@@ -1,4 +1,4 @@
-"""Kubernetes' real control plane, on the loopback address of the check's network namespace. substitutes/kubelet.py runs its pods."""
+"""Kubernetes' real control plane, in the check's network namespace. A guest's kubelet or substitutes/kubelet.py runs its pods."""
 
 import json
 import os
@@ -8,12 +8,12 @@ import urllib.request
 
 from tools import attempt, failure, run, serving, wait_while
 
-SERVER = "https://127.0.0.1:6443"
+SERVICE_NETWORK = "198.19.0.0/24"
 NAMESPACE = "streams"
 ZONE_LABEL = "topology.kubernetes.io/zone"
-# The machines send no heartbeats, so the controller that would evict their pods is absent.
-CONTROLLERS = "statefulset,garbagecollector,endpointslice,disruption,persistentvolume-binder,pvc-protection"
-VOLUMES = 12
+# Idle machines send no heartbeats, and an emulated one may miss them. So the controller that would evict their pods is absent.
+CONTROLLERS = "statefulset,job,serviceaccount,garbagecollector,endpointslice,disruption,persistentvolume-binder,pvc-protection"
+VOLUMES = [f"volume-{number}" for number in range(12)]
 
 
 def kubectl(*arguments, **options):
@@ -28,23 +28,33 @@ def create(*items):
     kubectl("create", "--validate=false", "--filename=-", input=json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
 
 
+def storage(source):
+    """`source` returns a volume's location. A released volume is never bound again, so a new claim gets an empty directory."""
+    yield resource("StorageClass", "local", "storage.k8s.io/v1", provisioner="kubernetes.io/no-provisioner", allowVolumeExpansion=True)
+    spec = {"storageClassName": "local", "capacity": {"storage": "1Ti"}, "accessModes": ["ReadWriteOnce", "ReadWriteMany"]}
+    for name in VOLUMES:
+        yield resource("PersistentVolume", name, spec=spec | source(name))
+
+
 class ControlPlane:
     """It runs until `stack` is closed. Meanwhile, KUBECONFIG leads to it."""
 
-    def __init__(self, stack, directory):
+    def __init__(self, stack, directory, address="127.0.0.1"):
         self.directory, self.token = directory / "kubernetes", secrets.token_hex(24)
         self.directory.mkdir()
+        self.server = f"https://{address}:6443"
         names = ["config", "tokens.csv", "apiserver.crt", "accounts.key"]
         config, tokens, certificate, key = (self.directory / name for name in names)
         tokens.write_text(f"{self.token},admin,admin,system:masters\n")
         run("openssl", "genrsa", "-out", key)
         entries = {
-            "cluster": {"server": SERVER, "certificate-authority": str(certificate)},
+            "cluster": {"server": self.server, "certificate-authority": str(certificate)},
             "user": {"token": self.token},
             "context": {"cluster": "check", "user": "check", "namespace": NAMESPACE},
         }
         lists = {f"{kind}s": [{"name": "check", kind: entry}] for kind, entry in entries.items()}
         config.write_text(json.dumps({"apiVersion": "v1", "kind": "Config", "current-context": "check"} | lists))
+        self.config = config
         self.variables = {"KUBECONFIG": str(config), "KUBECACHEDIR": str(self.directory / "cache")}
         os.environ.update(self.variables)
 
@@ -55,13 +65,14 @@ class ControlPlane:
         serve(
             "kube-apiserver",
             "--etcd-servers=http://127.0.0.1:2379",
-            "--bind-address=127.0.0.1",
+            f"--bind-address={address}",
             "--advertise-address=192.0.2.1",
-            "--service-cluster-ip-range=198.19.0.0/24",
+            f"--service-cluster-ip-range={SERVICE_NETWORK}",
+            "--kubelet-preferred-address-types=InternalIP",
             "--feature-gates=PodTopologyLabelsAdmission=true",
             f"--cert-dir={self.directory}",
             f"--token-auth-file={tokens}",
-            f"--service-account-issuer={SERVER}",
+            f"--service-account-issuer={self.server}",
             f"--service-account-key-file={key}",
             f"--service-account-signing-key-file={key}",
         )
@@ -70,8 +81,11 @@ class ControlPlane:
         options = [f"--kubeconfig={config}", "--leader-elect=false", "--secure-port=0"]
         serve("kube-controller-manager", *options, f"--controllers={CONTROLLERS}")
         serve("kube-scheduler", *options)
-        namespace = resource("Namespace", NAMESPACE, labels={"pod-security.kubernetes.io/enforce": "restricted"})
-        create(namespace, *self._machines(), *self._storage())
+        create(resource("Namespace", NAMESPACE, labels={"pod-security.kubernetes.io/enforce": "restricted"}))
+
+    def add_idle_machines(self):
+        """Adds machines without a kubelet, and volumes on the host."""
+        create(*self._machines(), *storage(lambda name: {"hostPath": {"path": str(self.directory / name)}}))
         kubectl("taint", "nodes", "--all", "node.kubernetes.io/not-ready-")
 
     def _machines(self):
@@ -82,19 +96,11 @@ class ControlPlane:
             spec = {"taints": [{"key": "costly", "effect": "PreferNoSchedule"}] if zone else []}
             yield resource("Node", name, labels=labels, spec=spec, status={"capacity": {"cpu": 8, "memory": "32Gi", "pods": 10}})
 
-    def _storage(self):
-        """A released volume is never bound again, so a new claim gets an empty directory."""
-        provisioner = "kubernetes.io/no-provisioner"
-        yield resource("StorageClass", "local", "storage.k8s.io/v1", provisioner=provisioner, allowVolumeExpansion=True)
-        spec = {"storageClassName": "local", "capacity": {"storage": "1Ti"}, "accessModes": ["ReadWriteOnce", "ReadWriteMany"]}
-        for name in (f"volume-{number}" for number in range(VOLUMES)):
-            yield resource("PersistentVolume", name, spec=spec | {"hostPath": {"path": str(self.directory / name)}})
-
     def request(self, path, method="GET", body=None, api="api/v1"):
         """Calls an API in the namespace. Polling with kubectl would take too much CPU time."""
         content_type = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": content_type}
-        url, data = f"{SERVER}/{api}/namespaces/{NAMESPACE}/{path}", body and json.dumps(body).encode()
+        url, data = f"{self.server}/{api}/namespaces/{NAMESPACE}/{path}", body and json.dumps(body).encode()
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.context))
         with opener.open(urllib.request.Request(url, data, headers, method=method), timeout=120) as response:
             return json.load(response)

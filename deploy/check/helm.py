@@ -18,10 +18,11 @@ RELEASE = "--selector=app.kubernetes.io/instance=duolog"
 
 
 class Release(Cluster):
+    machine_address = MACHINE_ADDRESS
+
     def __init__(self, *arguments):
         super().__init__(*arguments)
-        self.plane = ControlPlane(self.stack, self.directory)
-        self.kubelet = Kubelet(self.stack, self.plane, self.engine, self.hosts)
+        self.connect_kubernetes()
         self.values = {
             "image": dict(zip(["repository", "tag"], IMAGE.split(":"))),
             "replicas": 3,
@@ -31,6 +32,11 @@ class Release(Cluster):
             # The check also stops the last pods of a cluster.
             "stopWaitSeconds": 10,
         }
+
+    def connect_kubernetes(self):
+        self.plane = ControlPlane(self.stack, self.directory)
+        self.plane.add_idle_machines()
+        self.kubelet = Kubelet(self.stack, self.plane, self.engine, self.hosts)
 
     def attempt(self, subcommand, *options):
         command = ["helm", subcommand, "duolog", CHART, "--values=-", "--timeout=10m", *options]
@@ -45,57 +51,13 @@ class Release(Cluster):
     def identities(self):
         return {pod["metadata"]["uid"] for pod in self.plane.request("pods")["items"]}
 
+    def check_pods(self):
+        expect(not self.kubelet.problems, f"a pod failed: {self.kubelet.problems}")
+
     def await_health(self):
         kubectl("rollout", "status", "statefulset/duolog", timeout=900)
-        expect(not self.kubelet.problems, f"a pod failed: {self.kubelet.problems}")
+        self.check_pods()
         super().await_health()
-
-    def restart(self):
-        before = self.identities()
-        kubectl("rollout", "restart", "statefulset/duolog")
-        self.await_health()
-        expect(not before & self.identities(), "a pod was not restarted")
-
-
-class Trial(Release):
-    procedures = ["extend", "topics"]
-
-    def deploy(self):
-        self.values |= {"plaintext": True, "replicas": 1}
-        self.helm("install", "--wait")
-
-    def addresses(self, _protocol):
-        return [("duolog-0.duolog-headless.streams.svc.cluster.local", 9092)]
-
-    def topics(self):
-        """The kubelet's substitute runs no Job, so its script runs in a node's container."""
-        topic = {"name": "declared", "partitions": 2, "durability": "sync/async", "config": {"retention.ms": 86_400_000_000}}
-        [job] = [found for found in helm_objects(self.values | {"auth": {}, "topics": [topic]}) if found["kind"] == "Job"]
-        command = job["spec"]["template"]["spec"]["containers"][0]["command"]
-        for expected in ("with 2 partitions and durability sync/async", "already exists"):
-            output = self.engine.run("exec", "duolog-0-duolog", *command)
-            expect(expected in output, f"the Job printed {output!r}")
-
-    def extend(self):
-        """An init container writes a file, a sidecar adds the topics, and the node's container reads it."""
-        mounts = [{"name": "shared", "mountPath": "/shared"}]
-
-        def containers(name, script):
-            return [{"name": name, "image": IMAGE, "command": ["sh", "-c", script], "volumeMounts": mounts}]
-
-        self.values |= {
-            "extraVolumes": [{"name": "shared", "emptyDir": {}}],
-            "extraVolumeMounts": mounts,
-            "extraInitContainers": containers("init", "echo initialized > /shared/file"),
-            "extraContainers": containers("sidecar", "while sleep 3; do duolog topic list >> /shared/file; done"),
-        }
-        self.helm("upgrade", "--wait")
-
-        def incomplete():
-            text = self.engine.run("exec", "duolog-0-duolog", "cat", "/shared/file")
-            return not (text.startswith("initialized") and TOPIC in text) and f"the shared file has {text!r}"
-
-        wait_while(incomplete)
 
 
 class Secured(Release):
@@ -122,7 +84,7 @@ class Secured(Release):
             resource("Secret", "auth", stringData=auth),
             resource("PersistentVolumeClaim", "bucket", spec=claim),
         )
-        self.hosts.set(HOST, MACHINE_ADDRESS)
+        self.hosts.set(HOST, self.machine_address)
         self.helm("install", "--wait")
 
     @property
@@ -189,7 +151,7 @@ class LoadBalancers(Secured):
 
 class NodePorts(Secured):
     service_type = "NodePort"
-    procedures = ["connect", "restart", "replace", "scale", "restore", "balance", "chaos"]
+    procedures = ["connect", "replace", "scale", "restore", "balance", "chaos"]
 
     def addresses(self, protocol):
         if protocol == "remoting":

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the tools, and runs check.py. Usage: run.sh [--binary PATH] [--chaos-runner PATH] [files] [monitoring] [systemd] [compose] [helm]
+# Installs the tools, and runs check.py. Usage: run.sh [--binary PATH] [--chaos-runner PATH] [files] [monitoring] [systemd] [compose] [helm] [docker] [kubelet]
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/duolog/deploy-check

@@ -1,4 +1,4 @@
-"""A substitute for the kubelet, which would change the machine's cgroups and kernel settings.
+"""A substitute for the kubelet, for the procedures that are too slow in an emulated guest.
 
 It runs every scheduled pod with `podman kube play`. It adds what podman 4.3 lacks: `$(VARIABLE)`, fsGroup, the mode of a Secret's
 files, HTTP probes, and the preStop hook. It restarts a container only after SIGKILL, so that no crash is hidden.
@@ -98,7 +98,7 @@ class Kubelet:
         name, spec = pod["metadata"]["name"], pod["spec"]
         directory = self.plane.directory / f"{name}.{pod['metadata']['resourceVersion']}"
         directory.mkdir()
-        for container in spec["containers"] + spec.get("initContainers", []):
+        for container in spec["containers"]:
             container["env"] = [{"name": key, "value": value} for key, value in self._environment(pod, container).items()]
             for handled in ["envFrom", "livenessProbe", "ports"]:
                 container.pop(handled, None)

@@ -7,8 +7,19 @@ use clap::Args;
 
 use crate::{build, dist};
 
-const PARTS: [&str; 9] =
-    ["files", "monitoring", "archive", "image", "testcontainers", "systemd", "compose", "helm", "ratios"];
+const PARTS: [&str; 11] = [
+    "files",
+    "monitoring",
+    "archive",
+    "image",
+    "testcontainers",
+    "systemd",
+    "compose",
+    "helm",
+    "docker",
+    "kubelet",
+    "ratios",
+];
 
 #[derive(Args)]
 pub struct Options {

@@ -114,7 +114,7 @@ fn of_server(parts: &[String], prebuilt: &Prebuilt) -> Vec<Step> {
     for server in bucket_test::SERVERS {
         steps.push(Step::new(&format!("bucket/{server}"), &format!("bucket-test --server {server}")));
     }
-    for part in ["systemd", "compose", "helm"] {
+    for part in ["systemd", "compose", "helm", "docker", "kubelet"] {
         let step = Step::new(&format!("deploy/{part}"), &format!("deploy-check {part}"));
         steps.push(step.using("--chaos-runner", runner).requiring(Requirement::Root));
     }
