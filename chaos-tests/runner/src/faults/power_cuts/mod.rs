@@ -25,6 +25,8 @@ use activity::ActivityLog;
 /// Emulated machines boot and recover slowly.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(300);
 const ACTIVITY_LIMIT: Duration = Duration::from_secs(90);
+/// Linux writes a dirty page back within 35 s.
+const WRITEBACK_TIME: Duration = Duration::from_secs(45);
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The attempts to hit one activity with one kind of cut.
@@ -95,6 +97,10 @@ pub fn run(context: &mut FaultContext, settings: &Settings) -> Result<()> {
     let mut cuts =
         PowerCuts { logs: logs.collect::<Result<_>>()?, context, counts: BTreeMap::new(), needs_operator: false };
     let mut targets = cuts.targets(settings);
+    if settings.machines.omits_flush {
+        // Otherwise the replicas also lose their memberships, and no final read shows which records are left.
+        sleep(WRITEBACK_TIME);
+    }
     let mut is_alive = true;
     for target in &targets {
         is_alive = is_alive && cuts.hit(*target)?;

@@ -11,7 +11,7 @@ use crate::build::{self, Profile};
 
 /// The records per second and topic that three emulated machines take on two cores.
 const RATE: &str = "40";
-const CONTROL_CUTS: u32 = 2;
+const CONTROL_CUTS: u32 = 1;
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
