@@ -20,6 +20,8 @@ use crate::node::cluster::Cluster;
 pub use duolog_raft::transport::hooks::Hooks;
 pub use duolog_raft::types::injected_bugs::InjectedBugs;
 
+const LANE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Simulates `kill -9`: no leadership transfer, flush or clean marker. All tasks have stopped on return. The remaining
 /// threads exit when the node is dropped.
 pub fn kill(node: &Cluster) {
@@ -72,7 +74,7 @@ pub async fn send_heartbeats(
     let member = shared.known_member(to).ok_or(std::io::ErrorKind::NotFound)?;
     let mut signed = Request::new(());
     shared.identity.sign(&mut signed, to, &member.incarnation);
-    let mut lane = shared.dialer.open_lane(shared.dialer.address(to, &member), &signed, 0, None).await?;
+    let mut lane = shared.dialer.open_lane(shared.dialer.address(to, &member), &signed, 0, None, LANE_TIMEOUT).await?;
     let mut reached = Vec::new();
     for (group, replica) in targets {
         let vote = Some(proto::Vote { committed: true, ..Default::default() });
@@ -137,7 +139,8 @@ pub async fn pretend(
         signed.metadata_mut().insert(*key, value.parse().map_err(|_| "no metadata value")?);
     }
     let open_lane = async |target| {
-        let opened = shared.dialer.open_lane(shared.dialer.address(to, &view.member), &signed, group.0, target);
+        let opened =
+            shared.dialer.open_lane(shared.dialer.address(to, &view.member), &signed, group.0, target, LANE_TIMEOUT);
         opened.await.err().map(|error| error.to_string())
     };
     macro_rules! call {

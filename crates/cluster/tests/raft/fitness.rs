@@ -1,8 +1,11 @@
 //! An unfit node leads only if no fitter node can.
 
+use std::time::Duration;
+
+use duolog_cluster::RaftTimes;
 use duolog_cluster::UnfitReason::{self, Disk};
 use duolog_cluster::testing::balancer_has_decided;
-use duolog_simulator::scenario;
+use duolog_simulator::{pass, scenario};
 
 use crate::common::{Nodes, Settings};
 use crate::full_disk::{MARK_BYTES, leave_free, with_mark};
@@ -45,4 +48,21 @@ fn a_fit_node_wins_the_election() {
     leave_free(&nodes, &[2], MARK_BYTES - 1);
     nodes.kill(1);
     assert_eq!(nodes.successor_of(1), 3);
+}
+
+/// The round trip is nearly the longest that these timeouts allow.
+#[scenario]
+fn slow_responses_within_the_raft_timeouts_are_no_cut() {
+    let times =
+        RaftTimes { heartbeat_interval_ms: 500, election_timeout_min_ms: 3_000, election_timeout_max_ms: 4_000 };
+    let nodes = Nodes::start_with(Settings { times, ..Settings::default() });
+    nodes.links.delay(Duration::from_millis(350));
+    for _ in 0..20 {
+        pass(Duration::from_secs(1));
+        for id in 1..=3 {
+            assert_eq!(reasons(&nodes, id), []);
+            assert!(nodes.node(id).watch_silent().borrow().is_empty(), "node {id} has lost contact");
+        }
+    }
+    nodes.write_everywhere("after");
 }

@@ -35,8 +35,6 @@ const REUSE_TIME: Duration = Duration::from_secs(5);
 const HEALTHY_TIME: Duration = Duration::from_secs(2);
 /// After a failed attempt, the requests that share the connection fail for this long without another attempt.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How long a connected node may take to accept a lane.
-const LANE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The first bytes of a connection that carries calls. HTTP/2 follows.
 pub const CALLS_MAGIC: [u8; 4] = *b"DCL1";
@@ -210,7 +208,7 @@ impl Dialer {
         client::over(client::channel(self.dial(address)))
     }
 
-    /// Opens a lane on the current runtime. `signed` has the identity metadata.
+    /// Opens a lane on the current runtime. `signed` has the identity metadata. The connected node must accept it within `limit`.
     ///
     /// # Errors
     /// The node is unreachable, or its reason for rejecting the lane.
@@ -220,9 +218,10 @@ impl Dialer {
         signed: &Request<()>,
         group: u32,
         replica: Option<u64>,
+        limit: Duration,
     ) -> io::Result<Lane> {
         let attempt = self.dial(address)();
-        timeout(LANE_TIMEOUT, Lane::open(attempt.await?, signed, group, replica)).await?
+        timeout(limit, Lane::open(attempt.await?, signed, group, replica)).await?
     }
 
     fn dial(&self, (host, port): Address) -> impl Fn() -> Attempt + Send + 'static {

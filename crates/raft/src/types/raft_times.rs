@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+const QUERY_TIMEOUT_MIN: Duration = Duration::from_millis(500);
+
 /// Raft timeouts, in milliseconds. Fixed at startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RaftTimes {
@@ -35,6 +37,12 @@ impl RaftTimes {
     /// The longest lease that may rely on a follower's promise.
     pub(crate) fn lease_within(promise_ms: u64) -> Duration {
         Duration::from_millis(promise_ms - promise_ms.div_ceil(11))
+    }
+
+    /// How long a running node may take to respond to a short request. A node that responds to heartbeats in time meets it.
+    #[must_use]
+    pub fn query_timeout(self) -> Duration {
+        QUERY_TIMEOUT_MIN.max(self.lease() / 2)
     }
 
     /// How long a follower rejects votes if its leader is silent, but not suspected.

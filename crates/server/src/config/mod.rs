@@ -159,8 +159,8 @@ pub struct Raft {
     pub heartbeat_interval_ms: u64,
     /// Minimum election timeout, in milliseconds. A leader stops serving requests if no quorum has confirmed it for
     /// this long. Allow at least four round trips between the most distant nodes. Must be the same on every node. A
-    /// killed leader is replaced after a tenth more. To raise it, first raise the maximum on all nodes, and the heartbeat
-    /// interval last.
+    /// killed leader is replaced after a tenth more. A node counts as unreachable if it responds to no probe within half of
+    /// this time, or 500 ms if that is longer. To raise it, first raise the maximum on all nodes, and the heartbeat interval last.
     pub election_timeout_min_ms: u64,
     /// Maximum election timeout, in milliseconds. A leader that is silent, but keeps its connections open, is replaced
     /// after this time plus a random time between the minimum and the maximum. Must be the same on every node.

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::rules::Survivor;
 use super::survey::{Search, Survey, no_data};
-use super::survivor::CONTACT_AGE_MAX;
+use super::survivor::contact_age_max;
 use super::{Rebuilder, SYSTEM};
 use crate::admin::AdminError;
 use crate::control::Shared;
@@ -65,7 +65,7 @@ impl<'a> Rebuilder<'a> {
         let (mut plan, mut doubt) = draft(calls).await?;
         // A node may have just been stopped or started.
         if doubt.is_some() {
-            sleep(CONTACT_AGE_MAX).await;
+            sleep(contact_age_max(&calls.0)).await;
             (plan, doubt) = draft(calls).await?;
         }
         doubt.map_or_else(|| request.check(&plan), Err).map_err(rejected)?;

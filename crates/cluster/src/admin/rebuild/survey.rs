@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::rules::{self, Survivor};
-use super::survivor::{CONTACT_AGE_MAX, Inspect, Inspection};
+use super::survivor::{Inspect, Inspection, contact_age_max};
 use crate::admin::AdminError;
 use crate::control::calls::Calls;
 
@@ -20,7 +20,7 @@ use crate::control::calls::Calls;
 /// `Rejected` if no node with data responds; a node has stopped responding.
 pub async fn find_coordinator(calls: &Calls) -> Result<(NodeId, Member), AdminError> {
     // The later members announce themselves meanwhile.
-    sleep(CONTACT_AGE_MAX.saturating_sub(calls.0.started.elapsed())).await;
+    sleep(contact_age_max(&calls.0).saturating_sub(calls.0.started.elapsed())).await;
     let mut search = Search::run(calls).await?;
     let best = search.survey.survivors(BrokerGroupId::SYSTEM).into_iter().find(|best| best.last.is_some());
     best.and_then(|best| search.nodes.remove_entry(&best.replica.node())).ok_or_else(|| no_data(calls.0.node_id()))

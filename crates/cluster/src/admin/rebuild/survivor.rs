@@ -20,7 +20,9 @@ use crate::control::calls::{Call, CallOptions, CallResult};
 use crate::control::membership::{addresses, member_cache, set_aside};
 
 /// Two nodes that run and have a working path have had contact within this time.
-pub(super) const CONTACT_AGE_MAX: Duration = Duration::from_millis(1_500);
+pub(super) fn contact_age_max(shared: &Shared) -> Duration {
+    3 * shared.options.times.query_timeout()
+}
 
 /// Fences data directories, and then describes the node's replicas. No lost node can change them afterwards.
 #[derive(Serialize, Deserialize)]
@@ -75,7 +77,7 @@ impl Call for Inspect {
             replicas: shared.groups().map(|group| (group.id(), describe(&group))).collect(),
             highest_term: terms.max().unwrap_or_default(),
             contacts: contacts(shared),
-            is_starting: shared.started.elapsed() < CONTACT_AGE_MAX,
+            is_starting: shared.started.elapsed() < contact_age_max(shared),
             group_members,
             addresses: &addresses::peers(shared) | &addresses::of_others(shared, others),
             has_set_aside: set_aside::exists(&shared.options.data_dir),
@@ -91,7 +93,7 @@ fn contacts(shared: &Shared) -> BTreeSet<NodeId> {
         leader.zip(group.leader_heard_at())
     });
     let all = responses.chain(probes).chain(heartbeats);
-    all.filter(|(_, at)| at.elapsed() < CONTACT_AGE_MAX).map(|(node, _)| node).collect()
+    all.filter(|(_, at)| at.elapsed() < contact_age_max(shared)).map(|(node, _)| node).collect()
 }
 
 fn describe(group: &RaftGroup) -> Survivor {

@@ -23,7 +23,7 @@ use crate::control::Shared;
 use crate::control::membership::decommission;
 use crate::control::peers::partial_cut::{CutMonitor, Reach, cut_peers};
 
-/// The interval between rounds of probes, and the timeout of a probe.
+/// The interval between rounds of probes. A round lasts longer while it waits for a response.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A node's response to a liveness probe.
@@ -149,15 +149,16 @@ async fn probe(shared: &Arc<Shared>, node: NodeId, member: Member) -> Probe {
     shared.identity.sign(&mut request, node, &member.incarnation);
     let sent_at = Instant::now();
     let sent_at_us = monotonic_us();
-    let reply = match client::within(PROBE_INTERVAL, request, |request| client.report(request)).await {
-        Ok(reply) => reply,
-        // The node has another data directory, which must learn of this cluster. Or it no longer accepts this node.
-        Err(status) if status.code() == Code::FailedPrecondition => {
-            decommission::poll(shared, shared.dialer.address(node, &member));
-            return Probe::Rejected;
-        }
-        Err(_) => return Probe::Failed,
-    };
+    let reply =
+        match client::within(shared.options.times.query_timeout(), request, |request| client.report(request)).await {
+            Ok(reply) => reply,
+            // The node has another data directory, which must learn of this cluster. Or it no longer accepts this node.
+            Err(status) if status.code() == Code::FailedPrecondition => {
+                decommission::poll(shared, shared.dialer.address(node, &member));
+                return Probe::Rejected;
+            }
+            Err(_) => return Probe::Failed,
+        };
     shared.dialer.keep_connection(node, &member);
     if let Some(clocks) = reply.clocks {
         shared.clock.observe(node, sent_at_us, codec::clocks_from_wire(clocks));

@@ -21,8 +21,6 @@ use crate::control::peers::leader_table::{Announcement, GroupRoute, LEADER_MISSE
 
 /// How often a new leader checks whether a quorum has confirmed it.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// A node that misses a push learns the leader from its next probe.
-const PUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The leader table, and the signal of its changes.
 #[derive(Default)]
@@ -196,7 +194,8 @@ async fn push(shared: &Shared) {
         let mut client = shared.dialer.connect(node, &member);
         let mut request = Request::new(leaderships.clone());
         shared.identity.sign(&mut request, node, &member.incarnation);
-        if let Err(status) = client::within(PUSH_TIMEOUT, request, |request| client.announce_leader(request)).await {
+        let limit = shared.options.times.query_timeout();
+        if let Err(status) = client::within(limit, request, |request| client.announce_leader(request)).await {
             tracing::debug!(peer = %node, reason = status.message(), "failed to announce a leader");
         }
     });

@@ -16,8 +16,8 @@ use crate::control::placement::balancer::{self, AlertKind, BalanceReport, Cluste
 use crate::control::topology::TopologyError;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// A node is silent if its last report is older.
-const REPORT_AGE_MAX: Duration = Duration::from_secs(3);
+/// A node is silent if its last report is older than this many timeouts of a probe.
+const SILENT_AFTER_PROBES: u32 = 6;
 /// A shorter time without a lease does not restart the silence of the nodes. Otherwise a busy cluster would never replace one.
 const LEASE_GAP_MAX: Duration = Duration::from_secs(10);
 /// Replicas grow by whole requests, so fewer bytes say nothing about the rate.
@@ -189,7 +189,8 @@ impl Shared {
                 Some((report, received_at)) => {
                     let age = now.saturating_duration_since(received_at);
                     NodeLoad {
-                        silent_ms: (age > REPORT_AGE_MAX || report.is_stopping)
+                        silent_ms: (age > SILENT_AFTER_PROBES * self.options.times.query_timeout()
+                            || report.is_stopping)
                             .then(|| age.min(watched).as_millis() as u64),
                         disk_total_bytes: report.disk_total_bytes,
                         disk_free_bytes: report.disk_free_bytes,

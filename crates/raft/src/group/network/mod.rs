@@ -256,7 +256,8 @@ impl Peer {
         let signed = self.sign(());
         let group = self.shared.group;
         let replica = (!self.is_for_heartbeats).then_some(self.target);
-        async move { dialer.open_lane(address, &signed, group, replica).await }
+        let limit = 2 * self.shared.times.query_timeout();
+        async move { dialer.open_lane(address, &signed, group, replica, limit).await }
     }
 }
 
