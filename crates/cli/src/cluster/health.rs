@@ -65,12 +65,36 @@ pub(super) async fn after_elections(common: &CommonArgs) -> anyhow::Result<Clust
     Ok(cluster)
 }
 
-/// Whether the group has no leader, although a majority of its voters is reachable.
+/// Whether the group has no leader, although its voters can elect one. Guarded voters can only while all are reachable.
 pub(super) fn is_electing(group: &BrokerGroup) -> bool {
-    group.leader.is_none() && has_reachable_majority(group)
+    let voters = || group.replicas.iter().filter(|replica| replica.voter);
+    let unguarded = voters().filter(|replica| replica.reachable && replica.guarded != Some(true));
+    let can_elect = unguarded.count() > voters().count() / 2 || voters().all(|replica| replica.reachable);
+    group.leader.is_none() && has_reachable_majority(group) && can_elect
 }
 
 pub(super) fn has_reachable_majority(group: &BrokerGroup) -> bool {
     let voters = || group.replicas.iter().filter(|replica| replica.voter);
     voters().filter(|replica| replica.reachable).count() > voters().count() / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn guarded_voters_elect_only_while_all_are_reachable() {
+        // A voter is up, guarded or down.
+        for (voters, expected) in
+            [("uud", true), ("ggg", true), ("ugg", true), ("ugd", false), ("ggd", false), ("udd", false)]
+        {
+            let replica =
+                |state| json!({ "node_id": 0, "voter": true, "reachable": state != 'd', "guarded": state == 'g' });
+            let replicas = Vec::from_iter(voters.chars().map(replica));
+            let group = json!({ "id": 0, "term": 1, "status": "unavailable", "partitions": 0, "replicas": replicas });
+            assert_eq!(is_electing(&serde_json::from_value(group).unwrap()), expected, "{voters}");
+        }
+    }
 }
