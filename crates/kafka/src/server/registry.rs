@@ -67,7 +67,7 @@ registry! {
     ProduceRequest: as_is,
     FetchRequest: as_is,
     ListOffsetsRequest,
-    MetadataRequest,
+    MetadataRequest: as_is,
     OffsetCommitRequest + audited,
     OffsetFetchRequest,
     FindCoordinatorRequest,

@@ -182,6 +182,14 @@ fn coordinator_that_resigns_during_a_listing_hides_no_group() {
 }
 
 #[scenario]
+async fn node_outside_a_cluster_sends_clients_to_another_node() {
+    let (server, mut client) = TestServer::with_client(TestNode::isolated(&|_, _| {})).await;
+    client.send(12, &MetadataRequest::default()).await;
+    assert_eq!(client.receive().await, None);
+    server.stop().await;
+}
+
+#[scenario]
 async fn isolated_node_returns_errors_that_clients_retry() {
     let (server, mut client) = TestServer::with_client(TestNode::isolated(&|_, _| {})).await;
     for version in 0..=3 {

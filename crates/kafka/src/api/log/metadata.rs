@@ -16,12 +16,13 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{MetadataRequest, TopicName};
 use uuid::Uuid;
 
-use crate::handler::{Handler, Permissions, Versions};
+use crate::handler::{Encoded, Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{
     KafkaCluster, OPERATIONS_NOT_REQUESTED, broker_id, broker_ids, duration, is_topic_name, offline_replicas,
     optional_broker_id, partition_error, string, topic_id, topic_name, uuid,
 };
+use crate::protocol::response::{self, CloseReason};
 use crate::protocol::schema::{BOOL, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
@@ -51,7 +52,7 @@ impl Handler for MetadataRequest {
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;
-    type Output = MetadataResponse;
+    type Output = Encoded;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
@@ -71,6 +72,11 @@ impl Handler for MetadataRequest {
             Some(requested) => find(&server, context, requested, may_create).await,
         };
         let nodes = server.cluster(context, |node| leads(node, &topics));
+        let is_own_client = request.unknown_tagged_fields.contains_key(&HTTP_ADDRESSES_TAG);
+        // A client replaces its brokers with those of the response. Duolog's own tells the operator why there is none.
+        if nodes.nodes.is_empty() && !is_own_client {
+            return Encoded(Err(CloseReason("this node knows no member of its cluster yet".to_owned())));
+        }
         let topics = topics
             .into_iter()
             .map(|(requested, found)| topic(&server, context, with_operations, requested, found))
@@ -80,11 +86,12 @@ impl Handler for MetadataRequest {
         } else {
             OPERATIONS_NOT_REQUESTED
         };
-        let response = cluster(nodes, version, topics).with_cluster_authorized_operations(cluster_operations);
-        match request.unknown_tagged_fields.contains_key(&HTTP_ADDRESSES_TAG) {
-            true => response.with_unknown_tagged_field(HTTP_ADDRESSES_TAG, http_addresses(&server, context).into()),
-            false => response,
+        let mut metadata = cluster(nodes, version, topics).with_cluster_authorized_operations(cluster_operations);
+        metadata.throttle_time_ms = context.throttle_ms;
+        if is_own_client {
+            metadata.unknown_tagged_fields.insert(HTTP_ADDRESSES_TAG, http_addresses(&server, context).into());
         }
+        Encoded(response::encode(context.header, version, &metadata))
     }
 }
 

@@ -12,7 +12,7 @@ use duolog_types::AclOperation::{
     Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite, Read, Write,
 };
 use duolog_types::AclResourceType::{Cluster, Group, Topic, TransactionalId};
-use duolog_types::{Acl, AclOperation, AclResourceType, Principal};
+use duolog_types::{Acl, AclOperation, AclResourceType, HTTP_ADDRESSES_TAG, Principal};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     AlterConfigsRequest, ApiKey, BrokerId, CreateAclsRequest, CreateTopicsRequest, DeleteTopicsRequest,
@@ -155,7 +155,10 @@ async fn every_api_returns_a_retriable_error_while_the_acls_load() {
     let (server, mut client) = TestServer::with_client(node).await;
     let producer = Producer { name: "open".to_owned(), ..Producer::default() };
     let checking = supported_apis().iter().filter(|api| api.permissions != Permissions::Open);
-    for api in checking.filter(|api| api.key != ApiKey::DescribeCluster) {
+    // Only Duolog's own client gets Metadata from a node outside a cluster.
+    let request = samples::metadata(&["t"]).with_unknown_tagged_field(HTTP_ADDRESSES_TAG, Default::default());
+    assert_eq!(client.call(12, request).await.topics[0].error_code, ResponseError::LeaderNotAvailable.code());
+    for api in checking.filter(|api| ![ApiKey::DescribeCluster, ApiKey::Metadata].contains(&api.key)) {
         let response = samples::send(&mut client, &server.node, &producer, api.key, api.version_max_inclusive).await;
         let codes = error_codes(&response);
         let is_retriable = |code: &i16| ResponseError::try_from_code(*code).is_some_and(|error| error.is_retriable());
