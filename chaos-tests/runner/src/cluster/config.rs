@@ -175,6 +175,8 @@ pub(super) fn move_to_machine(config: &mut Config, ports: Ports, machines: &Mach
         },
     }));
     if machines.omits_flush {
-        config.merge(json!({ "testing": { "omit_flush": true } }));
+        // A node rejects a log that lacks a whole segment, so each log keeps its first one.
+        let log = json!({ "segment_size_bytes": 256 << 20, "pack_after_ms": null, "cleaner_interval_ms": 3_600_000 });
+        config.merge(json!({ "testing": { "omit_flush": true }, "log": log }));
     }
 }

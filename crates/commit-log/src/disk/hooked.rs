@@ -2,7 +2,7 @@
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use duolog_types::blocking::may_block;
@@ -33,11 +33,11 @@ pub trait DiskHook: Send + Sync {
         Ok(())
     }
 
-    /// Replaces [`DiskFile::sync_data`].
+    /// Replaces [`DiskFile::sync_data`]. The path is the one by which the file was opened or created.
     ///
     /// # Errors
     /// File system errors.
-    fn flush(&self, file: &dyn DiskFile) -> io::Result<()> {
+    fn flush(&self, file: &dyn DiskFile, _: &Path) -> io::Result<()> {
         file.sync_data()
     }
 
@@ -81,8 +81,8 @@ impl HookedDisk {
         Self { inner, hook }
     }
 
-    fn wrap(&self, inner: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(HookedFile { inner, hook: self.hook.clone(), is_direct: false })
+    fn wrap(&self, inner: Arc<dyn DiskFile>, path: &Path) -> Arc<dyn DiskFile> {
+        Arc::new(HookedFile { inner, path: path.to_owned(), hook: self.hook.clone(), is_direct: false })
     }
 }
 
@@ -92,11 +92,11 @@ impl Disk for HookedDisk {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.wrap(self.inner.create(path)?))
+        Ok(self.wrap(self.inner.create(path)?, path))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.wrap(self.inner.open(path)?))
+        Ok(self.wrap(self.inner.open(path)?, path))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
@@ -132,6 +132,7 @@ impl Disk for HookedDisk {
 
 struct HookedFile {
     inner: Arc<dyn DiskFile>,
+    path: PathBuf,
     hook: Arc<dyn DiskHook>,
     is_direct: bool,
 }
@@ -166,11 +167,12 @@ impl DiskFile for HookedFile {
     }
 
     fn open_direct(&self) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(Self { inner: self.inner.open_direct()?, hook: self.hook.clone(), is_direct: true }))
+        let inner = self.inner.open_direct()?;
+        Ok(Arc::new(Self { inner, path: self.path.clone(), hook: self.hook.clone(), is_direct: true }))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.hook.flush(&*self.inner)
+        self.hook.flush(&*self.inner, &self.path)
     }
 
     fn allocate(&self, position_bytes: u64, length_bytes: u64) -> io::Result<()> {

@@ -173,7 +173,7 @@ fn thread_panic_fails_log() {
         fn before_write(&self) {
             self.at(true);
         }
-        fn flush(&self, file: &dyn DiskFile) -> std::io::Result<()> {
+        fn flush(&self, file: &dyn DiskFile, _: &std::path::Path) -> std::io::Result<()> {
             self.at(false);
             file.sync_data()
         }

@@ -311,7 +311,7 @@ pub struct Testing {
     /// Test only, and not in a release: every fdatasync of the commit log waits while this file exists.
     #[cfg(feature = "test-util")]
     pub flush_hold_path: Option<PathBuf>,
-    /// Test only, and not in a release: the commit log omits every fdatasync, so a power loss takes acknowledged records.
+    /// Test only, and not in a release: the commit log does not flush its appends, so a power loss takes acknowledged records.
     #[cfg(feature = "test-util")]
     pub omit_flush: bool,
     /// Test only, and not in a release: this node acknowledges entries to leaders only after flushing them.

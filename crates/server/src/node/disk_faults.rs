@@ -20,12 +20,14 @@ struct Faults(Testing);
 
 impl DiskHook for Faults {
     #[cfg(feature = "test-util")]
-    fn flush(&self, file: &dyn duolog_commit_log::DiskFile) -> std::io::Result<()> {
+    fn flush(&self, file: &dyn duolog_commit_log::DiskFile, path: &std::path::Path) -> std::io::Result<()> {
         std::thread::sleep(std::time::Duration::from_millis(self.0.flush_delay_ms));
         while self.0.flush_hold_path.as_ref().is_some_and(|path| path.exists()) {
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
-        if self.0.omit_flush { Ok(()) } else { file.sync_data() }
+        // A new file is flushed under its temporary name. Without that, the log could not be opened after a power loss.
+        let is_new = || path.extension().is_some_and(|extension| extension == "tmp") && path.exists();
+        if self.0.omit_flush && !is_new() { Ok(()) } else { file.sync_data() }
     }
 
     fn usage(&self, real: DiskUsage) -> DiskUsage {

@@ -1,6 +1,7 @@
 //! The disk of a test node's commit log.
 
 use std::io;
+use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -39,7 +40,7 @@ impl TestDisk {
 }
 
 impl DiskHook for TestDisk {
-    fn flush(&self, _: &dyn DiskFile) -> io::Result<()> {
+    fn flush(&self, _: &dyn DiskFile, _: &Path) -> io::Result<()> {
         Ok(())
     }
 
