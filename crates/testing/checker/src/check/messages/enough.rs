@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::view::MessageView;
 use crate::check::Findings;
+use crate::history::Subject;
 use crate::history::messages::Kind;
 
 /// Acknowledged sends per second in which the topic acknowledged any.
@@ -18,7 +19,8 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         let seconds: BTreeSet<u64> = acks.iter().map(|time_ms| time_ms / 1_000).collect();
         let (acked, available) = (acks.len() as u64, seconds.len() as u64);
         let mut missing = Vec::new();
-        if available == 0 || acked < available * ACKED_PER_AVAILABLE_SECOND {
+        let has_pace = view.run.subject != Subject::VirtualMachines;
+        if available == 0 || (has_pace && acked < available * ACKED_PER_AVAILABLE_SECOND) {
             missing.push(format!("{acked} acknowledged in {available} seconds of availability"));
         }
         let mut need = |count: u64, what: &str| {
