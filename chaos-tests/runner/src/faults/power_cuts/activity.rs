@@ -2,7 +2,7 @@
 //!
 //! A line reaches the log a few milliseconds after its event.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -20,12 +20,20 @@ pub struct ActivityLog {
     running: BTreeMap<String, Vec<Timestamp>>,
     /// How long the last activity of each name took.
     durations: BTreeMap<String, Duration>,
+    /// The names of the activities that have ended since the node's start.
+    ended: BTreeSet<String>,
 }
 
 impl ActivityLog {
     pub fn open(log: &Path) -> Result<Self> {
         let file = File::open(log).with_context(|| format!("cannot open {}", log.display()))?;
-        Ok(Self { file, rest: Vec::new(), running: BTreeMap::new(), durations: BTreeMap::new() })
+        Ok(Self {
+            file,
+            rest: Vec::new(),
+            running: BTreeMap::new(),
+            durations: BTreeMap::new(),
+            ended: BTreeSet::new(),
+        })
     }
 
     /// Reads the new lines, and returns whether an activity of this name is in progress.
@@ -38,11 +46,17 @@ impl ActivityLog {
         self.durations.get(name).copied()
     }
 
+    /// Whether an activity of this name has ended since the node's start.
+    pub fn has_ended(&self, name: &str) -> bool {
+        self.ended.contains(name)
+    }
+
     /// Ends all activities, after the node has stopped.
     pub fn reset(&mut self) -> Result<()> {
         self.read()?;
         self.rest.clear();
         self.running.clear();
+        self.ended.clear();
         Ok(())
     }
 
@@ -56,6 +70,7 @@ impl ActivityLog {
                 starts.push(time);
             } else if let Some(start) = starts.pop() {
                 self.durations.insert(name.to_owned(), time.duration_since(start).unsigned_abs());
+                self.ended.insert(name.to_owned());
             }
         }
         Ok(())
@@ -88,7 +103,8 @@ mod tests {
             assert_eq!(log.is_running("a direct write").unwrap(), is_running, "{text}");
         }
         assert_eq!(log.last_duration("a direct write"), Some(Duration::from_millis(25)));
+        assert!(log.has_ended("a direct write"));
         log.reset().unwrap();
-        assert!(!log.is_running("a direct write").unwrap());
+        assert!(!log.is_running("a direct write").unwrap() && !log.has_ended("a direct write"));
     }
 }

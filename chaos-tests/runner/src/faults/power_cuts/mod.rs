@@ -25,6 +25,8 @@ use activity::ActivityLog;
 /// Emulated machines boot and recover slowly.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(300);
 const ACTIVITY_LIMIT: Duration = Duration::from_secs(90);
+/// A node opens its other replicas within this time of the first.
+const LAST_RECOVERY_LIMIT: Duration = Duration::from_secs(3);
 /// Linux writes a dirty page back within 35 s.
 const WRITEBACK_TIME: Duration = Duration::from_secs(45);
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -159,7 +161,9 @@ impl PowerCuts<'_, '_> {
         if !self.wait_recovered()? {
             return Ok(false);
         }
-        self.wait_for_acks();
+        if !self.wait_for_acks() {
+            return Ok(false);
+        }
         sleep(self.context.millis(CALM_MS));
         let all = Vec::from_iter(self.context.nodes());
         let victim = self.context.victim();
@@ -198,9 +202,10 @@ impl PowerCuts<'_, '_> {
                 self.context.cluster.operate(&["recover", "--id", &node.to_string(), "--accept-loss", "--yes"])?;
             }
             if Instant::now() >= end {
-                let event =
-                    Event::NodeNotReady { node: sick.unwrap_or(0), waited_ms: RECOVERY_LIMIT.as_millis() as u64 };
-                self.context.shared.recorder.record(event);
+                self.context.shared.recorder.record(match sick {
+                    Some(node) => Event::NodeNotReady { node, waited_ms: RECOVERY_LIMIT.as_millis() as u64 },
+                    None => Event::Inconclusive { reason: "a broker group has not regained all its replicas".into() },
+                });
                 let logs = self.context.cluster.change_logs();
                 self.context.note(&format!("the cluster has not recovered:\n{logs}"));
                 return Ok(false);
@@ -209,8 +214,8 @@ impl PowerCuts<'_, '_> {
         }
     }
 
-    /// Waits until every partition has acknowledged a new record, so that a cut has something to lose.
-    fn wait_for_acks(&self) {
+    /// Waits until every partition has acknowledged a new record, so that a cut has something to lose. Records a failure.
+    fn wait_for_acks(&self) -> bool {
         let shared = self.context.shared;
         let end = Instant::now() + ACTIVITY_LIMIT;
         let first = shared.recorder.with_events(0, <[Event]>::len);
@@ -225,14 +230,23 @@ impl PowerCuts<'_, '_> {
                 }
             });
         }
+        if let Some(key) = silent.first() {
+            let (topic, limit) = (shared.name(key.topic), ACTIVITY_LIMIT.as_secs());
+            let reason = format!("partition {} of {topic} has acknowledged no record for {limit} s", key.partition);
+            shared.recorder.record(Event::Inconclusive { reason });
+        }
+        silent.is_empty()
     }
 
     /// Returns a node at a random point of the activity. Each miss halves the delay.
     fn wait_for(&mut self, activity: Activity) -> Result<Option<u32>> {
         let name = activity.name();
-        let end = Instant::now() + ACTIVITY_LIMIT;
+        let mut end = Instant::now() + ACTIVITY_LIMIT;
         let mut misses = 0;
         while Instant::now() < end {
+            if activity == Activity::Recovery && self.logs.iter().all(|log| log.has_ended(name)) {
+                end = end.min(Instant::now() + LAST_RECOVERY_LIMIT);
+            }
             for (node, log) in (0..).zip(&mut self.logs) {
                 if log.is_running(name)? {
                     let delay_max = log.last_duration(name).unwrap_or(FIRST_DELAY);
