@@ -21,7 +21,7 @@ pub enum Load {
     /// Fewer requests, so that three nodes of the quick build fit on two cores.
     Light,
     /// Still fewer requests and longer timeouts, so that three emulated machines fit on two cores.
-    #[value(skip)]
+    #[value(hide = true)]
     Emulated,
 }
 

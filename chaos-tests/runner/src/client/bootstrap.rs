@@ -7,6 +7,8 @@ use duolog_kafka_client::{Login, Security};
 use duolog_security::tls::ClientFiles;
 use rdkafka::ClientConfig;
 
+use crate::load::Load;
+
 /// It is displayed as its addresses. It has no `Debug`, because it holds a password.
 #[derive(Clone)]
 pub struct Bootstrap {
@@ -18,7 +20,7 @@ pub struct Bootstrap {
     /// The restriction is not the default, because it fails on a machine whose only IPv4 address is 127.0.0.1.
     pub(super) prefers_ipv4: bool,
     /// The nodes may take seconds to respond. Eager clients would then keep them busy with new connections.
-    pub(crate) is_slow: bool,
+    pub(super) is_slow: bool,
     /// librdkafka needs a group even for a reader that never joins it.
     pub(crate) unused_group: String,
 }
@@ -48,6 +50,11 @@ impl Bootstrap {
     /// Plaintext without a login, for nodes that listen on IPv4 and may advertise `host`.
     pub fn local(servers: String, host: &str) -> Self {
         Self { prefers_ipv4: has_both_families((host, 0)), ..Self::from(servers) }
+    }
+
+    /// The same addresses, for clients that run this load.
+    pub fn for_load(self, load: Load) -> Self {
+        Self { is_slow: load == Load::Emulated, ..self }
     }
 
     pub fn addresses(&self) -> impl Iterator<Item = &str> {

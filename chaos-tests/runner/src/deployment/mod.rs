@@ -142,7 +142,7 @@ fn shared(settings: &Settings, deployment: &Deployment, admin_api: Option<&Admin
     };
     let load = settings.load.unwrap_or(load);
     let shared = Shared {
-        bootstrap: deployment.bootstrap.clone(),
+        bootstrap: deployment.bootstrap.clone().for_load(load),
         prefix: String::new(),
         message_topics: messages::topics::of_modes(if workloads.with_messages { &topics } else { &[] }, load, *seed),
         topics,

@@ -222,14 +222,12 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
 fn shared(settings: &Settings, cluster: &Cluster) -> Shared {
     let Workloads { modes, with_groups, with_messages, .. } = &settings.workloads;
     let mut topics = topics::of_modes(modes, *with_groups);
-    let mut bootstrap = Bootstrap::local(cluster.bootstrap(), HOST_NAME);
     if settings.load == Load::Emulated {
-        bootstrap.is_slow = true;
         // The checker of groups allows no loss of a consumed record, which a cut of all machines can cause.
         topics.iter_mut().for_each(|topic| topic.has_group &= topic.flush == Sync::Sync);
     }
     Shared {
-        bootstrap,
+        bootstrap: Bootstrap::local(cluster.bootstrap(), HOST_NAME).for_load(settings.load),
         prefix: String::new(),
         topics,
         message_topics: if *with_messages { messages::topics::all(settings.load, settings.seed) } else { Vec::new() },

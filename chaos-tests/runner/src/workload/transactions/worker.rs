@@ -18,9 +18,12 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use super::{INPUT_TOPIC, WORKERS, account_topic, input_group, record};
 use crate::client;
+use crate::load::Load;
 use crate::workload::{Shared, Stop};
 
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// librdkafka requires it to exceed the socket timeout.
+const TRANSACTION_TIMEOUT_EMULATED: Duration = Duration::from_secs(21);
 /// The time limit of one call of the transactional API.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
 /// The time limit for a commit after the faults.
@@ -118,7 +121,7 @@ impl Worker<'_> {
             }
             Ending::Commit | Ending::Timeout | Ending::Zombie => {
                 if ending == Ending::Timeout {
-                    sleep(TRANSACTION_TIMEOUT + Duration::from_secs(1));
+                    sleep(self.timeout() + Duration::from_secs(1));
                 }
                 record(shared, TransactionEvent::Committing { time_ms: now_ms(), transaction });
                 producer.commit_transaction(CALL_LIMIT).ok()?;
@@ -129,8 +132,12 @@ impl Worker<'_> {
         Some(())
     }
 
+    fn timeout(&self) -> Duration {
+        if self.shared.load == Load::Emulated { TRANSACTION_TIMEOUT_EMULATED } else { TRANSACTION_TIMEOUT }
+    }
+
     fn start_producer(&self) -> Option<Kafka> {
-        let timeout_ms = TRANSACTION_TIMEOUT.as_millis().to_string();
+        let timeout_ms = self.timeout().as_millis().to_string();
         let mut config = client::producer(&self.shared.bootstrap);
         config
             .set("transactional.id", format!("{}chaos-worker-{}", self.shared.prefix, self.number))
@@ -139,10 +146,6 @@ impl Worker<'_> {
             .set("message.timeout.ms", &timeout_ms)
             // In librdkafka 2.16, `send_offsets_to_transaction` can ignore its timeout, and block until a connection closes.
             .set("connections.max.idle.ms", CALL_LIMIT.as_millis().to_string());
-        if self.shared.bootstrap.is_slow {
-            // This must not exceed it either.
-            config.set("socket.timeout.ms", &timeout_ms);
-        }
         let producer: Kafka = config.create().expect("valid settings");
         producer.init_transactions(CALL_LIMIT).ok()?;
         Some(producer)
