@@ -145,7 +145,6 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let recovered = recover(&shared, context.cluster, backup_limit, &watchdog);
     let finished = clients.finish(&shared, &watchdog);
     recovered?;
-    finished?;
     if !must_join_under_load {
         watchdog.begin("the membership change");
         members::finish(&mut context)?;
@@ -210,11 +209,16 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let (topics, message_topics) = (shared.topics.clone(), shared.message_topics.clone());
     let history = History { run, topics, message_topics, events: shared.recorder.take() };
     let findings = check::check(&history);
-    if settings.keep || findings.verdict() != Verdict::Passed {
+    if settings.keep || finished.is_err() || findings.verdict() != Verdict::Passed {
         store(&history, &settings.dir.join("history.jsonl"))?;
         remarks.kept = Some(settings.dir.clone());
     } else {
         fs::remove_dir_all(&settings.dir)?;
+    }
+    // A loss often makes a client fail. The violation then says more than the client's error.
+    match finished {
+        Err(error) if findings.verdict() == Verdict::Violated => remarks.notes.push(format!("{error:#}")),
+        finished => finished?,
     }
     Ok(Outcome { history, findings, remarks })
 }

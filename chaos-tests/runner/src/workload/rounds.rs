@@ -3,10 +3,11 @@
 use std::sync::mpsc::{self, Sender};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use duolog_checker::history::Event;
 use duolog_checker::recorder::wait_until;
 use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Header, Headers, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DeliveryResult, ProducerContext, ThreadedProducer};
 use rdkafka::{ClientContext, Message, Offset, TopicPartitionList};
@@ -69,6 +70,9 @@ impl Producer {
 }
 
 /// Reads a topic from its start until it is stopped.
+///
+/// # Errors
+/// A position is out of range, which no fault justifies on a `sync/sync` topic. librdkafka then fetches no more.
 pub fn follow(
     shared: &Shared,
     topic: &str,
@@ -83,8 +87,13 @@ pub fn follow(
     }
     consumer.assign(&partitions)?;
     while !stop.is_requested() {
-        if let Some(Ok(message)) = consumer.poll(POLL) {
-            handle(&message)?;
+        match consumer.poll(POLL) {
+            Some(Ok(message)) => handle(&message)?,
+            Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::AutoOffsetReset))) => {
+                bail!("a reader of {topic} has lost its position at {} ms", shared.recorder.now_ms())
+            }
+            // The client retries other errors, such as timeouts or an unavailable broker.
+            Some(Err(_)) | None => {}
         }
     }
     Ok(())
