@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{self, PathBuf};
 use std::process::{self, Command, Stdio};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 
 use crate::build::{self, Profile};
@@ -12,6 +12,7 @@ use crate::build::{self, Profile};
 /// The records per second and topic that three emulated machines take on two cores.
 const RATE: &str = "40";
 const CONTROL_CUTS: u32 = 1;
+const ONLY_RECORDS: &str = "--no-messages --no-transactions --no-share-group --no-check-back";
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
@@ -19,10 +20,11 @@ pub enum Part {
     Control,
     /// XFS, and only `sync/sync` topics, so that followers write directly.
     XfsSync,
-    /// XFS, and all modes.
-    XfsModes,
-    /// The same on ext4.
+    /// XFS, and the modes with an asynchronous flush, so that cuts lose records and cause loss reports.
+    XfsAsync,
+    /// ext4, and only `sync/sync` topics.
     Ext4Sync,
+    /// ext4, and all modes.
     Ext4Modes,
 }
 
@@ -31,13 +33,17 @@ impl Part {
         self.to_possible_value().expect("no part is hidden").get_name().to_owned()
     }
 
-    fn arguments(self) -> &'static [&'static str] {
+    fn arguments(self) -> String {
         match self {
-            Self::Control => &["--file-system=xfs", "--mode=sync-sync", "--omit-flush", "--during=load", "--json"],
-            Self::XfsSync => &["--file-system=xfs", "--mode=sync-sync"],
-            Self::XfsModes => &["--file-system=xfs"],
-            Self::Ext4Sync => &["--file-system=ext4", "--mode=sync-sync"],
-            Self::Ext4Modes => &["--file-system=ext4"],
+            // The other workloads would wait for minutes for what they have lost.
+            Self::Control => {
+                format!("--file-system=xfs --mode=sync-sync --omit-flush --during=load --json {ONLY_RECORDS}")
+            }
+            Self::XfsSync => "--file-system=xfs --mode=sync-sync".to_owned(),
+            // The flushes of the other workloads would save the asynchronous records too.
+            Self::XfsAsync => format!("--file-system=xfs --mode=sync-async --mode=async-async {ONLY_RECORDS}"),
+            Self::Ext4Sync => "--file-system=ext4 --mode=sync-sync".to_owned(),
+            Self::Ext4Modes => "--file-system=ext4".to_owned(),
         }
     }
 }
@@ -72,7 +78,7 @@ pub fn run(options: &Options) -> Result<()> {
         eprintln!("power-cuts: {}", part.name());
         let cuts = if *part == Part::Control { CONTROL_CUTS } else { options.cuts };
         let mut command = Command::new(&runner);
-        command.arg("--binary").arg(&server).arg("--machine-image").arg(&image).args(part.arguments());
+        command.arg("--binary").arg(&server).arg("--machine-image").arg(&image).args(part.arguments().split(' '));
         command.args(["--rate", RATE, "--cuts", &cuts.to_string()]).args(&options.rest);
         match part {
             Part::Control => check_control(&mut command)?,
@@ -90,16 +96,22 @@ fn compile() -> Result<(PathBuf, PathBuf)> {
     Ok((Profile::Quick.dir().join(build::SERVER), Profile::Quick.dir().join(build::CHAOS_RUNNER)))
 }
 
-/// Runs the control, and fails unless the checker finds lost records.
+/// Runs the control, and fails unless the cluster recovers and the checker finds lost records.
 fn check_control(command: &mut Command) -> Result<()> {
     let dir = build::target_dir().join(format!("power-cuts-control-{}", process::id()));
     let output = command.arg("--dir").arg(&dir).stderr(Stdio::inherit()).output().context("cannot run the runner")?;
     let report = String::from_utf8_lossy(&output.stdout);
-    let is_loss = |line: &&str| {
-        serde_json::from_str(line).is_ok_and(|line: serde_json::Value| line["violation"]["property"] == "lost")
+    let violation = |property: &str| {
+        let has_property = |line: serde_json::Value| line["violation"]["property"] == property;
+        report.lines().find(|line| serde_json::from_str(line).is_ok_and(has_property))
     };
-    let loss = report.lines().find(is_loss);
-    let loss = loss.with_context(|| format!("power-cuts: nodes without a flush have lost nothing:\n{report}"))?;
+    // The final read of nodes that do not start is empty too.
+    ensure!(
+        violation("liveness").is_none(),
+        "power-cuts: the control has not recovered, so it proves nothing:\n{report}"
+    );
+    let loss =
+        violation("lost").with_context(|| format!("power-cuts: nodes without a flush have lost nothing:\n{report}"))?;
     eprintln!("power-cuts: the control has lost records, as it must: {loss}");
     Ok(fs::remove_dir_all(dir)?)
 }
