@@ -39,7 +39,7 @@ const FIRST_DELAY: Duration = Duration::from_millis(20);
 /// What a cut interrupts. A snapshot comes after packing, because a new replica needs none while the log is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Activity {
-    /// Any moment.
+    /// The moment after an acknowledgement.
     Load,
     /// A pass over the compacted topic.
     Compaction,
@@ -181,7 +181,10 @@ impl PowerCuts<'_, '_> {
             Activity::Load | Activity::DirectWrite | Activity::Packing | Activity::Compaction => {}
         }
         self.needs_operator = (activity, scope) == (Activity::Snapshot, Scope::All);
-        let busy = if activity == Activity::Load { Some(victim) } else { self.wait_for(activity)? };
+        let busy = match activity {
+            Activity::Load => self.wait_for_next_ack().then_some(victim),
+            _ => self.wait_for(activity)?,
+        };
         match busy {
             Some(node) => self.cut(activity, if scope == Scope::One { vec![node] } else { all }, None)?,
             None => self.context.note(&format!("no node was seen during {}", activity.name())),
@@ -236,6 +239,17 @@ impl PowerCuts<'_, '_> {
             shared.recorder.record(Event::Inconclusive { reason });
         }
         silent.is_empty()
+    }
+
+    /// Returns just after an acknowledgement, or false if there is none. Producers send in bursts, between which all is flushed.
+    fn wait_for_next_ack(&self) -> bool {
+        let recorder = &self.context.shared.recorder;
+        let (first, end) = (recorder.with_events(0, <[Event]>::len), Instant::now() + ACTIVITY_LIMIT);
+        let has_ack = |events: &[Event]| events.iter().any(|event| matches!(event, Event::Acked { .. }));
+        while !recorder.with_events(first, has_ack) && Instant::now() < end {
+            sleep(LOG_POLL_INTERVAL);
+        }
+        recorder.with_events(first, has_ack)
     }
 
     /// Returns a node at a random point of the activity. Each miss halves the delay.
