@@ -15,6 +15,9 @@ use tonic::Request;
 use crate::control::Shared;
 use crate::control::membership::{decommission, rollback};
 
+/// Timeout of a replica status query. It does not follow the Raft timeouts, because calls of one second wait for such a query.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+
 impl Shared {
     /// Queries a member's replica status.
     pub(crate) async fn query_status(
@@ -29,7 +32,7 @@ impl Shared {
             return self.group(group).filter(|_| is_own).map(|group| self.replica_status(&group));
         }
         let request = proto::ReplicaStatusRequest { group: group.0, with_flush: false };
-        self.query_replica(request, node, member, self.options.times.query_timeout()).await
+        self.query_replica(request, node, member, STATUS_TIMEOUT).await
     }
 
     /// Whether a member may vote and can persist its vote in time.
@@ -38,7 +41,7 @@ impl Shared {
             return !group.guard.is_guarded(group.id()) && group.flushes_in_time().await;
         }
         let request = proto::ReplicaStatusRequest { group: group.id().0, with_flush: true };
-        let timeout = self.options.times.query_timeout() + group.flush_limit();
+        let timeout = STATUS_TIMEOUT + group.flush_limit();
         self.query_replica(request, node, member, timeout)
             .await
             .is_some_and(|status| !status.flushes_slowly && !status.guarded)
