@@ -86,7 +86,7 @@ pub fn run(mut settings: Settings, on_fault: &dyn Fn(&Event)) -> Result<Outcome>
     let is_plain = settings.workloads.config_names == ConfigNames::PlainKafka;
     ensure!(is_plain || deployment.has_admin_api(), "found no admin API: give an HTTP address, or use --plain-kafka");
     let metadata = KafkaMetadata::connect(&deployment.bootstrap)?;
-    let admin_api = (!is_plain).then(|| AdminApi::new(&deployment));
+    let admin_api = (!is_plain).then(|| AdminApi::new(&deployment, settings.load));
     settings.commands.environment.push(("CLUSTER_ID", metadata.cluster_id()?));
     let mut target = Target {
         settings: &settings,

@@ -16,15 +16,24 @@ use crate::observe::STATE_HASH_LIMIT;
 
 const HASH_ATTEMPTS: u32 = 5;
 const HASH_INTERVAL: Duration = Duration::from_secs(1);
+/// The clock of an emulated machine may be this many times slower than the runner's. Its uptime must not look like a restart.
+const CLOCK_SLOWDOWN_EMULATED: u32 = 5;
 
 pub struct AdminApi<'a> {
     deployment: &'a Deployment,
     epoch: Instant,
+    clock_slowdown: u32,
 }
 
 impl<'a> AdminApi<'a> {
-    pub fn new(deployment: &'a Deployment) -> Self {
-        Self { deployment, epoch: Instant::now() }
+    pub fn new(deployment: &'a Deployment, load: Option<Load>) -> Self {
+        let clock_slowdown = if load == Some(Load::Emulated) { CLOCK_SLOWDOWN_EMULATED } else { 1 };
+        Self { deployment, epoch: Instant::now(), clock_slowdown }
+    }
+
+    /// The least time that has passed on the nodes' clocks.
+    fn elapsed_ms(&self) -> i64 {
+        (self.epoch.elapsed() / self.clock_slowdown).as_millis() as i64
     }
 
     /// The load that suits the nodes' build.
@@ -70,9 +79,9 @@ impl<'a> AdminApi<'a> {
 
 impl Monitor for AdminApi<'_> {
     fn survey(&self) -> Result<Survey> {
-        let sent_ms = self.epoch.elapsed().as_millis() as i64;
+        let sent_ms = self.elapsed_ms();
         let Cluster { nodes, health, .. } = self.deployment.get("/cluster", QUERY_LIMIT)?;
-        let received_ms = self.epoch.elapsed().as_millis() as i64;
+        let received_ms = self.elapsed_ms();
         let running = nodes.iter().filter_map(|node| {
             let uptime_ms = node.uptime_ms? as i64;
             Some((node.id as u32, Some(sent_ms - uptime_ms..received_ms - uptime_ms)))
