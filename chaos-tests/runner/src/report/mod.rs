@@ -273,7 +273,7 @@ fn mode(history: &History, topic: &Topic) -> String {
 }
 
 fn guarantee(history: &History, topic: &Topic) -> &'static str {
-    let may_lose_cache = history.run.subject == Subject::VirtualMachines && topic.flush == Sync::Async;
+    let may_lose_cache = history.run.subject == Subject::Emulated && topic.flush == Sync::Async;
     match topic.replication {
         Sync::Sync if may_lose_cache => "may lose the last 2 s before a cut of all",
         Sync::Async if may_lose_cache => "may lose the last 2 s before a cut",

@@ -98,8 +98,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     };
     let (binary, older) = (&settings.binary, settings.upgrade_from.as_deref());
     let mut cluster = Cluster::start(binary, older, &settings.dir, settings.node_count, plan.clone())?;
-    let has_machines = plan.machines.is_some();
-    cluster.wait_healthy(if has_machines { BOOT_LIMIT } else { START_LIMIT })?;
+    cluster.wait_healthy(if plan.machines.is_some() { BOOT_LIMIT } else { START_LIMIT })?;
     progress(&format!("bootstrap servers {}, namesrvAddr {}", cluster.bootstrap(), cluster.name_servers()));
     let shared = Arc::new(shared(settings, &cluster));
     let origin = origin::of_duolog(cluster.describe(START_LIMIT)?, &shared.bootstrap);
@@ -173,7 +172,9 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
             .notes
             .push(format!("node {node} did not stop within {} s of SIGTERM and was killed", STOP_LIMIT.as_secs()));
     }
-    if !has_machines {
+    // An emulator has its own memory.
+    let is_emulated = settings.load == Load::Emulated;
+    if !is_emulated {
         cluster.record_memory(&shared.recorder);
     }
     remarks.error_lines = cluster.read_logs(&shared.recorder)?;
@@ -197,7 +198,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let faults = faults.chain(plan.scales.then(|| check::enough::SCALE_SCENARIO.to_owned())).collect();
     let run = Run {
         seed,
-        subject: if has_machines { Subject::VirtualMachines } else { Subject::Temporary },
+        subject: if is_emulated { Subject::Emulated } else { Subject::Temporary },
         node_count,
         faults,
         without_faults: false,

@@ -101,8 +101,8 @@ pub enum Subject {
     /// The run owns the nodes.
     #[default]
     Temporary,
-    /// The run owns the nodes, and each runs in an emulated machine. Its pace and its waits say nothing about Duolog.
-    VirtualMachines,
+    /// The run owns the nodes, and each runs under emulation. Its pace and its waits say nothing about Duolog.
+    Emulated,
     /// A Duolog cluster whose faults are commands.
     Deployment,
     /// A deployment with Kafka's contract. Asynchronous replication stands for `acks=1` without idempotence.
@@ -112,7 +112,7 @@ pub enum Subject {
 impl Subject {
     /// Whether the run has started the nodes itself.
     pub fn is_temporary(self) -> bool {
-        matches!(self, Self::Temporary | Self::VirtualMachines)
+        matches!(self, Self::Temporary | Self::Emulated)
     }
 }
 

@@ -15,7 +15,7 @@ const ROUNDING_MS: u64 = 2;
 const GUEST_CLOCK_ERROR_MS: u64 = 1_000;
 
 pub fn check(view: &MessageView, findings: &mut Findings) {
-    let margin_ms = if view.run.subject == Subject::VirtualMachines { GUEST_CLOCK_ERROR_MS } else { ROUNDING_MS };
+    let margin_ms = if view.run.subject == Subject::Emulated { GUEST_CLOCK_ERROR_MS } else { ROUNDING_MS };
     for (time_ms, spot, value, by) in view.given() {
         if let Some(Form::Delayed { due_ms }) = view.sends.get(&value).map(|sends| sends.form)
             && time_ms + margin_ms < due_ms

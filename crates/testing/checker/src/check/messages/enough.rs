@@ -19,7 +19,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         let seconds: BTreeSet<u64> = acks.iter().map(|time_ms| time_ms / 1_000).collect();
         let (acked, available) = (acks.len() as u64, seconds.len() as u64);
         let mut missing = Vec::new();
-        let has_pace = view.run.subject != Subject::VirtualMachines;
+        let has_pace = view.run.subject != Subject::Emulated;
         if available == 0 || (has_pace && acked < available * ACKED_PER_AVAILABLE_SECOND) {
             missing.push(format!("{acked} acknowledged in {available} seconds of availability"));
         }
