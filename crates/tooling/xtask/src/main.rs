@@ -20,7 +20,7 @@ use clap::{Parser, Subcommand};
 
 use crate::build::console;
 use crate::suites::{
-    bench, bucket_test, chaos, conformance, deploy_check, fuzz, power_cuts, sim, soak, test, workflow_check,
+    arm64, bench, bucket_test, chaos, conformance, deploy_check, fuzz, power_cuts, sim, soak, test, workflow_check,
 };
 
 #[derive(Parser)]
@@ -60,6 +60,8 @@ enum Command {
     Chaos(chaos::Options),
     /// Cut the power of three nodes in virtual machines, on XFS and on ext4. It takes hours.
     PowerCuts(power_cuts::Options),
+    /// Cross-compile for arm64, and run the tests of the stored formats and three nodes under emulation.
+    Arm64,
     /// Simulate clusters with faults in virtual time. Each seed is one deterministic run.
     Sim(sim::Options),
     /// Run every check, which takes hours, and print one table. A repeated command continues after an interruption.
@@ -118,6 +120,7 @@ fn run(command: Command) -> Result<()> {
         Command::Advisories => lint::deny::check(&["advisories"]),
         Command::Chaos(options) => chaos::run(&options),
         Command::PowerCuts(options) => power_cuts::run(&options),
+        Command::Arm64 => arm64::run(),
         Command::Sim(options) => sim::run(&options),
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Bench(options) => bench::run(&options),

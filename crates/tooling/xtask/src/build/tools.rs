@@ -36,6 +36,15 @@ pub const NODE: Tool = Tool { name: "Node.js 18 or newer", packages: ["nodejs"; 
 pub const NPM: Tool = Tool { name: "npm", packages: ["npm"; 3], is_installed: || is_on_path("npm") };
 pub const PATCHELF: Tool =
     Tool { name: "patchelf", packages: ["patchelf"; 3], is_installed: || is_on_path("patchelf") };
+/// The check of arm64 expects Debian's layout of the target's libraries.
+pub const ARM64: [Tool; 2] = [
+    Tool {
+        name: "a C++ compiler for arm64",
+        packages: ["g++-aarch64-linux-gnu", "gcc-c++-aarch64-linux-gnu", "aarch64-linux-gnu-gcc"],
+        is_installed: || is_on_path("aarch64-linux-gnu-g++"),
+    },
+    Tool { name: "qemu-user", packages: ["qemu-user"; 3], is_installed: || is_on_path("qemu-aarch64") },
+];
 
 /// What the conformance tests need on the PATH, by the name of the program.
 const PROGRAMS: [Tool; 10] = [

@@ -1,5 +1,6 @@
 //! The commands that run tests, one file per suite.
 
+pub mod arm64;
 pub mod bench;
 pub mod bucket_test;
 pub mod chaos;

@@ -1,5 +1,6 @@
 //! `test`: builds the tests and runs them with cargo-nextest. Its settings are in `.config/nextest.toml`.
 
+use std::path::PathBuf;
 use std::{env, thread};
 
 use anyhow::{Context, Result};
@@ -25,8 +26,7 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<()> {
     let selection = selection(&options.package)?;
     build::prepare()?;
-    let nextest = tools::program(NEXTEST, NEXTEST_VERSION)
-        .or_else(|_| tools::compile(NEXTEST, NEXTEST_VERSION, &["--no-default-features"]))?;
+    let nextest = nextest()?;
     console::bundle()?;
     if options.package.iter().any(|dir| dir == "runner") {
         // Its tests start the server, which cargo builds only for the server's own tests.
@@ -42,6 +42,12 @@ pub fn run(options: &Options) -> Result<()> {
         command.arg(format!("--test-threads={}", thread::available_parallelism()?.get() * TESTS_PER_PROCESSOR));
     }
     build::run(command.arg("--").args(options.rest.iter().filter(|argument| !is_uncaptured(argument))))
+}
+
+/// Installs cargo-nextest if necessary, and returns its path.
+pub fn nextest() -> Result<PathBuf> {
+    tools::program(NEXTEST, NEXTEST_VERSION)
+        .or_else(|_| tools::compile(NEXTEST, NEXTEST_VERSION, &["--no-default-features"]))
 }
 
 /// The options of cargo that select the packages in these directories, or the default ones.

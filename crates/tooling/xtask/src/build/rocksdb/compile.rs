@@ -10,7 +10,7 @@ use std::{env, fs, thread};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::build::{self, metadata, tools};
+use crate::build::{self, metadata};
 
 pub const LIBRARY: &str = "librocksdb.a";
 const FILES_PER_UNIT: usize = 30;
@@ -21,8 +21,8 @@ const FLAGS: &str = "-std=c++20 -O1 -w -pipe -fPIC -fvisibility=hidden -ffunctio
     -DNDEBUG -DLZ4 -DOS_LINUX -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX \
     -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT";
 
-/// Writes [`LIBRARY`] to `dir`. The file appears only when it is complete.
-pub fn run(dir: &Path) -> Result<()> {
+/// Writes [`LIBRARY`] to `dir`. The file appears only when it is complete. `compiler` may have arguments, as in `ccache g++`.
+pub fn run(dir: &Path, compiler: &str) -> Result<()> {
     let metadata = metadata::load()?;
     let (sources, lz4) = (metadata.package_dir("librocksdb-sys")?, metadata.package_dir("lz4-sys")?);
     let includes = [sources.join("rocksdb"), sources.join("rocksdb/include"), lz4.join("liblz4/lib")];
@@ -42,7 +42,7 @@ pub fn run(dir: &Path) -> Result<()> {
     let jobs = jobs.unwrap_or(thread::available_parallelism()?.get().min(JOBS_MAX));
     let errors = build::in_parallel(&pending, jobs, |(object, files)| {
         eprintln!("compiling RocksDB: unit {} of {}", started.fetch_add(1, Ordering::Relaxed) + 1, units.len());
-        compile(files, &includes, object)
+        compile(compiler, files, &includes, object)
     });
     errors.into_iter().try_for_each(Err)?;
 
@@ -55,12 +55,10 @@ pub fn run(dir: &Path) -> Result<()> {
     Ok(fs::remove_dir_all(work_dir)?)
 }
 
-fn compile(files: &[&str], includes: &[PathBuf], object: &Path) -> Result<()> {
+fn compile(compiler: &str, files: &[&str], includes: &[PathBuf], object: &Path) -> Result<()> {
     let (unit, partial) = (object.with_extension("cc"), object.with_extension("partial"));
     let text: String = files.iter().map(|file| format!("#include \"{file}\"\n")).collect();
     fs::write(&unit, text).with_context(|| format!("cannot write {}", unit.display()))?;
-    // The shell splits a compiler with arguments, such as `ccache g++`.
-    let compiler = tools::cxx().context("there is no C++ compiler")?;
     let mut command = Command::new("sh");
     command.args(["-c", &format!("exec {compiler} {FLAGS} $CXXFLAGS \"$@\""), "sh"]);
     for dir in includes {

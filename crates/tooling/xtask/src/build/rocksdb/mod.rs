@@ -74,9 +74,19 @@ fn library_dir() -> Result<PathBuf> {
     }
     if !is_compiled {
         eprintln!("compiling RocksDB {version} once, into {}. With micromamba, it is a download.", compiled.display());
-        compile::run(&compiled)?;
+        compile::run(&compiled, &tools::cxx().context("there is no C++ compiler")?)?;
     }
     Ok(compiled)
+}
+
+/// Compiles the library for another target, once. Returns its directory.
+pub fn cross_compile(target: &str, compiler: &str) -> Result<PathBuf> {
+    let dir = build::cache_dir()?.join(format!("rocksdb-{}-{target}", version()?));
+    let _lock = lock(&dir).with_context(|| format!("cannot write to {}", dir.display()))?;
+    if !dir.join(compile::LIBRARY).exists() {
+        compile::run(&dir, compiler)?;
+    }
+    Ok(dir)
 }
 
 /// Excludes other checkouts, which share the cache, until the file is dropped.
