@@ -2,8 +2,6 @@
 ARG BASE_IMAGE=docker.io/library/debian:13.8-slim
 ARG RUST_IMAGE=docker.io/library/rust:1.95.0-slim-trixie
 ARG MICROMAMBA_IMAGE=docker.io/mambaorg/micromamba:2.3.2
-# `build` compiles the sources. With `prebuilt`, the context is an unpacked archive.
-ARG PROGRAMS=build
 
 FROM ${MICROMAMBA_IMAGE} AS micromamba
 
@@ -25,13 +23,9 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     && mkdir /out \
     && tar -xzf dist/duolog-*.tar.gz -C /out --strip-components=1
 
-FROM scratch AS prebuilt
-COPY . /out
-
-# hadolint ignore=DL3006
-FROM ${PROGRAMS} AS programs
-# podman 4.3 fails to clean up after a stage without an instruction.
-WORKDIR /out
+# With `--build-context programs=DIR`, an unpacked archive replaces this stage, and nothing is compiled.
+FROM scratch AS programs
+COPY --from=build /out /
 
 FROM ${BASE_IMAGE} AS certificates
 # hadolint ignore=DL3008,DL3009
@@ -44,9 +38,9 @@ RUN groupadd --gid 10001 duolog \
     && install -d -o duolog -g duolog -m 700 /var/lib/duolog /var/backups/duolog /etc/duolog/tls
 # For a bucket in a cloud, and for an https:// address in auth.oauth_jwks_url.
 COPY --from=certificates /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-COPY --from=programs /out/bin /usr/local/bin
-COPY --from=programs /out/lib /usr/local/lib
-COPY --from=programs /out/share /usr/local/share
+COPY --from=programs /bin /usr/local/bin
+COPY --from=programs /lib /usr/local/lib
+COPY --from=programs /share /usr/local/share
 ARG VERSION
 ARG REVISION
 ARG SOURCE
