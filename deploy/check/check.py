@@ -20,6 +20,7 @@ import helm
 import helm_guest
 import kubernetes
 import monitoring
+import one_container
 import podman
 import ratios
 import systemd
@@ -33,6 +34,7 @@ CLUSTERS = [
     ("helm", "helm-load-balancer", podman.Podman, helm.LoadBalancers),
     ("docker", "docker-compose", docker.Docker, compose.DockerCompose),
     ("docker", "docker-compose-dev", docker.Docker, compose.Development),
+    ("docker", "docker-run", docker.Docker, one_container.OneContainer),
     ("kubelet", "kubelet-three-pods", kubernetes.Kubernetes, helm_guest.ThreePods),
     ("kubelet", "kubelet-trial", kubernetes.Kubernetes, helm_guest.Trial),
 ]
@@ -146,7 +148,7 @@ def main():
         atexit.register(engines.close)
         debian = options.base_image or (artifacts.DEBIAN_IMAGE if options.pull else None)
         ubuntu = options.ubuntu_image or (artifacts.UBUNTU_IMAGE if options.pull else None)
-        if not passes("build", lambda _: release.build(engine, debian, options.source) if release else engine.build_from_binary(binary)):
+        if not passes("build", lambda _: release.build(engine, debian, options.source) if release else engine.build_from_programs(binary, runner)):
             return 1
         checks += [(name, check) for part, name, check in release_checks(engine, release, debian, ubuntu) if part in parts]
     for part, name, kind, cluster in CLUSTERS:

@@ -39,6 +39,7 @@ class Cluster:
     # The limit of each wait.
     seconds = 120
     record_interval_seconds = 0.1
+    chaos_load = ["--load=light"]
 
     def __init__(self, stack, directory, engine, binary, runner):
         self.stack, self.directory, self.engine, self.binary, self.runner = stack, directory, engine, binary, runner
@@ -138,13 +139,13 @@ class Cluster:
         run(self.binary, "profile", "create", "check", "-b", f"{host}:{port}", *login, env=environment)
         environment["DUOLOG_CLIENT_SIGNING_SECRET"] = self.signing_secret
         command = [self.runner, "--target", "--profile=check", f"--commands={preset}", *options, f"--binary={self.binary}"]
-        result = attempt(*command, "--duration=20s", "--load=light", "--yes", "--json", env=environment, cwd=self.directory, timeout=1200)
+        result = attempt(*command, "--duration=20s", *self.chaos_load, "--yes", "--json", env=environment, cwd=self.directory, timeout=1200)
         (self.directory / "chaos.log").write_text(result.stdout + result.stderr)
         summary = json.loads(succeeded(result).splitlines()[-1])
         faults = {name for name, count in summary["faults"].items() if count}
         expect(summary["verdict"] == "passed" and faults == {"kill", "pause", "stop"}, f"chaos reports {summary}")
         messages = [topic["acked"] for topic in summary["messages"].values()]
-        expect(messages and all(messages), f"a RocketMQ workload sent nothing: {summary}")
+        expect("--no-messages" in self.chaos_load or (messages and all(messages)), f"a RocketMQ workload sent nothing: {summary}")
         expect("duolog-chaos" not in (topics := self.administer("topic", "list")), f"chaos left topics behind: {topics}")
         print(f"  chaos passed with {summary['acked']} Kafka records and {sum(messages)} RocketMQ messages")
 
@@ -204,6 +205,7 @@ class GuestCluster(Cluster):
 
     seconds = WAIT_SECONDS_MAX
     record_interval_seconds = 0.5
+    chaos_load = "--load=emulated --rate=10 --mode=sync-sync --no-messages --no-transactions --no-share-group --no-check-back".split()
 
     def __init__(self, *arguments):
         super().__init__(*arguments)

@@ -119,7 +119,10 @@ class DockerProject(GuestCluster, Project):
 
 
 class DockerCompose(DockerProject, Compose):
-    procedures = ["connect"]
+    procedures = ["connect", "chaos"]
+
+    def chaos(self):
+        self.run_chaos("compose")
 
 
 class Development(DockerProject):

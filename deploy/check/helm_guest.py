@@ -93,7 +93,7 @@ class Trial(GuestRelease):
 
 
 class ThreePods(GuestRelease, NodePorts):
-    procedures = ["connect", "restart", "evict", "run_out_of_memory"]
+    procedures = ["connect", "restart", "evict", "run_out_of_memory", "chaos"]
 
     def restart(self):
         before = self.identities()
@@ -125,3 +125,6 @@ class ThreePods(GuestRelease, NodePorts):
         ends = [(container.pod, container.end["exitCode"], container.end["reason"]) for container in self.await_exits()]
         expect(ends == [("duolog-2", KILLED, "OOMKilled")], f"the containers ended with {ends}")
         self.await_pod("duolog-2", "condition=Ready")
+
+    def chaos(self):
+        self.run_chaos("kubernetes")

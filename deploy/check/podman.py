@@ -95,21 +95,23 @@ class Podman:
 
     def build(self, programs, base=None, *more_options, **arguments):
         """Builds deploy/Dockerfile as IMAGE. The directory `programs` replaces the stage that compiles."""
-        arguments |= {"BASE_IMAGE": self.base(base), "PROGRAMS": "prebuilt"}
+        arguments |= {"BASE_IMAGE": self.base(base)}
         # The OCI format has no health check.
         options = ["--format=docker", "--network=host", "--pull-never", "--layers=false", "--tag", IMAGE, *more_options]
+        options.append(f"--build-context=programs={programs}")
         options += [f"--build-arg={name}={value}" for name, value in arguments.items()]
         online("podman", "build", *options, "--file", DEPLOY / "Dockerfile", programs, env=self.environment)
         return IMAGE
 
-    def build_from_binary(self, binary):
-        """Builds IMAGE from a `duolog` of any profile."""
+    def build_from_programs(self, binary, runner):
+        """Builds IMAGE from a `duolog` and a `duolog-chaos` of any profile."""
         programs = self.directory / "programs"
         for name in ["bin", "lib/duolog", "share", "etc/ssl/certs"]:
             (programs / name).mkdir(parents=True)
-        run("patchelf", "--force-rpath", "--set-rpath", "$ORIGIN/../lib/duolog", shutil.copy(binary, programs / "bin/duolog"))
-        for library in re.findall(r"=> (/(?!lib|usr/lib).*) \(", run("ldd", binary)):
-            shutil.copy(library, programs / "lib/duolog")
+        for name, program in [("duolog", binary), ("duolog-chaos", runner)]:
+            run("patchelf", "--force-rpath", "--set-rpath", "$ORIGIN/../lib/duolog", shutil.copy(program, programs / "bin" / name))
+            for library in re.findall(r"=> (/(?!lib|usr/lib).*) \(", run("ldd", program)):
+                shutil.copy(library, programs / "lib/duolog")
         # The machine's certificates save a download.
         shutil.copy("/etc/ssl/certs/ca-certificates.crt", programs / "etc/ssl/certs")
         return self.build(programs, None, f"--build-context=certificates={programs}")
