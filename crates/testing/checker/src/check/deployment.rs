@@ -1,7 +1,7 @@
 //! Checks that the faults of a deployment have happened. Its commands set the pace, so each fault is required only once.
 
 use super::{Findings, View};
-use crate::history::{Event, Subject};
+use crate::history::Event;
 
 pub fn check(view: &View, findings: &mut Findings) {
     let mut observed = 0;
@@ -14,7 +14,7 @@ pub fn check(view: &View, findings: &mut Findings) {
     }
     let run = &view.history.run;
     let required = view.faults.len().max(run.faults.len());
-    if run.subject != Subject::Temporary && observed < required {
+    if !run.subject.is_temporary() && observed < required {
         findings.inconclusive.push(format!("only {observed} of {required} faults were seen to have their effect"));
     }
 }
