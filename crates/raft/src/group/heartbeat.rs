@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::group::RaftGroup;
 use crate::group::followers::in_sync::{LagChange, Position};
-use crate::types::raft_times::RaftTimes;
 
 /// A broker group is idle after this time without a new entry.
 pub(super) const IDLE_AFTER: Duration = Duration::from_secs(2);
@@ -22,11 +21,6 @@ pub(super) const IDLE_AFTER: Duration = Duration::from_secs(2);
 const IDLE_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// How often an idle group sends a heartbeat. It shows that the Raft cores work, and repeats the in-sync replicas.
 const CORE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Heartbeat response timeout, in milliseconds: half a lease.
-pub(crate) fn timeout_ms(times: RaftTimes) -> u64 {
-    times.election_timeout_min_ms / 2
-}
 
 /// Runs until the Raft core stops. The groups of a node share `epoch`, so that their timers expire together.
 pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant) {

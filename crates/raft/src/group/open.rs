@@ -348,7 +348,7 @@ pub(crate) fn raft_config(cluster_name: &str, times: RaftTimes, hooks: &Hooks) -
     let mut config = Config {
         cluster_name: cluster_name.to_owned(),
         // See `heartbeat`.
-        heartbeat_interval: heartbeat::timeout_ms(times),
+        heartbeat_interval: times.heartbeat_timeout_ms(),
         enable_heartbeat: false,
         // See `election`. The minimum is the timeout of a vote request, and the maximum is the core's lease.
         enable_elect: false,

@@ -39,10 +39,15 @@ impl RaftTimes {
         Duration::from_millis(promise_ms - promise_ms.div_ceil(11))
     }
 
+    /// How long a leader waits for the response to a heartbeat, in milliseconds: half a lease.
+    pub(crate) fn heartbeat_timeout_ms(self) -> u64 {
+        self.election_timeout_min_ms / 2
+    }
+
     /// How long a running node may take to respond to a short request. A node that responds to heartbeats in time meets it.
     #[must_use]
     pub fn query_timeout(self) -> Duration {
-        QUERY_TIMEOUT_MIN.max(self.lease() / 2)
+        QUERY_TIMEOUT_MIN.max(Duration::from_millis(self.heartbeat_timeout_ms()))
     }
 
     /// How long a follower rejects votes if its leader is silent, but not suspected.
