@@ -103,8 +103,8 @@ pub async fn establish_with<F: Future<Output = ()>>(
     Ok(Established { stream, peer, principal })
 }
 
-/// Logs a connection that was closed before it was served. Misconfigured clients reconnect without end, so repetitions
-/// of a reason have the debug level.
+/// Logs a connection that the node closes instead of serving it. Clients reconnect without end, so repetitions of a
+/// reason have the debug level.
 pub fn log_rejection(protocol: &str, listener: &str, peer: SocketAddr, reason: &dyn Display) {
     static LOGGED: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
     let key = format!("{protocol} {listener} {reason}");

@@ -373,13 +373,9 @@ fn log_end(server: &ServerState, listener: &str, peer: SocketAddr, error: &Conne
             tracing::debug!(%peer, %error, "client disconnected");
         }
         ConnectionError::StaleMetadata => tracing::debug!(%peer, %error, "connection closed"),
-        ConnectionError::Frame(FrameError::Tls) => {
-            server.metrics.connections.broken.inc();
-            log_rejection("Kafka", listener, peer, error);
-        }
         error => {
             server.metrics.connections.broken.inc();
-            tracing::warn!(%peer, %error, "connection closed");
+            log_rejection("Kafka", listener, peer, error);
         }
     }
 }

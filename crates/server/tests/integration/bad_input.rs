@@ -137,6 +137,18 @@ fn garbage_on_any_port_does_not_affect_other_clients() {
     assert!(!text.contains("panicked"), "{text}");
 }
 
+#[test]
+fn client_that_reconnects_in_a_loop_causes_one_warning() {
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
+    let node = cluster.node(0);
+    let request = |api_key: u16| [&b"\0\0\0\x0a"[..], &api_key.to_be_bytes(), b"\0\0\0\0\0\x01\xff\xff"].concat();
+    for api_key in [1_000, 1_000, 1_000, 1_001] {
+        assert_eq!(response_to(node.ports.kafka, &request(api_key)), b"");
+    }
+    wait_for("the warning with another reason", || node.output().contains("API key 1001 is not supported"));
+    assert_eq!(node.output().matches("API key 1000 is not supported").count(), 1);
+}
+
 /// Many idle connections with partial requests use little memory.
 #[test]
 fn partial_requests_do_not_block_other_clients() {
