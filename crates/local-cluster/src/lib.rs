@@ -5,6 +5,7 @@
 //!
 //! Invariant: a node is a child of its owner, and the kernel kills it when the owner exits. There are no pid files.
 
+mod command;
 mod config;
 pub mod control;
 mod directory;
@@ -15,11 +16,12 @@ mod security;
 mod status;
 mod supervisor;
 
+pub use command::client_command;
 pub use config::Config;
 pub use directory::user_dir;
 pub use node::{Node, isolate, stop_all};
 pub use port_block::PortBlock;
 pub use ports::{PortChoice, Ports, address, address_list};
-pub use security::{SUPER_USER, SecurityFiles, client_command};
+pub use security::{SUPER_USER, SecurityFiles};
 pub use status::{ClusterStatus, NodeState, NodeStatus, wait_ready};
 pub use supervisor::{READY_LIMIT, Settings, Supervisor};

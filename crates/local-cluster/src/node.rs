@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ use duolog_http_client::{Request, Response, header};
 use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal};
 
+use crate::command::client_command;
 use crate::directory::{create_private, node_dir};
 use crate::ports::Ports;
 use crate::status::{NodeState, NodeStatus};
@@ -20,15 +21,6 @@ use crate::status::{NodeState, NodeStatus};
 const HEALTH_LIMIT: Duration = Duration::from_secs(1);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// The image sets these for a single node. They would give all nodes the same directory and ports.
-const IGNORED_VARIABLES: [&str; 6] = [
-    "DUOLOG_DATA_DIR",
-    "DUOLOG_LISTEN_KAFKA",
-    "DUOLOG_LISTEN_ROCKETMQ",
-    "DUOLOG_LISTEN_REMOTING",
-    "DUOLOG_LISTEN_HTTP",
-    "DUOLOG_LISTEN_GRPC",
-];
 
 /// A node that is running, paused or down. Dropping it kills the process and keeps the files.
 pub struct Node {
@@ -266,11 +258,8 @@ impl Node {
     }
 
     fn command(&self, subcommand: &str) -> Command {
-        let mut command = Command::new(&self.binary);
-        command.args([subcommand, "--config"]).arg(self.config()).stdin(Stdio::null());
-        for name in IGNORED_VARIABLES {
-            command.env_remove(name);
-        }
+        let mut command = client_command(&self.binary);
+        command.args([subcommand, "--config"]).arg(self.config());
         command
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -97,16 +97,6 @@ impl SecurityFiles {
     fn read(&self, name: &str) -> Result<String> {
         fs::read_to_string(self.path(name)).with_context(|| format!("cannot read {}", self.path(name).display()))
     }
-}
-
-/// A `duolog` command for a local cluster. The user's own profile and client variables do not apply.
-pub fn client_command(binary: &Path) -> Command {
-    let mut command = Command::new(binary);
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("DUOLOG_CLIENT_")) {
-        command.env_remove(name);
-    }
-    command.env("DUOLOG_CLIENT_PROFILE", "none").stdin(Stdio::null());
-    command
 }
 
 /// 128 random bits as 32 hex digits.

@@ -12,13 +12,14 @@ use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::command::client_command;
 use crate::config::Config;
 use crate::control::{self, Request};
 use crate::directory::{Directory, node_dir};
 use crate::node::{Node, stop_all};
 use crate::port_block::PortBlock;
 use crate::ports::{PortChoice, Ports};
-use crate::security::{SecurityFiles, client_command};
+use crate::security::SecurityFiles;
 use crate::status::ClusterStatus;
 
 /// How long a node may take to become ready.
