@@ -7,7 +7,7 @@ use duolog_cluster::admin::Drain;
 use tokio::time::{sleep, timeout};
 
 use super::World;
-use crate::node::{MembershipStatus, SimNode};
+use crate::node::{MembershipStatus, SimNode, node_id};
 
 const DRAINED_MS: std::ops::Range<u64> = 1_000..8_000;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,14 +38,19 @@ impl World {
         });
     }
 
-    /// Waits, without faults, until no node is drained.
+    /// Waits, without faults, until no node is drained. The topology follows later, and until then the balancer seems to rest.
     pub fn finish_drain(&mut self) -> duolog_simulator::Result {
         let end = self.sim.elapsed() + LIMIT;
-        self.steps(|world| world.is_draining.get() && world.sim.elapsed() < end)?;
-        if self.is_draining.get() {
+        self.steps(|world| world.has_drained_node() && world.sim.elapsed() < end)?;
+        if self.has_drained_node() {
             self.broken.push(format!("a node is still drained {LIMIT:?} after the faults"));
         }
         Ok(())
+    }
+
+    fn has_drained_node(&self) -> bool {
+        let is_drained = |id| self.observer.topology.nodes.get(&node_id(id)).is_some_and(|node| node.is_drained);
+        self.is_draining.get() || self.staying().into_iter().any(is_drained)
     }
 }
 
