@@ -78,6 +78,10 @@ fn existing_topic_keeps_exactly_the_reported_records() {
     assert!(result["durability"] == "sync/async" && result["records"] == 80, "{report}");
     assert!(result["latency_ms"]["p99"].is_number(), "{report}");
     assert_eq!(api(node, "/topics/mine")["partitions"][0]["high_watermark"], 80);
+
+    let printed = duolog(&["consume", "mine", "--from-beginning", "--until-end", "-b", &address(node)]).stdout;
+    let printed = String::from_utf8(printed).expect("the values are text");
+    assert_eq!(Vec::from_iter(printed.lines().map(str::len)), [10_000; 80]);
 }
 
 #[test]

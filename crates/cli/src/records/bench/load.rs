@@ -12,6 +12,8 @@ use futures_util::future::try_join_all;
 use hdrhistogram::Histogram;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
+use rand::RngExt;
+use rand::distr::Alphanumeric;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::terminal::time::now;
@@ -133,14 +135,13 @@ pub(super) struct Load<'a> {
     topic: &'a str,
     partitions: u64,
     shape: Shape,
-    /// The values of a batch. They are random, so that no layer can compress a batch.
+    /// The values of a batch. They are random letters and digits, which compress little and which a consumer can print.
     values: Vec<u8>,
 }
 
 impl<'a> Load<'a> {
     pub(super) fn new(producers: &'a [Client], topic: &'a str, partitions: u64, shape: Shape) -> Self {
-        let mut values = vec![0_u8; shape.value_bytes() as usize];
-        rand::fill(&mut values[..]);
+        let values = rand::rng().sample_iter(Alphanumeric).take(shape.value_bytes() as usize).collect();
         Self { producers, topic, partitions, shape, values }
     }
 
