@@ -7,7 +7,7 @@ use super::{ReportArgs, fetch};
 use crate::connection::ConnectionArgs;
 use crate::terminal::arguments::OutputArgs;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Out, Table, count, list as join, or_dash, or_unknown, word};
+use crate::terminal::output::{Out, Table, count, list as join, or_dash, or_unknown};
 use crate::terminal::time::format_ms;
 
 /// The topics that a row of the list names.
@@ -60,7 +60,12 @@ fn window_start(report: &LossReport) -> String {
 }
 
 fn status(report: &LossReport) -> String {
-    format!("{}{}", word(report.status), if report.dismissed { ", dismissed" } else { "" })
+    let status = match report.status {
+        LossStatus::None => "none lost",
+        LossStatus::Possible => "possible",
+        LossStatus::Discarded => "discarded and saved",
+    };
+    format!("{status}{}", if report.dismissed { ", dismissed" } else { "" })
 }
 
 fn verdict(losses: &LossList) -> String {
