@@ -119,6 +119,7 @@ impl StartArgs {
                 }
             }
         });
+        note!("the cluster has stopped\n");
         Ok(())
     }
 
