@@ -15,7 +15,7 @@ pub fn table(history: &History, counts: &[MessageCounts]) -> String {
     let width = history.message_topics.iter().map(|topic| topic.name.len()).fold(16, usize::max);
     let _ = writeln!(
         text,
-        "\n{:<width$} {:>7} {:>7} {:>8} {:>10} {:>11} {:>7} {:>9} {:>6} {:>10} {:>12}  details",
+        "\n{:<width$} {:>7} {:>8} {:>9} {:>10} {:>12} {:>7} {:>13} {:>15} {:>12} {:>14}  details",
         "RocketMQ clients",
         "sent",
         "unknown",
@@ -23,18 +23,20 @@ pub fn table(history: &History, counts: &[MessageCounts]) -> String {
         "delivered",
         "redelivered",
         "acked",
-        "lost: ok",
-        "not ok",
-        "no ack, ms",
-        "max wait, ms"
+        "allowed loss",
+        "forbidden loss",
+        "no ack (ms)",
+        "max wait (ms)"
     );
     for (topic, counts) in history.message_topics.iter().zip(counts) {
         let MessageCounts { acked, open, rejected, delivered, redelivered, consumer_acked, longest_no_ack_ms, .. } =
             counts;
+        // Classic consumers commit offsets instead.
+        let consumer_acked = if topic.kind == Kind::Remoting { "-".to_owned() } else { consumer_acked.to_string() };
         let _ = writeln!(
             text,
-            "{:<width$} {acked:>7} {open:>7} {rejected:>8} {delivered:>10} {redelivered:>11} {consumer_acked:>7} \
-             {:>9} {:>6} {longest_no_ack_ms:>10} {:>12}  {}",
+            "{:<width$} {acked:>7} {open:>8} {rejected:>9} {delivered:>10} {redelivered:>12} {consumer_acked:>7} \
+             {:>13} {:>15} {longest_no_ack_ms:>12} {:>14}  {}",
             topic.name,
             counts.lost_allowed,
             counts.lost - counts.lost_allowed,

@@ -132,8 +132,15 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
     );
     let _ = writeln!(
         text,
-        "{:<12} {:<47} {:>9} {:>9} {:>9} {:>6} {:>10} {:>12}  verdict",
-        "mode", "guarantee under these faults", "acked", "consumed", "lost: ok", "not ok", "no ack, ms", "max wait, ms"
+        "{:<12} {:<47} {:>9} {:>9} {:>13} {:>15} {:>12} {:>14}  verdict",
+        "mode",
+        "guarantee under these faults",
+        "acked",
+        "consumed",
+        "allowed loss",
+        "forbidden loss",
+        "no ack (ms)",
+        "max wait (ms)"
     );
     for (index, (topic, counts)) in history.topics.iter().zip(&findings.topics).enumerate() {
         let verdict = match violations_of(findings, index) {
@@ -142,7 +149,7 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
         };
         let _ = writeln!(
             text,
-            "{:<12} {:<47} {:>9} {:>9} {:>9} {:>6} {:>10} {:>12}  {verdict}",
+            "{:<12} {:<47} {:>9} {:>9} {:>13} {:>15} {:>12} {:>14}  {verdict}",
             mode(history, topic),
             guarantee(history, topic),
             counts.acked,
@@ -210,7 +217,7 @@ fn default_clients(findings: &Findings) -> String {
     if findings.default_clients.is_empty() {
         return String::new();
     }
-    let mut text = String::from("\ndefault settings     max wait, ms  with a quorum  with a silent node\n");
+    let mut text = String::from("\ndefault settings    max wait (ms)  with a quorum  with a silent node\n");
     for (client, LongestWaits { any_ms, with_quorum_ms, with_silent_node_ms }) in &findings.default_clients {
         let _ = writeln!(text, "{:<19} {any_ms:>13} {with_quorum_ms:>14} {with_silent_node_ms:>19}", client.as_str());
     }
