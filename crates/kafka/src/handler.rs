@@ -25,7 +25,7 @@ pub(crate) trait Handler: Request + Send + 'static {
     /// The wire layout of the request, which is validated before decoding.
     const SCHEMA: &'static Schema;
     const ORDERING: OrderingClass = OrderingClass::Immediate;
-    /// The response message, or [`Encoded`].
+    /// The response message, [`OrClose`] or [`Encoded`].
     type Output: IntoResponse;
 
     /// Serves a request. The code before the first suspension of an [`OrderingClass::Immediate`] API runs in request
@@ -50,6 +50,15 @@ pub(crate) trait IntoResponse {
 impl<M: Encodable + HeaderVersion> IntoResponse for M {
     fn into_response(self, header: RequestHeader) -> Result<Response, CloseReason> {
         response::encode(header, header.version, &self)
+    }
+}
+
+/// The output of a handler that responds with a message, or closes the connection.
+pub(crate) struct OrClose<M>(pub(crate) Result<M, CloseReason>);
+
+impl<M: Encodable + HeaderVersion> IntoResponse for OrClose<M> {
+    fn into_response(self, header: RequestHeader) -> Result<Response, CloseReason> {
+        self.0?.into_response(header)
     }
 }
 

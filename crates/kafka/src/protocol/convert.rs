@@ -18,6 +18,8 @@ use kafka_protocol::messages::{self, BrokerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
+use super::response::CloseReason;
+
 /// A time in milliseconds from a request. A negative one counts as 0.
 pub(crate) fn duration(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
@@ -230,6 +232,15 @@ impl KafkaCluster {
         }
         let controller = cluster.controller.map(|id| if unlisted.contains(&id) { own } else { id });
         Self { cluster_id: cluster.cluster_id, nodes, unlisted, controller }
+    }
+
+    /// Fails on a node that has not joined its cluster. A client would take the empty list for the cluster's brokers. After a
+    /// closed connection, it asks another node.
+    pub(crate) fn check_known(&self) -> Result<(), CloseReason> {
+        if self.nodes.is_empty() {
+            return Err(CloseReason("this node knows no member of its cluster yet".to_owned()));
+        }
+        Ok(())
     }
 }
 

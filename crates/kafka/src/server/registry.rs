@@ -24,9 +24,17 @@ use crate::server::request_time::RequestTime;
 use crate::server_state::ServerState;
 
 /// Sets `throttle_time_ms` in a response. One that is marked `as_is` lacks the field, or its handler encodes it.
+/// The mark `or_close` is for an output of the type `OrClose`.
 macro_rules! set_throttle {
     () => {
         |response, throttle_ms| response.throttle_time_ms = throttle_ms
+    };
+    (or_close) => {
+        |output, throttle_ms| {
+            if let Ok(response) = &mut output.0 {
+                response.throttle_time_ms = throttle_ms;
+            }
+        }
     };
     (as_is) => {
         |_, _| {}
@@ -67,7 +75,7 @@ registry! {
     ProduceRequest: as_is,
     FetchRequest: as_is,
     ListOffsetsRequest,
-    MetadataRequest: as_is,
+    MetadataRequest: or_close,
     OffsetCommitRequest + audited,
     OffsetFetchRequest,
     FindCoordinatorRequest,
@@ -108,7 +116,7 @@ registry! {
     DescribeUserScramCredentialsRequest,
     AlterUserScramCredentialsRequest + audited,
     DescribeQuorumRequest: as_is,
-    DescribeClusterRequest,
+    DescribeClusterRequest: or_close,
     DescribeProducersRequest,
     DescribeTransactionsRequest,
     ListTransactionsRequest,

@@ -190,6 +190,14 @@ async fn node_outside_a_cluster_sends_clients_to_another_node() {
 }
 
 #[scenario]
+async fn node_outside_a_cluster_describes_no_empty_cluster() {
+    let (server, mut client) = TestServer::with_client(TestNode::isolated(&|_, _| {})).await;
+    client.send(2, &DescribeClusterRequest::default()).await;
+    assert_eq!(client.receive().await, None);
+    server.stop().await;
+}
+
+#[scenario]
 async fn isolated_node_returns_errors_that_clients_retry() {
     let (server, mut client) = TestServer::with_client(TestNode::isolated(&|_, _| {})).await;
     for version in 0..=3 {

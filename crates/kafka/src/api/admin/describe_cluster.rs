@@ -5,7 +5,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
-use crate::handler::{Handler, Permissions, Versions};
+use crate::handler::{Handler, OrClose, Permissions, Versions};
 use crate::protocol::convert::{OPERATIONS_NOT_REQUESTED, broker_id, optional_broker_id, string};
 use crate::protocol::schema::{BOOL, INT8, Schema, field};
 use crate::request_context::RequestContext;
@@ -26,7 +26,7 @@ impl Handler for DescribeClusterRequest {
             field("include_fenced_brokers", BOOL).from(2),
         ],
     };
-    type Output = DescribeClusterResponse;
+    type Output = OrClose<DescribeClusterResponse>;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
@@ -38,9 +38,12 @@ impl Handler for DescribeClusterRequest {
             let message =
                 format!("endpoint type {} was requested, but this is a broker (type 1)", request.endpoint_type);
             let Failure { code, message } = server.rejection(code, message);
-            return DescribeClusterResponse::default().with_error_code(code).with_error_message(message);
+            return OrClose(Ok(DescribeClusterResponse::default().with_error_code(code).with_error_message(message)));
         }
         let cluster = server.cluster(context, |_| request.include_fenced_brokers);
+        if let Err(reason) = cluster.check_known() {
+            return OrClose(Err(reason));
+        }
         let brokers = cluster
             .nodes
             .into_iter()
@@ -53,7 +56,7 @@ impl Handler for DescribeClusterRequest {
                     .with_is_fenced(request.include_fenced_brokers && !server.broker.metadata().is_reachable(node.id))
             })
             .collect();
-        DescribeClusterResponse::default()
+        let response = DescribeClusterResponse::default()
             .with_cluster_id(string(cluster.cluster_id))
             .with_controller_id(optional_broker_id(cluster.controller))
             .with_brokers(brokers)
@@ -61,6 +64,7 @@ impl Handler for DescribeClusterRequest {
                 server.cluster_operations(context)
             } else {
                 OPERATIONS_NOT_REQUESTED
-            })
+            });
+        OrClose(Ok(response))
     }
 }

@@ -16,13 +16,12 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{MetadataRequest, TopicName};
 use uuid::Uuid;
 
-use crate::handler::{Encoded, Handler, Permissions, Versions};
+use crate::handler::{Handler, OrClose, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{
     KafkaCluster, OPERATIONS_NOT_REQUESTED, broker_id, broker_ids, duration, is_topic_name, offline_replicas,
     optional_broker_id, partition_error, string, topic_id, topic_name, uuid,
 };
-use crate::protocol::response::{self, CloseReason};
 use crate::protocol::schema::{BOOL, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
@@ -52,7 +51,7 @@ impl Handler for MetadataRequest {
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;
-    type Output = Encoded;
+    type Output = OrClose<MetadataResponse>;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
@@ -73,9 +72,9 @@ impl Handler for MetadataRequest {
         };
         let nodes = server.cluster(context, |node| leads(node, &topics));
         let is_own_client = request.unknown_tagged_fields.contains_key(&HTTP_ADDRESSES_TAG);
-        // A client replaces its brokers with those of the response. Duolog's own tells the operator why there is none.
-        if nodes.nodes.is_empty() && !is_own_client {
-            return Encoded(Err(CloseReason("this node knows no member of its cluster yet".to_owned())));
+        // Duolog's own client tells the operator why there is no node.
+        if !is_own_client && let Err(reason) = nodes.check_known() {
+            return OrClose(Err(reason));
         }
         let topics = topics
             .into_iter()
@@ -87,11 +86,10 @@ impl Handler for MetadataRequest {
             OPERATIONS_NOT_REQUESTED
         };
         let mut metadata = cluster(nodes, version, topics).with_cluster_authorized_operations(cluster_operations);
-        metadata.throttle_time_ms = context.throttle_ms;
         if is_own_client {
             metadata.unknown_tagged_fields.insert(HTTP_ADDRESSES_TAG, http_addresses(&server, context).into());
         }
-        Encoded(response::encode(context.header, version, &metadata))
+        OrClose(Ok(metadata))
     }
 }
 
