@@ -3,11 +3,14 @@
 use std::time::{Duration, Instant};
 
 use duolog_rocketmq::proto::*;
+use duolog_rocketmq::testing::{Frame, SUCCESS};
 use duolog_simulator::{assert_elapsed, scenario};
 use tokio::time::sleep;
 
 use crate::forwarding::{receive, receive_request, send};
-use crate::support::{Node, code, create_topic, message, receive_all, resource, start};
+use crate::support::{
+    Classic, Node, code, config, create_topic, message, receive_all, resource, start, start_isolated,
+};
 
 fn cut_off(nodes: &[Node; 3], id: usize) {
     (0..3).filter(|other| *other != id).for_each(|other| nodes[id].broker.set_cut(&nodes[other].broker, true));
@@ -63,6 +66,19 @@ async fn leader_and_follower_reject_at_once_name_other_nodes_and_disconnect() {
         sleep(Duration::from_secs(2)).await;
         assert_eq!(nodes[id].metrics.connections(), 0);
         nodes.iter().for_each(|other| nodes[id].broker.set_cut(&other.broker, false));
+    }
+}
+
+#[scenario]
+async fn node_outside_a_cluster_sends_no_empty_listing() {
+    const GET_BROKER_CLUSTER_INFO: i32 = 106;
+    const GET_ALL_TOPIC_LIST_FROM_NAMESERVER: i32 = 206;
+    const GET_SYSTEM_TOPIC_LIST_FROM_NS: i32 = 304;
+    let nodes = [start_isolated(config()).await];
+    let mut client = Classic::start(&nodes).await;
+    for request_code in [GET_BROKER_CLUSTER_INFO, GET_ALL_TOPIC_LIST_FROM_NAMESERVER, GET_SYSTEM_TOPIC_LIST_FROM_NS] {
+        client.write(&[Frame::new(request_code, &[])]).await;
+        assert_ne!(client.read().await.code, SUCCESS, "request code {request_code}");
     }
 }
 

@@ -136,6 +136,8 @@ pub(super) async fn cluster_info(server: &Server, request: &Request) -> Result<C
 }
 
 pub(super) async fn topic_list(server: &Server, request: &Request) -> Result<Command> {
+    // A node that has not joined its cluster knows no broker. Its empty list would be taken as complete.
+    server.broker.metadata().brokers()?;
     let mut topics = server.broker.metadata().topic_names();
     topics.retain(|topic| access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic));
     Ok(Command::success().with_json(&json!({ "topicList": topics })))
