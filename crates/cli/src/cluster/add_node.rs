@@ -1,11 +1,10 @@
 //! `duolog cluster add-node`.
 
-use anyhow::ensure;
 use clap::Args;
 use duolog_admin_api::{Balance, Outcome};
 
-use super::CommonArgs;
 use super::moves::{self, WaitArgs};
+use super::{CommonArgs, ensure_joined};
 use crate::connection::Retry;
 use crate::terminal::output::count;
 
@@ -28,7 +27,7 @@ pub struct AddNodeCommand {
 
 pub async fn run(AddNodeCommand { common, id, wait }: AddNodeCommand) -> anyhow::Result<()> {
     let (api, cluster) = common.connect().await?;
-    ensure!(!cluster.nodes.is_empty(), "node {} has not joined a cluster yet: name a member with -b", cluster.node_id);
+    ensure_joined(&cluster)?;
     let api = api.with(api.limit(), Retry::Always);
     let Outcome { lines } = api.post(&format!("/nodes/{id}/admission"), &()).await?;
     if wait.no_wait {

@@ -137,8 +137,13 @@ impl CommonArgs {
     }
 }
 
+fn ensure_joined(cluster: &Cluster) -> anyhow::Result<()> {
+    ensure!(!cluster.nodes.is_empty(), "node {} has not joined a cluster yet: name a member with -b", cluster.node_id);
+    Ok(())
+}
+
 fn member(cluster: &Cluster, id: u64) -> anyhow::Result<&Node> {
-    ensure!(!cluster.nodes.is_empty(), "node {} has not joined a cluster yet", cluster.node_id);
+    ensure_joined(cluster)?;
     let node = cluster.nodes.iter().find(|node| node.id == id);
     node.with_context(|| format!("node {id} is not a member of the cluster; see: duolog cluster status"))
 }

@@ -22,9 +22,12 @@ const LIMIT: Duration = Duration::from_secs(10);
 pub(super) struct Nodes {
     pub(super) http: Vec<Address>,
     pub(super) kafka: Vec<Address>,
+    /// Whether the node is known to have joined its cluster. Until then it reports only itself.
+    pub(super) has_joined: bool,
 }
 
-/// Returns the addresses that the first responding seed reports.
+/// Returns the addresses that the first responding member reports. A node that has not joined is used only if no
+/// member responds.
 ///
 /// # Errors
 /// A node rejects the login or the TLS settings. `Unavailable` if no node responds.
@@ -32,12 +35,14 @@ pub(super) async fn discover(seeds: &[Seed], security: &Security, limit: Duratio
     let mut waiting = seeds.iter();
     let mut running = FuturesUnordered::new();
     let mut reasons = Vec::new();
+    let mut not_joined = None;
     loop {
         running.extend(waiting.next().map(|seed| query_seed(seed, security, limit.min(LIMIT))));
         match tokio::time::timeout(STAGGER, running.next()).await {
             Ok(Some(Err(error))) if is_outage(&error) => reasons.push(error.message),
+            Ok(Some(Ok(nodes))) if !nodes.has_joined => not_joined = not_joined.or(Some(nodes)),
             Ok(Some(result)) => return result,
-            Ok(None) => return Err(api::no_node(&reasons)),
+            Ok(None) => return not_joined.ok_or_else(|| api::no_node(&reasons)),
             Err(_) => {}
         }
     }
@@ -58,10 +63,12 @@ async fn query_seed(Seed { address, scheme }: &Seed, security: &Security, limit:
     if is_kafka {
         let (kafka, http) =
             Client::new(vec![address.clone()], security.clone(), limit).addresses().await.map_err(api_error)?;
-        return Ok(Nodes { http, kafka: with_seed(kafka) });
+        // A node that has not joined closes the connection.
+        return Ok(Nodes { http, kafka: with_seed(kafka), has_joined: true });
     }
     let path = format!("{PREFIX}/addresses");
-    let body = match Api::new(vec![address.clone()], security.clone(), limit).get_text_at(address, &path).await {
+    let api = Api::new(vec![address.clone()], security.clone(), limit);
+    let body = match api.get_text_at(address, &path).await {
         Ok(body) => body,
         Err(error) if matches!(error.code, ErrorCode::TimedOut | ErrorCode::Internal) => {
             return Err(unless_tls(address, security, error).await);
@@ -70,8 +77,9 @@ async fn query_seed(Seed { address, scheme }: &Seed, security: &Security, limit:
         Err(error) => return Err(Error { message: format!("{address}: {error}"), ..error }),
     };
     let Addresses { http, kafka } = api::parse(&path, &body)?;
+    let has_joined = http.len() > 1 || api.get_text_at(address, "/health").await.is_ok();
     let parsed = |texts: Vec<String>| texts.iter().filter_map(|text| text.parse().ok()).collect();
-    Ok(Nodes { http: with_seed(parsed(http)), kafka: parsed(kafka) })
+    Ok(Nodes { http: with_seed(parsed(http)), kafka: parsed(kafka), has_joined })
 }
 
 /// Replaces the error of a plaintext connection if the port has TLS. Such a port closes it, or responds without the admin API.

@@ -159,8 +159,7 @@ fn remember(name: &str, used: &Profile, nodes: &Nodes) {
         addresses.iter().map(ToString::to_string).collect::<BTreeSet<_>>().into_iter().collect()
     };
     let discovered = Discovered { http: sorted(&nodes.http), kafka: sorted(&nodes.kafka) };
-    // A node that has not joined yet knows no members.
-    if discovered == used.discovered || nodes.http.is_empty() || nodes.kafka.is_empty() {
+    if discovered == used.discovered || !nodes.has_joined || nodes.http.is_empty() || nodes.kafka.is_empty() {
         return;
     }
     // A read-only file must not fail the command.

@@ -130,6 +130,25 @@ fn a_node_that_is_not_guarded_has_nothing_to_recover() {
     }
 }
 
+/// Power-cut seed 274742: the first address was that of the node with a new disk, so no guard could be released.
+#[test]
+fn a_member_is_preferred_to_a_node_that_has_not_joined() {
+    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables: "" });
+    for id in [0, 2] {
+        cluster.node_mut(id).kill();
+    }
+    // Without a quorum, nobody refills the node.
+    std::fs::remove_dir_all(cluster.node(0).data()).expect("the directory of a node that is down");
+    cluster.node_mut(0).start();
+    let [emptied, member] = [0, 1].map(|id| cluster.node(id).http_address());
+    let recover = |addresses: &str| said(&duolog(&["cluster", "recover", "--id", "1", "-b", addresses]));
+    wait_for("the node runs", || recover(&emptied).contains("node 0 has not joined a cluster yet"));
+
+    assert_eq!(recover(&format!("{emptied},{member}")), "node 1 is not guarded: nothing to recover\n");
+    let without_member = recover(&format!("{emptied},{NOBODY}"));
+    assert!(without_member.contains("has not joined a cluster yet: name a member with -b"), "{without_member}");
+}
+
 #[test]
 fn missing_message_error_shows_valid_range() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });

@@ -118,3 +118,18 @@ fn node_certificate_replaces_the_login_on_the_http_port() {
     user.expect(&format!("{list} --tls-ca ca.crt --tls-cert admin.crt --tls-key admin.key"), 1, "cannot log in");
     user.expect(&format!("{list} --tls-ca ca.crt --tls-cert node.crt --tls-key node.key"), 0, "super");
 }
+
+#[test]
+fn a_node_that_has_not_joined_does_not_replace_the_discovered_addresses() {
+    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables: "" });
+    let (user, [emptied, other]) = (User::new(), [0, 1].map(|id| cluster.node(id).http_address()));
+    user.expect(&format!("profile create test -b {emptied}"), 0, "created");
+    wait_for("the cluster is healthy", || user.run(&[], "cluster health").0 == 0);
+    user.expect("profile show", 0, &other);
+
+    (0..3).for_each(|id| cluster.node_mut(id).kill());
+    std::fs::remove_dir_all(cluster.node(0).data()).expect("the directory of a node that is down");
+    cluster.node_mut(0).start();
+    wait_for("the node runs", || user.run(&[], "cluster status").1.contains("this node knows no member"));
+    user.expect("profile show", 0, &other);
+}
