@@ -114,9 +114,10 @@ impl Workloads {
 }
 
 impl Clients {
-    /// Stops the RocketMQ producers. All faults must have ended.
+    /// Stops the RocketMQ producers and that of the compacted topic. All faults must have ended.
     pub fn end_load(&self) {
         self.messages.iter().for_each(Messages::end_load);
+        self.compacted.iter().for_each(Compacted::end_load);
     }
 
     /// Waits for outstanding records and messages, probes each topic, and stops all clients.

@@ -45,6 +45,11 @@ impl Compacted {
         Self { shared: Arc::clone(shared), threads }
     }
 
+    /// Tells the producer to stop. Its records cause most of the load on an emulated machine.
+    pub fn end_load(&self) {
+        self.threads.stop.now();
+    }
+
     /// Stops the producer, and reads the topic.
     pub fn finish(self) -> Result<()> {
         self.threads.join()?;
