@@ -12,6 +12,8 @@ use duolog_types::quick_build_notice;
 /// The light load polls and sends this many times less often.
 const SLOWDOWN: u32 = 5;
 const SLOWDOWN_EMULATED: u32 = 20;
+/// Emulated nodes take seconds to respond. Clients that time out earlier only repeat their requests, and keep them overloaded.
+const TIME_SCALE_EMULATED: u32 = 5;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Load {
@@ -46,5 +48,15 @@ impl Load {
     /// Scales an interval of the full load.
     pub fn interval(self, full: Duration) -> Duration {
         full * self.slowdown()
+    }
+
+    /// How many times longer clients wait for the nodes than under the full load.
+    pub fn time_scale(self) -> u32 {
+        if self == Self::Emulated { TIME_SCALE_EMULATED } else { 1 }
+    }
+
+    /// Scales a timeout of the full load.
+    pub fn timeout(self, full: Duration) -> Duration {
+        full * self.time_scale()
     }
 }

@@ -24,6 +24,7 @@ use super::{Shared, Stop, Threads, topics};
 pub(super) const TOPIC: &str = "chaos-orders";
 pub(super) const CHECK_TOPIC: &str = "chaos-order-checks";
 const PARTITIONS: i32 = 2;
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const ROUND_PREPARES: u64 = 6;
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -39,7 +40,8 @@ impl CheckBack {
     pub fn create_topics(shared: &Shared) -> Result<()> {
         let check_topic = shared.prefixed(CHECK_TOPIC);
         topics::create_durable(shared, &check_topic, 1, &[])?;
-        let configs = [("duolog.check.topic", check_topic.as_str()), ("duolog.check.interval.ms", "500")];
+        let interval_ms = shared.load.timeout(CHECK_INTERVAL).as_millis().to_string();
+        let configs = [("duolog.check.topic", check_topic.as_str()), ("duolog.check.interval.ms", &interval_ms)];
         topics::create_durable(shared, &shared.prefixed(TOPIC), PARTITIONS, &configs)
     }
 

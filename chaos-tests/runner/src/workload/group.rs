@@ -131,7 +131,7 @@ fn send_request(consumer: &BaseConsumer, shared: &Shared, topic: u16) -> KafkaRe
         partition_list.add_partition(shared.name(topic), partition_key.partition);
     }
     let start_ms = shared.recorder.now_ms();
-    let response = consumer.committed_offsets(partition_list, client::REQUEST_TIMEOUT)?;
+    let response = consumer.committed_offsets(partition_list, shared.load.timeout(client::REQUEST_TIMEOUT))?;
     let time_ms = shared.recorder.now_ms();
     for element in response.elements() {
         if element.error().is_ok() {

@@ -106,5 +106,5 @@ pub fn header(message: &BorrowedMessage<'_>, key: &str) -> Option<String> {
 
 /// Waits for a limited time. The checkers report what is still missing then.
 pub fn drain(shared: &Shared, is_drained: fn(&[Event]) -> bool) {
-    wait_until(DRAIN_LIMIT, || shared.recorder.with_events(0, is_drained));
+    wait_until(shared.load.timeout(DRAIN_LIMIT), || shared.recorder.with_events(0, is_drained));
 }

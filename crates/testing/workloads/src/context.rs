@@ -37,6 +37,8 @@ pub struct Setup {
     pub producers_divisor: u32,
     /// Divides the rate of each producer.
     pub slowdown: u32,
+    /// Multiplies the clients' timeouts, polling times and waits, for nodes that take seconds to respond.
+    pub time_scale: u32,
     /// The invisible time that consumers request. The delays of messages are in proportion to it.
     pub invisible: Duration,
     /// The maximum error of a node's cluster time.
@@ -72,6 +74,11 @@ impl Context {
 
     pub fn now_ms(&self) -> u64 {
         self.setup.recorder.now_ms()
+    }
+
+    /// Applies [`Setup::time_scale`].
+    pub fn scale(&self, duration: Duration) -> Duration {
+        duration * self.setup.time_scale
     }
 
     pub fn record(&self, event: MessageEvent) {

@@ -67,11 +67,13 @@ impl MessageClients {
     pub async fn drain(self, limit: Duration) -> Result<()> {
         self.end_load();
         let Self { context, producers, others } = self;
-        timeout(PRODUCERS_LIMIT, join(producers)).await.context("the RocketMQ producers did not stop")??;
+        timeout(context.scale(PRODUCERS_LIMIT), join(producers))
+            .await
+            .context("the RocketMQ producers did not stop")??;
         let (ledger, begin) = (&context.ledger, Instant::now());
         let silence = context.setup.invisible + SILENCE_MARGIN + 2 * context.setup.skew;
         while !(ledger.silence() >= silence && ledger.try_close())
-            && ledger.stands_still().min(begin.elapsed()) < STANDSTILL_MAX
+            && ledger.stands_still().min(begin.elapsed()) < context.scale(STANDSTILL_MAX)
             && begin.elapsed() < limit
         {
             sleep(PAUSE).await;

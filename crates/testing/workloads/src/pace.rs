@@ -51,6 +51,6 @@ impl EndRetries {
         if context.phase() == Phase::Load {
             self.under_load_at = Instant::now();
         }
-        self.under_load_at.elapsed() < END_RETRY_TIMEOUT
+        self.under_load_at.elapsed() < context.scale(END_RETRY_TIMEOUT)
     }
 }

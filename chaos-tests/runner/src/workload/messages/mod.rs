@@ -82,7 +82,8 @@ impl Messages {
             remoting_groups,
             producers_divisor: 1,
             slowdown: shared.load.slowdown(),
-            invisible: INVISIBLE,
+            time_scale: shared.load.time_scale(),
+            invisible: shared.load.timeout(INVISIBLE),
             skew: Duration::ZERO,
         };
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;

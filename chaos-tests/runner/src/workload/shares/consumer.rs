@@ -19,7 +19,7 @@ use kafka_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchP
 use kafka_protocol::messages::share_fetch_response::PartitionData;
 use kafka_protocol::messages::{GroupId, MetadataRequest, ShareFetchRequest, TopicName};
 
-use super::{LOCK_MS, NAME, record};
+use super::{NAME, lock_ms, record};
 use crate::client::REQUEST_TIMEOUT;
 use crate::client::wire::{LENGTH_END_BYTES, Link};
 use crate::workload::{Shared, Stop};
@@ -83,7 +83,7 @@ pub fn run_briefly(shared: &Shared, partition: i32) -> Result<()> {
 impl Consumer<'_> {
     fn run_session(&mut self, turn: usize, fetches: i32, stop: &Stop) -> Result<()> {
         let shared = self.shared;
-        let connect = |address: &str| Link::open(&shared.bootstrap, address, REQUEST_TIMEOUT);
+        let connect = |address: &str| Link::open(&shared.bootstrap, address, shared.load.timeout(REQUEST_TIMEOUT));
         let mut any = connect(self.nodes.iter().nth(turn % self.nodes.len()).expect("the index is below the length"))?;
         let leader = self.find_leader(&mut any)?;
         let mut link = connect(&leader.address)?;
@@ -168,7 +168,8 @@ impl Consumer<'_> {
 
     fn hold(&mut self, data: PartitionData, start_ms: u64) -> Result<()> {
         ensure!(data.error_code == 0, "the fetch has failed with error code {}", data.error_code);
-        let (acquired_ms, lock_end_ms) = (self.shared.recorder.now_ms(), start_ms + LOCK_MS - LOCK_TOLERANCE_MS);
+        let (acquired_ms, lock_end_ms) =
+            (self.shared.recorder.now_ms(), start_ms + lock_ms(self.shared) - LOCK_TOLERANCE_MS);
         // The checker reports an acquired record that is missing or unreadable.
         let values = values(data.records.unwrap_or_default()).unwrap_or_default();
         for range in data.acquired_records {

@@ -19,7 +19,7 @@ use super::{Shared, Stop, Threads, topics};
 pub(super) const NAME: &str = "chaos-jobs";
 const PARTITIONS: i32 = 2;
 const CONSUMERS_PER_PARTITION: i32 = 2;
-const LOCK_MS: u64 = 2_000;
+const LOCK_DURATION: Duration = Duration::from_secs(2);
 const ROUND_RECORDS: u64 = 10;
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -40,8 +40,9 @@ impl Shares {
             1,
             &[("errors.deadletterqueue.group.enable", "true")],
         )?;
-        let configs =
-            group_configs(&dead_letter_topic(shared), LOCK_MS).into_iter().map(|(key, value)| format!("{key}={value}"));
+        let configs = group_configs(&dead_letter_topic(shared), lock_ms(shared))
+            .into_iter()
+            .map(|(key, value)| format!("{key}={value}"));
         alter_group(&shared.prefixed(NAME), &configs.collect::<Vec<_>>())?;
         // The topic comes last, so a node that knows it also knows the group's configs.
         topics::create_durable(shared, &shared.prefixed(NAME), PARTITIONS, &[])
@@ -79,6 +80,10 @@ pub fn read_first(shared: &Shared) -> Result<()> {
 /// By default, the broker accepts only a name that begins with `dlq.`.
 pub(super) fn dead_letter_topic(shared: &Shared) -> String {
     format!("dlq.{}", shared.prefixed(NAME))
+}
+
+fn lock_ms(shared: &Shared) -> u64 {
+    shared.load.timeout(LOCK_DURATION).as_millis() as u64
 }
 
 fn produce(shared: &Shared, stop: &Stop) -> Result<()> {

@@ -55,6 +55,7 @@ pub async fn run(clients: Clients) {
         remoting_groups: [(remoting.name.clone(), groups)].into(),
         producers_divisor: 2,
         slowdown: clients.profile.divisor(),
+        time_scale: 1,
         invisible: INVISIBLE,
         skew: clients.skew,
     })));

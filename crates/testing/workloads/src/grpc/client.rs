@@ -28,7 +28,7 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 
 pub struct Client {
     id: String,
-    context: Arc<Context>,
+    pub(super) context: Arc<Context>,
     /// The connections, by node.
     stubs: Vec<Option<Stub>>,
     /// Selects the node in use.
@@ -86,7 +86,7 @@ impl Client {
         }
     }
 
-    /// Sends one request to one node.
+    /// Sends one request to one node. `limit` is not yet scaled.
     ///
     /// # Errors
     /// No response arrived. The next attempt uses the next node.
@@ -108,6 +108,7 @@ impl Client {
             return Err(Failure::NotSent);
         };
         let mut request = named(&self.context.setup.access, &self.id, request);
+        let limit = self.context.scale(limit);
         request.set_timeout(limit);
         let failure = match tokio::time::timeout(limit, call(stub, request)).await {
             Ok(Ok(response)) => return Ok(response.into_inner()),
@@ -174,7 +175,7 @@ async fn connect(context: &Context, node: usize) -> Option<Stub> {
     let access = &context.setup.access;
     // All clients make their handshakes at once.
     let limit = if access.grpc_tls.is_some() { CALL_LIMIT } else { CONNECT_LIMIT };
-    open(access, &context.setup.nodes[node].grpc, limit).await.ok()
+    open(access, &context.setup.nodes[node].grpc, context.scale(limit)).await.ok()
 }
 
 async fn open(access: &Access, address: &str, limit: Duration) -> Result<Stub, tonic::transport::Error> {
@@ -209,7 +210,7 @@ async fn follow(
     let command = TelemetryCommand { status: None, command: Some(Command::Settings(settings.clone())) };
     to_node.send(command).await.ok()?;
     let request = named(&context.setup.access, id, ReceiverStream::new(commands));
-    let opened = tokio::time::timeout(CALL_LIMIT, stub.telemetry(request)).await;
+    let opened = tokio::time::timeout(context.scale(CALL_LIMIT), stub.telemetry(request)).await;
     let mut from_node = opened.ok()?.ok()?.into_inner();
     while let Ok(Some(telemetry)) = from_node.message().await {
         if let (Some(Command::RecoverOrphanedTransactionCommand(check_request)), Some(checks)) =

@@ -140,7 +140,7 @@ impl Consumer {
             batch_size: BATCH,
             invisible_duration: Some(codec::duration(invisible)),
             auto_renew: false,
-            long_polling_timeout: Some(codec::duration(if queue >= 0 { POLL_OF_ONE } else { POLL })),
+            long_polling_timeout: Some(codec::duration(context.scale(if queue >= 0 { POLL_OF_ONE } else { POLL }))),
             attempt_id,
         };
         let (start_ms, call) = (context.now_ms(), context.number());
@@ -318,8 +318,9 @@ pub async fn receive(client: &mut Client, request: ReceiveMessageRequest) -> Res
     let response =
         client.call(request, RECEIVE_LIMIT, |mut stub, request| async move { stub.receive_message(request).await });
     let (mut result, mut messages) = (response.await, Vec::new());
+    let limit = client.context.scale(CALL_LIMIT);
     while let Ok(response) = &mut result {
-        match tokio::time::timeout(CALL_LIMIT, response.message()).await {
+        match tokio::time::timeout(limit, response.message()).await {
             Ok(Ok(Some(ReceiveMessageResponse { content: Some(Content::Message(message)) }))) => {
                 messages.push(message);
             }
@@ -332,7 +333,7 @@ pub async fn receive(client: &mut Client, request: ReceiveMessageRequest) -> Res
             Ok(Ok(Some(_))) => {}
             Ok(Ok(None)) => return Ok(messages),
             Ok(Err(status)) => result = Err(Failure::of(&status)),
-            Err(_) => result = Err(Failure::Lost(format!("the response stalled for {} ms", CALL_LIMIT.as_millis()))),
+            Err(_) => result = Err(Failure::Lost(format!("the response stalled for {} ms", limit.as_millis()))),
         }
     }
     client.fail_over().await;

@@ -49,7 +49,7 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32) {
                     break;
                 }
                 Attempt::Rejected => break,
-                Attempt::Open if begin.elapsed() < RETRY_TIMEOUT => {}
+                Attempt::Open if begin.elapsed() < context.scale(RETRY_TIMEOUT) => {}
                 Attempt::Open => return,
             }
         }

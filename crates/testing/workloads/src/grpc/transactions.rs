@@ -63,7 +63,7 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32, checks: Check
         let mut client = Client::new(name, &context, producer as usize);
         client.describe(&settings(&[context.topic(topic).name.as_str()]), Some(&checks));
         let born = Instant::now();
-        while born.elapsed() < LIFE && pace.tick().await {
+        while born.elapsed() < context.scale(LIFE) && pace.tick().await {
             let value = Value::Sent { producer, sequence };
             sequence += 1;
             one(&context, &mut client, topic, value).await;
@@ -75,7 +75,7 @@ async fn one(context: &Context, client: &mut Client, topic: u16, value: Value) {
     let (end, checked) = decisions::decided(value);
     let mut message = codec::message(&context.topic(topic).name, value);
     let system = message.system_properties.get_or_insert_default();
-    system.orphaned_transaction_recovery_duration = Some(codec::duration(CHECK_AFTER));
+    system.orphaned_transaction_recovery_duration = Some(codec::duration(context.scale(CHECK_AFTER)));
     system.set_message_type(codec::kind_of(Kind::Transaction));
     let message_id = system.message_id.clone();
     let sent = send(context, client, topic, value, Form::Half { end, checked }, message).await;

@@ -53,15 +53,14 @@ impl Client {
             sleep(PAUSE).await;
             return Err("no name server gave a route".to_owned());
         };
-        let error = match timeout(CALL_LIMIT, exchange(&self.context.setup.access, &mut self.socket, &address, request))
-            .await
-        {
+        let (access, limit) = (&self.context.setup.access, self.context.scale(CALL_LIMIT));
+        let error = match timeout(limit, exchange(access, &mut self.socket, &address, request)).await {
             Ok(Ok(response)) if response.code == SUCCESS || EMPTY_RESULTS.contains(&response.code) => {
                 return Ok(response);
             }
             Ok(Ok(response)) => format!("code {}: {}", response.code, response.remark),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no response in {} ms", CALL_LIMIT.as_millis()),
+            Err(_) => format!("no response in {} ms", limit.as_millis()),
         };
         self.socket = None;
         self.route = Some((self.next_address(self.queue.broker_group), routed_at));
@@ -75,12 +74,11 @@ impl Client {
             return;
         }
         let (name_server, request, mut socket) = (self.next_address(0), Frame::route(&self.topic), None);
-        let found =
-            match timeout(ROUTE_LIMIT, exchange(&self.context.setup.access, &mut socket, &name_server, &request)).await
-            {
-                Ok(Ok(route)) if route.code == SUCCESS => broker_address(&route, &self.queue.broker_name()),
-                _ => None,
-            };
+        let (access, limit) = (&self.context.setup.access, self.context.scale(ROUTE_LIMIT));
+        let found = match timeout(limit, exchange(access, &mut socket, &name_server, &request)).await {
+            Ok(Ok(route)) if route.code == SUCCESS => broker_address(&route, &self.queue.broker_name()),
+            _ => None,
+        };
         let old = self.route.take().map(|(address, _)| address);
         self.route = found.or(old).map(|address| (address, Instant::now()));
         self.socket = None;

@@ -57,7 +57,7 @@ pub async fn run(context: Arc<Context>, queue: Queue, reader: u32, greatest_comm
     let mut consumer = Consumer { context, client, queue, reader, greatest_commit, former_ids: VecDeque::new() };
     while consumer.take_turn().await.is_some() {
         // The other consumer requests the lock in this time.
-        sleep(2 * INTERVAL).await;
+        sleep(consumer.context.scale(2 * INTERVAL)).await;
     }
 }
 
@@ -71,14 +71,14 @@ impl Consumer {
                 self.former_ids.push_back(former);
                 self.call_until_response(self.lock_request(UNLOCK_BATCH_MQ, former)).await?;
             }
-            sleep(INTERVAL).await;
+            sleep(self.context.scale(INTERVAL)).await;
         }
         let mut next = self.resume().await?;
         let begin = Instant::now();
-        while begin.elapsed() < TURN {
+        while begin.elapsed() < self.context.scale(TURN) {
             next = self.pull(next).await?;
             self.commit(next).await?;
-            sleep(INTERVAL).await;
+            sleep(self.context.scale(INTERVAL)).await;
         }
         self.lock(id).await?;
         self.record(RemotingEvent::Unlocking {
@@ -219,7 +219,7 @@ pub async fn read_retries(context: Arc<Context>, queue: Queue) {
             context.ledger.pay(Obligation::Retry, value);
         }
         next = number(&response, "nextBeginOffset");
-        sleep(INTERVAL).await;
+        sleep(context.scale(INTERVAL)).await;
     }
 }
 
