@@ -282,6 +282,15 @@ impl Cluster {
         self.operate(&[&["drain", "--id", &node.to_string()], options].concat())
     }
 
+    /// Runs `duolog cluster recover` for one node, and returns whether it succeeded. It asks that node itself, because
+    /// another one would wait only a second for it.
+    pub fn release_guard(&self, node: u32) -> Result<bool> {
+        let addresses = format!("http://127.0.0.1:{}", self.nodes[node as usize].local.ports.http);
+        let args = ["recover", "--id", &node.to_string(), "--accept-loss", "--yes"];
+        let mut command = Operator { addresses, ..self.operator() }.command(&args)?;
+        Ok(command.status().context("cannot run duolog cluster")?.success())
+    }
+
     /// Runs a `duolog cluster` command and returns whether it succeeded.
     pub fn operate(&self, args: &[&str]) -> Result<bool> {
         Ok(self.operator().command(args)?.status().context("cannot run duolog cluster")?.success())

@@ -202,7 +202,7 @@ impl PowerCuts<'_, '_> {
             }
             for node in self.context.nodes().filter(|_| self.needs_operator) {
                 // It fails while the node is down, and does nothing to one that is not guarded.
-                self.context.cluster.operate(&["recover", "--id", &node.to_string(), "--accept-loss", "--yes"])?;
+                self.context.cluster.release_guard(node)?;
             }
             if Instant::now() >= end {
                 self.context.shared.recorder.record(match sick {
