@@ -42,7 +42,7 @@ pub fn run(shared: &Arc<Shared>, topic: u16, producer_id: u32) -> Result<()> {
         });
         covered_count == partition_count
     };
-    wait_until(LIMIT, || acked() && seen());
+    wait_until(shared.load.timeout(LIMIT), || acked() && seen());
     let waited_ms = begin.elapsed().as_millis() as u64;
     shared.recorder.record(Event::Probe { topic, waited_ms, acked: acked(), seen: seen() });
     Ok(())

@@ -220,7 +220,7 @@ impl PowerCuts<'_, '_> {
     /// Waits until every partition has acknowledged a new record, so that a cut has something to lose. Records a failure.
     fn wait_for_acks(&self) -> bool {
         let shared = self.context.shared;
-        let end = Instant::now() + ACTIVITY_LIMIT;
+        let end = Instant::now() + RECOVERY_LIMIT;
         let first = shared.recorder.with_events(0, <[Event]>::len);
         let mut silent = BTreeSet::from_iter(shared.partition_keys());
         while !silent.is_empty() && Instant::now() < end {
@@ -234,7 +234,7 @@ impl PowerCuts<'_, '_> {
             });
         }
         if let Some(key) = silent.first() {
-            let (topic, limit) = (shared.name(key.topic), ACTIVITY_LIMIT.as_secs());
+            let (topic, limit) = (shared.name(key.topic), RECOVERY_LIMIT.as_secs());
             let reason = format!("partition {} of {topic} has acknowledged no record for {limit} s", key.partition);
             shared.recorder.record(Event::Inconclusive { reason });
         }
