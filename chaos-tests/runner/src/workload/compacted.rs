@@ -45,7 +45,7 @@ impl Compacted {
         Self { shared: Arc::clone(shared), threads }
     }
 
-    /// Tells the producer to stop. Its records cause most of the load on an emulated machine.
+    /// Tells the producer to stop. Its records are most of the bytes that the nodes write.
     pub fn end_load(&self) {
         self.threads.stop.now();
     }
