@@ -59,7 +59,7 @@ where
     loop {
         match send().await {
             Err(error) if !no_wait && error.code == ErrorCode::Busy => {
-                crate::note!("the split waits for a backup or a garbage collection\n");
+                crate::note!("the split waits for a backup, a garbage collection or a slow node\n");
             }
             result => return result,
         }

@@ -17,7 +17,7 @@ pub use self::halves::Load;
 use crate::clock::deadline;
 use crate::node::Broker;
 
-/// How long a request waits for the end of a backup or a collection.
+/// How long a request waits until all live nodes report that they run no backup and no collection.
 const TURN_WAIT: Duration = Duration::from_secs(3);
 /// How long a request measures again after changes of the topology.
 const REPLAN_TIME: Duration = Duration::from_secs(4);
@@ -50,8 +50,8 @@ impl Broker {
                 let turn = timeout(TURN_WAIT, self.bucket().take_turn_for_split()).await;
                 Some(turn.map_err(|_| {
                     AdminError::Busy(format!(
-                        "cannot split broker group {parent}: a backup or a garbage collection is in progress. \
-                         Repeat the request: no further one begins meanwhile"
+                        "cannot split broker group {parent}: a backup or a garbage collection is in progress, \
+                         or a node responds slowly. Repeat the request: no backup or collection begins meanwhile"
                     ))
                 })?)
             };
