@@ -28,7 +28,7 @@ pub const RELEASE_PACKAGES: [&str; 3] = ["--package=duolog-server", "--package=d
 /// `duolog-server/cloud` would select the feature of the dev-dependency that the server has on itself.
 pub const WITH_CLOUD: &str = "--features=cloud";
 
-/// The quick build with light optimization, for many seeds and for emulated machines. A separate profile would compile the
+/// The quick build with light optimization, for many seeds and the power cuts' control. A separate profile would compile the
 /// macros and build scripts again. The console's macro needs the same assertions as its library.
 pub const OPTIMIZED: [&str; 3] = [
     "--config=profile.dev.opt-level=1",

@@ -56,7 +56,7 @@ pub struct Options {
     /// The least number of cuts in each run but the control.
     #[arg(long, default_value_t = 25)]
     cuts: u32,
-    /// The server to test. The control needs a quick build, optimized or not. Default: build it.
+    /// The server to test. The control needs a quick build, and the other runs a release build. Default: build them.
     #[arg(long, value_name = "FILE", requires = "chaos_runner")]
     binary: Option<PathBuf>,
     /// The `duolog-chaos` to run. Default: build it.
@@ -68,14 +68,14 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> Result<()> {
-    let (server, runner) = match (&options.binary, &options.chaos_runner) {
-        (Some(server), Some(runner)) => (path::absolute(server)?, path::absolute(runner)?),
-        _ => compile()?,
-    };
     let image = build::cache_dir()?.join("power-cuts");
-    build::run(Command::new(build::root().join("chaos-tests/guest/node.sh")).arg(&image).arg(&server))?;
     for part in if options.parts.is_empty() { Part::value_variants() } else { &options.parts } {
         eprintln!("power-cuts: {}", part.name());
+        let (server, runner) = match (&options.binary, &options.chaos_runner) {
+            (Some(server), Some(runner)) => (path::absolute(server)?, path::absolute(runner)?),
+            _ => compile(*part)?,
+        };
+        build::run(Command::new(build::root().join("chaos-tests/guest/node.sh")).arg(&image).arg(&server))?;
         let cuts = if *part == Part::Control { CONTROL_CUTS } else { options.cuts };
         let mut command = Command::new(&runner);
         command.arg("--binary").arg(&server).arg("--machine-image").arg(&image).args(part.arguments().split(' '));
@@ -88,7 +88,13 @@ pub fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-fn compile() -> Result<(PathBuf, PathBuf)> {
+/// Builds the server and the runner. Emulation makes calls expensive, so the guests need the inlining of a release build.
+fn compile(part: Part) -> Result<(PathBuf, PathBuf)> {
+    if part != Part::Control {
+        let release = |name| build::binary(name, Profile::Release);
+        return Ok((release(build::SERVER)?, release(build::CHAOS_RUNNER)?));
+    }
+    // A release cannot omit its flush.
     build::prepare()?;
     build::console::bundle()?;
     let command = ["build", "--workspace", "--bin", build::SERVER, "--bin", build::CHAOS_RUNNER];
