@@ -42,7 +42,7 @@ pub fn base(bootstrap: &Bootstrap) -> ClientConfig {
         config
             .set("reconnect.backoff.ms", "1000")
             .set("reconnect.backoff.max.ms", "3000")
-            .set("topic.metadata.refresh.interval.ms", "10000")
+            .set("topic.metadata.refresh.interval.ms", "60000")
             .set("socket.connection.setup.timeout.ms", "20000")
             .set("socket.timeout.ms", "20000")
             .set("retry.backoff.ms", "500");
@@ -77,6 +77,10 @@ pub fn reader(bootstrap: &Bootstrap) -> ClientConfig {
         .set("fetch.error.backoff.ms", "50")
         // A corrupt batch is a broker bug and must be detected.
         .set("check.crcs", "true");
+    if bootstrap.is_slow {
+        // Emulated nodes serve about 30 requests per second in all, so the records of several bursts share a fetch.
+        config.set("fetch.min.bytes", "65536").set("fetch.wait.max.ms", "5000");
+    }
     config
 }
 

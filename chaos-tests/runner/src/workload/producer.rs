@@ -21,6 +21,9 @@ use crate::load::Load;
 /// The limit on outstanding records. Enough for a failover, and low enough to reveal a stuck topic.
 const OUTSTANDING_MAX: i32 = 3_000;
 
+/// Emulated nodes are limited by the number of requests, and not by that of the records.
+const BURST_SECONDS_EMULATED: u32 = 5;
+
 /// Longer than `message.timeout.ms`, so that every record gets a delivery report after the load.
 const DRAIN_LIMIT: Duration = Duration::from_secs(70);
 
@@ -37,7 +40,11 @@ pub fn run(shared: &Arc<Shared>, settings: &Settings, stop: &Stop) -> Result<()>
     let &Settings { topic, producer, records_per_second, .. } = settings;
     let mut kafka = connect(shared, settings)?;
     // The records of a burst share their requests. The two producers of a topic alternate.
-    let burst = if shared.load == Load::Full { 1 } else { records_per_second };
+    let burst = match shared.load {
+        Load::Full => 1,
+        Load::Light => records_per_second,
+        Load::Emulated => records_per_second * BURST_SECONDS_EMULATED,
+    };
     let pause = Duration::from_secs(1) * burst / records_per_second;
     let mut next_at = Instant::now() + pause * (producer % 2) / 2;
     let mut partitions = (0..kafka.context().outstanding.len()).cycle();
