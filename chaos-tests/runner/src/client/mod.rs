@@ -63,6 +63,11 @@ pub fn producer(bootstrap: &Bootstrap) -> ClientConfig {
         // Small, early batches keep the acknowledgement time close to the record's own latency.
         .set("linger.ms", "5")
         .set("queue.buffering.max.messages", "20000");
+    if bootstrap.is_slow {
+        // Several boots in a row outlast any timeout. After a timeout, librdkafka resends the other records
+        // under a new epoch, and no broker can recognize those duplicates.
+        config.set("message.timeout.ms", "0");
+    }
     config
 }
 

@@ -86,10 +86,6 @@ pub fn connect(shared: &Arc<Shared>, settings: &Settings) -> Result<ThreadedProd
         // A burst becomes one batch per partition.
         config.set("linger.ms", "50");
     }
-    if shared.load == Load::Emulated {
-        // Several boots in a row outlast any timeout.
-        config.set("message.timeout.ms", "0");
-    }
     if settings.has_acks_1 {
         config.set("acks", "1").set("enable.idempotence", "false");
     }

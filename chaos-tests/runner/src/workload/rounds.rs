@@ -1,7 +1,7 @@
 //! The librdkafka clients of the share group's topics and of check-back. Their producers wait for each round of records.
 
 use std::sync::mpsc::{self, Sender};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use duolog_checker::history::Event;
@@ -17,20 +17,26 @@ use crate::client;
 
 const POLL: Duration = Duration::from_millis(100);
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
+/// Longer than `message.timeout.ms`. It ends a wait only under the emulated load, whose records never time out.
+const REPORT_LIMIT: Duration = Duration::from_secs(70);
 
 /// An idempotent producer of one topic.
 pub struct Producer {
     topic: String,
     kafka: ThreadedProducer<Reports>,
+    report_limit: Duration,
 }
 
 /// A record that was handed to the producer.
-pub struct Sent(mpsc::Receiver<i64>);
+pub struct Sent {
+    offset: mpsc::Receiver<i64>,
+    deadline: Instant,
+}
 
 impl Sent {
     /// Waits for the acknowledged offset. `None` if the outcome is unknown.
     pub fn wait(self) -> Option<i64> {
-        self.0.recv().ok()
+        self.offset.recv_timeout(self.deadline.saturating_duration_since(Instant::now())).ok()
     }
 }
 
@@ -51,7 +57,8 @@ impl ProducerContext for Reports {
 
 impl Producer {
     pub fn connect(shared: &Shared, topic: &str) -> Result<Self> {
-        Ok(Self { topic: topic.to_owned(), kafka: client::producer(&shared.bootstrap).create_with_context(Reports)? })
+        let kafka = client::producer(&shared.bootstrap).create_with_context(Reports)?;
+        Ok(Self { topic: topic.to_owned(), kafka, report_limit: shared.load.timeout(REPORT_LIMIT) })
     }
 
     /// # Errors
@@ -65,7 +72,7 @@ impl Producer {
             record = record.headers(OwnedHeaders::new().insert(Header { key, value: Some(&number.to_string()) }));
         }
         self.kafka.send(record).map_err(|(error, _)| error)?;
-        Ok(Sent(receiver))
+        Ok(Sent { offset: receiver, deadline: Instant::now() + self.report_limit })
     }
 }
 
