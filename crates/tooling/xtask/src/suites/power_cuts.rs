@@ -69,13 +69,17 @@ pub struct Options {
 
 pub fn run(options: &Options) -> Result<()> {
     let image = build::cache_dir()?.join("power-cuts");
+    let mut server_in_image = None;
     for part in if options.parts.is_empty() { Part::value_variants() } else { &options.parts } {
         eprintln!("power-cuts: {}", part.name());
         let (server, runner) = match (&options.binary, &options.chaos_runner) {
             (Some(server), Some(runner)) => (path::absolute(server)?, path::absolute(runner)?),
             _ => compile(*part)?,
         };
-        build::run(Command::new(build::root().join("chaos-tests/guest/node.sh")).arg(&image).arg(&server))?;
+        if server_in_image.as_ref() != Some(&server) {
+            build::run(Command::new(build::root().join("chaos-tests/guest/node.sh")).arg(&image).arg(&server))?;
+            server_in_image = Some(server.clone());
+        }
         let cuts = if *part == Part::Control { CONTROL_CUTS } else { options.cuts };
         let mut command = Command::new(&runner);
         command.arg("--binary").arg(&server).arg("--machine-image").arg(&image).args(part.arguments().split(' '));
