@@ -12,6 +12,8 @@ pub use bootstrap::Bootstrap;
 
 /// The timeout of a single query to the cluster.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a producer waits for a delivery report. It exceeds `message.timeout.ms`, which emulated runs turn off.
+pub const REPORT_LIMIT: Duration = Duration::from_secs(70);
 
 /// Only what a client needs to connect and to log in.
 pub fn defaults(bootstrap: &Bootstrap) -> ClientConfig {

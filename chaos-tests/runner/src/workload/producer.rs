@@ -24,9 +24,6 @@ const OUTSTANDING_MAX: i32 = 3_000;
 /// Emulated nodes are limited by the number of requests, and not by that of the records.
 const BURST_SECONDS_EMULATED: u32 = 5;
 
-/// Longer than `message.timeout.ms`, so that every record gets a delivery report after the load.
-const DRAIN_LIMIT: Duration = Duration::from_secs(70);
-
 pub struct Settings {
     pub topic: u16,
     /// Unique in the run.
@@ -73,7 +70,7 @@ pub fn run(shared: &Arc<Shared>, settings: &Settings, stop: &Stop) -> Result<()>
     }
     shared.recorder.record(Event::ProducerEnded { topic, producer, sent: sequence });
     // Records still without a report have an unknown outcome. No acknowledgement is recorded for them.
-    let _ = kafka.flush(DRAIN_LIMIT);
+    let _ = kafka.flush(client::REPORT_LIMIT);
     Ok(())
 }
 

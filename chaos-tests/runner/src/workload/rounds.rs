@@ -17,8 +17,6 @@ use crate::client;
 
 const POLL: Duration = Duration::from_millis(100);
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
-/// Longer than `message.timeout.ms`. It ends a wait only under the emulated load, whose records never time out.
-const REPORT_LIMIT: Duration = Duration::from_secs(70);
 
 /// An idempotent producer of one topic.
 pub struct Producer {
@@ -58,7 +56,7 @@ impl ProducerContext for Reports {
 impl Producer {
     pub fn connect(shared: &Shared, topic: &str) -> Result<Self> {
         let kafka = client::producer(&shared.bootstrap).create_with_context(Reports)?;
-        Ok(Self { topic: topic.to_owned(), kafka, report_limit: shared.load.timeout(REPORT_LIMIT) })
+        Ok(Self { topic: topic.to_owned(), kafka, report_limit: shared.load.timeout(client::REPORT_LIMIT) })
     }
 
     /// # Errors
