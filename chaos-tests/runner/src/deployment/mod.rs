@@ -83,9 +83,12 @@ struct Target<'a> {
 pub fn run(mut settings: Settings, on_fault: &dyn Fn(&Event)) -> Result<Outcome> {
     let mut deployment = Deployment::connect(settings.address.as_deref(), settings.profile.as_deref())?;
     deployment.name_server = settings.name_server.clone();
+    // A cluster cannot report that it is emulated, and the first connection already needs the longer timeouts.
+    let stated_load = settings.load.unwrap_or(Load::Full);
+    deployment.bootstrap = deployment.bootstrap.for_load(stated_load);
     let is_plain = settings.workloads.config_names == ConfigNames::PlainKafka;
     ensure!(is_plain || deployment.has_admin_api(), "found no admin API: give an HTTP address, or use --plain-kafka");
-    let metadata = KafkaMetadata::connect(&deployment.bootstrap)?;
+    let metadata = KafkaMetadata::connect(&deployment.bootstrap, stated_load)?;
     let admin_api = (!is_plain).then(|| AdminApi::new(&deployment, settings.load));
     settings.commands.environment.push(("CLUSTER_ID", metadata.cluster_id()?));
     let mut target = Target {
@@ -142,7 +145,7 @@ fn shared(settings: &Settings, deployment: &Deployment, admin_api: Option<&Admin
     };
     let load = settings.load.unwrap_or(load);
     let shared = Shared {
-        bootstrap: deployment.bootstrap.clone().for_load(load),
+        bootstrap: deployment.bootstrap.clone(),
         prefix: String::new(),
         message_topics: messages::topics::of_modes(if workloads.with_messages { &topics } else { &[] }, load, *seed),
         topics,

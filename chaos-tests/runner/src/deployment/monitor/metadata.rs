@@ -1,26 +1,33 @@
 //! The monitor of any broker with Kafka's protocol. Metadata omits a node once the cluster has noticed its failure.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::metadata::{Metadata, MetadataPartition};
 
 use super::{Monitor, Node, QUERY_LIMIT, Survey};
 use crate::client::{self, Bootstrap};
+use crate::load::Load;
 
 /// A partition keeps two in-sync replicas without one of these.
 const REPLICAS_MIN: usize = 3;
 
-pub struct KafkaMetadata(BaseConsumer);
+pub struct KafkaMetadata {
+    consumer: BaseConsumer,
+    /// Includes the setup of a connection.
+    query_limit: Duration,
+}
 
 impl KafkaMetadata {
-    pub fn connect(bootstrap: &Bootstrap) -> Result<Self> {
-        Ok(Self(client::reader(bootstrap).create()?))
+    pub fn connect(bootstrap: &Bootstrap, load: Load) -> Result<Self> {
+        Ok(Self { consumer: client::reader(bootstrap).create()?, query_limit: QUERY_LIMIT * load.time_scale() })
     }
 
     pub fn cluster_id(&self) -> Result<String> {
         // Only this call says why the cluster is unreachable.
         self.fetch()?;
-        let id = self.0.client().fetch_cluster_id(QUERY_LIMIT);
+        let id = self.consumer.client().fetch_cluster_id(self.query_limit);
         id.filter(|id| !id.is_empty()).context("the cluster reports no id")
     }
 
@@ -39,7 +46,7 @@ impl KafkaMetadata {
     }
 
     fn fetch(&self) -> Result<Metadata> {
-        self.0.fetch_metadata(None, QUERY_LIMIT).context("cannot fetch the cluster's metadata")
+        self.consumer.fetch_metadata(None, self.query_limit).context("cannot fetch the cluster's metadata")
     }
 }
 
