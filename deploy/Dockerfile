@@ -1,6 +1,6 @@
 # The image of a node, with the chaos runner. Build it in the repository's root: docker build -f deploy/Dockerfile -t duolog:local .
 ARG BASE_IMAGE=docker.io/library/debian:13.8-slim
-ARG RUST_IMAGE=docker.io/library/rust:1.95.0-slim-trixie
+ARG RUST_IMAGE=docker.io/library/rust:1.100.1-slim-trixie
 ARG MICROMAMBA_IMAGE=docker.io/mambaorg/micromamba:2.3.2
 
 FROM ${MICROMAMBA_IMAGE} AS micromamba

@@ -137,7 +137,7 @@ impl PartitionService {
 pub(crate) struct PendingBatch {
     replica: Arc<Replica>,
     /// One per batch, or one per record if the batch was split.
-    responses: SmallVec<[PendingResponse; 1]>,
+    responses: SmallVec<PendingResponse, 1>,
     is_split: bool,
     log_start: Offset,
     extra_replicas: ExtraReplicas,
@@ -208,12 +208,12 @@ impl ValidBatch {
         let (durability, _) =
             effective_durability(&location, acks, transaction.is_some() || has_steps(split.as_deref()));
         let submit = |part| submit_batch(&location, &replica, Part { is_pipelined, ..part }, acks, transaction);
-        let responses: SmallVec<[PendingResponse; 1]> = match split {
-            Some(parts) => parts.into_iter().map(submit).collect::<ItemResult<SmallVec<_>>>()?,
+        let responses: SmallVec<PendingResponse, 1> = match split {
+            Some(parts) => parts.into_iter().map(submit).collect::<ItemResult<SmallVec<_, 1>>>()?,
             None => {
                 let whole =
                     Part { batch, deferred: None, split_position: None, batch_steps: None, light_flags, is_pipelined };
-                SmallVec::from_buf([submit(whole)?])
+                SmallVec::inline([submit(whole)?])
             }
         };
         Ok(PendingBatch {

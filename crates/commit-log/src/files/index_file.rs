@@ -123,10 +123,10 @@ pub(crate) fn read_rows(disk: &dyn Disk, segment: &Path, count: u64) -> Option<V
     if crc32c(&table) != u32::from_le_bytes(crc) {
         return None;
     }
-    let row = |bytes: &[u8]| Row {
+    let row = |bytes: &[u8; ROW_BYTES]| Row {
         position_bytes: u64::from_le_bytes(bytes[..8].try_into().expect("8 bytes")),
         term: Term(u64::from_le_bytes(bytes[8..16].try_into().expect("8 bytes"))),
         body_bytes: u32::from_le_bytes(bytes[16..].try_into().expect("4 bytes")),
     };
-    Some(table.chunks_exact(ROW_BYTES).map(row).collect())
+    Some(table.as_chunks().0.iter().map(row).collect())
 }

@@ -370,12 +370,12 @@ impl Pack {
             check_crc(&index, summary.index_crc).map_err(|invalid| corrupt(path, at, invalid))?;
             Ok(index)
         })?;
-        let block = |row: &[u8]| {
+        let block = |row: &[u8; INDEX_ROW_BYTES]| {
             let (topic, mut rest) = row.split_first_chunk().expect("a row begins with a topic id");
             let partition = TopicPartition { topic: TopicId(*topic), partition: rest.get_u32_le() };
             ((partition, LogIndex(rest.get_u64_le()), rest.get_u32_le()), rest.get_u64_le())
         };
-        pack.blocks = index.chunks_exact(INDEX_ROW_BYTES).map(block).collect();
+        pack.blocks = index.as_chunks().0.iter().map(block).collect();
         pack.data_end = summary.data_end;
         Ok(pack)
     }

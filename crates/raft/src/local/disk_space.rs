@@ -136,7 +136,7 @@ impl DiskMonitor {
         let DiskSpace { usage, state } = self.space();
         let add = |admitted: u64| Some(admitted + bytes).filter(|sum| *sum <= usage.free_bytes / 2);
         state != DiskState::Exhausted
-            || self.admitted_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+            || self.admitted_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
 
     /// The size of the largest copy from another node that [`DiskMonitor::admit`] would accept to its end.

@@ -75,7 +75,7 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
     let mut tick = tokio::time::interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut kept = member_cache::Members::new();
-    for turn in 0.. {
+    for turn in 0..usize::MAX {
         tick.tick().await;
         member_cache::keep(&shared, &mut kept);
         let peers = addresses::peers(&shared);

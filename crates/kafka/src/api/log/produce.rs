@@ -228,8 +228,8 @@ fn detach_if_small(records: Bytes, frame_bytes: usize) -> Bytes {
 }
 
 /// A topic's partitions, each with its outcome if the front end has already decided it.
-type RequestedPartitions = SmallVec<[(i32, Option<Outcome>); 1]>;
-type RequestedTopics = SmallVec<[(TopicName, Uuid, RequestedPartitions); 1]>;
+type RequestedPartitions = SmallVec<(i32, Option<Outcome>), 1>;
+type RequestedTopics = SmallVec<(TopicName, Uuid, RequestedPartitions), 1>;
 
 fn reply(
     server: &ServerState,

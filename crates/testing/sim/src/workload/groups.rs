@@ -149,8 +149,7 @@ impl Member {
         let synced = self.send_request(5, &request, |response| response.error_code).await;
         let assignment = synced.map_err(stop_of)?.assignment;
         let recorder = self.clients.recorder.clone();
-        let partitions: Vec<i32> =
-            assignment.chunks_exact(4).map(|bytes| i32::from_le_bytes(bytes.try_into().expect("four bytes"))).collect();
+        let partitions: Vec<i32> = assignment.as_chunks().0.iter().copied().map(i32::from_le_bytes).collect();
         for partition in &partitions {
             let partition_key = PartitionKey { topic: self.topic, partition: *partition };
             recorder.record(Event::Assigned { time_ms: recorder.now_ms(), reader: self.reader, partition_key });
