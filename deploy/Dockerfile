@@ -6,12 +6,12 @@ ARG MICROMAMBA_IMAGE=docker.io/mambaorg/micromamba:2.3.2
 FROM ${MICROMAMBA_IMAGE} AS micromamba
 
 FROM ${RUST_IMAGE} AS build
-# With micromamba, xtask downloads RocksDB instead of compiling it.
+# With micromamba, xtask downloads Node.js, and RocksDB instead of compiling it.
 COPY --from=micromamba /bin/micromamba /usr/local/bin/micromamba
 # Debian drops superseded versions, so pinned ones would break the build.
 # hadolint ignore=DL3008
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends g++ libclang-dev libssl-dev make nodejs npm patchelf pkg-config \
+    && apt-get install --yes --no-install-recommends g++ libclang-dev libssl-dev make patchelf pkg-config \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .

@@ -102,8 +102,8 @@ def new_parser():
 
 
 def option_errors():
-    if sys.version_info < (3, 11):
-        yield "Python 3.11 or newer is required"
+    if sys.version_info < (3, 14):
+        yield "Python 3.14 or newer is required"
     if not options.peer and not shutil.which(options.binary or ""):
         yield "--binary must name a duolog binary"
     if bool(options.rocketmq) != bool(options.name_server):

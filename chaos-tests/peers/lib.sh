@@ -17,7 +17,7 @@ usage() { sed -n '2,/^[^#]/s/^# \{0,1\}//p' "$0"; }
 # fetch POM DIRECTORY MAVEN_OPTIONS…: downloads the jars of a pom.xml and their dependencies, unless they are cached.
 fetch() {
   [ ! -e "$2/.complete" ] || return 0
-  command -v javac > /dev/null || die "a JDK, version 17 or newer, is not installed: there is no \`javac\` on the PATH"
+  command -v javac > /dev/null || die "a JDK, version 25 or newer, is not installed: there is no \`javac\` on the PATH"
   command -v mvn > /dev/null || die "Maven is not installed: there is no \`mvn\` on the PATH"
   echo "fetching $2 with Maven" >&2
   rm -rf "$2"

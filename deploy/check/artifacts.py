@@ -243,7 +243,7 @@ def check_python(engine, directory):
 
 
 def check_java(engine, directory):
-    expect(shutil.which("mvn"), "Maven is missing: install it, and a JDK of version 17 or newer")
+    expect(shutil.which("mvn"), "Maven is missing: install it, and a JDK of version 25 or newer")
     project = shutil.copytree(EXAMPLES / "java", directory / "java")
     # Maven downloads JUnit's launcher only for a test run. No test has this tag.
     online("mvn", "--batch-mode", "test", "-Dgroups=download", cwd=project)

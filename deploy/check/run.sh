@@ -37,7 +37,7 @@ if ! command -v promtool > /dev/null; then
 fi
 
 if ! is_current python requirements.txt; then
-  python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' || fail "Install Python 3.11 or newer."
+  python3 -c 'import sys; sys.exit(sys.version_info < (3, 14))' || fail "Install Python 3.14 or newer."
   python3 -m venv --clear "$cache/python"
   "$cache/python/bin/pip" install --quiet --disable-pip-version-check --no-compile -r "$here/requirements.txt"
   cp "$here/requirements.txt" "$cache/python/.manifest"

@@ -12,7 +12,7 @@ use std::time::Instant;
 use anyhow::{Result, anyhow};
 use clap::Args;
 
-use crate::build::{self, Profile, ProfileArgs, console, disk, rocksdb, tools};
+use crate::build::{self, Profile, ProfileArgs, console, disk, rocksdb, toolchains, tools};
 
 /// The disk space of a first build.
 const BUILD_MIB: u64 = 4_096;
@@ -57,6 +57,7 @@ pub fn up(options: &UpOptions) -> Result<()> {
         disk::require(&profile.dir(), BUILD_MIB, disk::TARGET_REMEDY)?;
     }
     tools::ensure(&tools::BUILD)?;
+    toolchains::NODE.ensure()?;
     step(2, "preparing RocksDB");
     rocksdb::configure()?;
     step(3, "building the console");

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result};
 use clap::Args;
 
-use crate::build::{self, Profile, run, tools};
+use crate::build::{self, Profile, run, toolchains, tools};
 
 #[derive(Args)]
 pub struct TestOptions {
@@ -65,7 +65,7 @@ enum Packages {
 
 /// An npm command in the console's directory. Installs Node.js and the locked packages first, if necessary.
 fn npm(packages: Packages) -> Result<Command> {
-    tools::ensure(&[tools::NODE, tools::NPM])?;
+    toolchains::NODE.ensure()?;
     let dir = build::root().join("crates/console/web");
     let command = || {
         let mut command = Command::new("npm");

@@ -5,6 +5,7 @@ pub mod disk;
 pub mod metadata;
 pub mod rocksdb;
 pub mod times;
+pub mod toolchains;
 pub mod tools;
 
 use std::ffi::OsStr;

@@ -7,6 +7,8 @@ use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 
+use crate::build::toolchains;
+
 /// Each distribution and its install command. xtask runs only the first.
 const INSTALLERS: [(&str, &str); 3] =
     [("Debian, Ubuntu", "apt-get install"), ("Fedora", "dnf install"), ("Arch", "pacman -S --needed")];
@@ -18,8 +20,8 @@ pub struct Tool {
     is_installed: fn() -> bool,
 }
 
-/// RocksDB needs C++ and libclang, librdkafka needs make and OpenSSL, and the console needs Node.js.
-pub const BUILD: [Tool; 7] = [
+/// RocksDB needs C++ and libclang, and librdkafka needs make and OpenSSL.
+pub const BUILD: [Tool; 5] = [
     Tool { name: "a C++ compiler", packages: ["g++", "gcc-c++", "gcc"], is_installed: || cxx().is_some() },
     Tool { name: "libclang", packages: ["libclang-dev", "clang-devel", "clang"], is_installed: has_libclang },
     Tool { name: "make", packages: ["make"; 3], is_installed: || is_on_path("make") },
@@ -29,11 +31,7 @@ pub const BUILD: [Tool; 7] = [
         is_installed: || is_on_path("pkg-config"),
     },
     Tool { name: "OpenSSL's headers", packages: ["libssl-dev", "openssl-devel", "openssl"], is_installed: has_openssl },
-    NODE,
-    NPM,
 ];
-pub const NODE: Tool = Tool { name: "Node.js 18 or newer", packages: ["nodejs"; 3], is_installed: has_node };
-pub const NPM: Tool = Tool { name: "npm", packages: ["npm"; 3], is_installed: || is_on_path("npm") };
 pub const PATCHELF: Tool =
     Tool { name: "patchelf", packages: ["patchelf"; 3], is_installed: || is_on_path("patchelf") };
 /// The check of arm64 expects Debian's layout of the target's libraries.
@@ -46,22 +44,13 @@ pub const ARM64: [Tool; 2] = [
     Tool { name: "qemu-user", packages: ["qemu-user"; 3], is_installed: || is_on_path("qemu-aarch64") },
 ];
 
-/// What the conformance tests need on the PATH, by the name of the program.
-const PROGRAMS: [Tool; 10] = [
+/// What the conformance tests need on the PATH, by the name of the program. Go downloads the version of `go.mod` itself.
+const PROGRAMS: [Tool; 5] = [
     Tool { name: "curl", packages: ["curl"; 3], is_installed: || is_on_path("curl") },
     Tool { name: "go", packages: ["golang-go", "golang", "go"], is_installed: || is_on_path("go") },
-    Tool {
-        name: "javac",
-        packages: ["default-jdk-headless", "java-devel", "jdk-openjdk"],
-        is_installed: || is_on_path("javac"),
-    },
     Tool { name: "jq", packages: ["jq"; 3], is_installed: || is_on_path("jq") },
     Tool { name: "kcat", packages: ["kcat"; 3], is_installed: || is_on_path("kcat") },
-    Tool { name: "mvn", packages: ["maven"; 3], is_installed: || is_on_path("mvn") },
     Tool { name: "openssl", packages: ["openssl"; 3], is_installed: || is_on_path("openssl") },
-    Tool { name: "python3", packages: ["python3-venv", "python3", "python"], is_installed: || is_on_path("python3") },
-    Tool { name: "node", ..NODE },
-    NPM,
 ];
 
 /// The program of the conda-forge package `name` in this version, or else the one on the PATH.
@@ -126,10 +115,11 @@ pub fn ensure(tools: &[Tool]) -> Result<()> {
     Ok(())
 }
 
-/// Like [`ensure`], for programs of the conformance tests. It ignores those without a system package, such as micromamba.
+/// Like [`ensure`], for programs of the conformance tests. It ignores those that it cannot install, such as micromamba.
 pub fn ensure_programs(names: &[&str]) -> Result<()> {
     let tools: Vec<Tool> = PROGRAMS.into_iter().filter(|tool| names.contains(&tool.name)).collect();
-    ensure(&tools)
+    ensure(&tools)?;
+    toolchains::ensure_programs(names)
 }
 
 fn install(tools: &[&Tool]) -> Result<()> {
@@ -199,12 +189,6 @@ pub fn is_on_path(program: &str) -> bool {
 fn find_on_path(program: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     env::split_paths(&path).map(|dir| dir.join(program)).find(|file| file.is_file())
-}
-
-fn has_node() -> bool {
-    let Ok(output) = Command::new("node").arg("--version").output() else { return false };
-    let version = String::from_utf8_lossy(&output.stdout);
-    version.trim_start_matches('v').split('.').next().and_then(|major| major.parse::<u32>().ok()) >= Some(18)
 }
 
 fn has_openssl() -> bool {

@@ -23,7 +23,7 @@ pub struct Options {
 
 pub fn run(options: &Options) -> Result<()> {
     // Install first, so that a missing dependency fails before the build.
-    tools::ensure_programs(&["curl", "javac", "mvn"])?;
+    tools::ensure_programs(&["curl", "javac", "mvn", "python3"])?;
     for server in &options.servers {
         ensure!(succeeds(script(server).arg("install"))?, "cannot install {server}");
     }
