@@ -11,8 +11,12 @@ use crate::chaos_tests_dir;
 pub fn build(name: &str, dir: &Path) -> Result<PathBuf> {
     let library = dir.join(format!("{name}.so"));
     let source = chaos_tests_dir().join(format!("bench/load/{name}.c"));
-    let status =
-        Command::new("cc").args(["-O2", "-shared", "-fPIC", "-o"]).arg(&library).arg(source).arg("-ldl").status();
+    let status = Command::new("cc")
+        .args(["-std=gnu23", "-O2", "-shared", "-fPIC", "-o"])
+        .arg(&library)
+        .arg(source)
+        .arg("-ldl")
+        .status();
     let status = status.context("this case needs a C compiler: cannot run `cc`")?;
     ensure!(status.success(), "cannot compile {name}.c ({status})");
     Ok(library)
