@@ -7,7 +7,7 @@
   <properties>
     <kafka.version>4.4.0</kafka.version>
     <!-- The newest version for which Maven Central has all of Kafka Connect. -->
-    <connect.version>4.3.1</connect.version>
+    <connect.version>4.3.2</connect.version>
   </properties>
   <profiles>
     <profile>
@@ -26,18 +26,18 @@
         <dependency>
           <groupId>org.apache.rocketmq</groupId>
           <artifactId>rocketmq-client-java</artifactId>
-          <version>5.2.0</version>
+          <version>5.2.2</version>
         </dependency>
         <!-- Kafka's client parses tokens with this and with Jackson, which Kafka Streams brings. -->
         <dependency>
           <groupId>org.bitbucket.b_c</groupId>
           <artifactId>jose4j</artifactId>
-          <version>0.9.6</version>
+          <version>0.9.7</version>
         </dependency>
         <dependency>
           <groupId>org.slf4j</groupId>
           <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
+          <version>2.0.20</version>
         </dependency>
       </dependencies>
     </profile>
@@ -47,7 +47,7 @@
         <dependency>
           <groupId>org.apache.rocketmq</groupId>
           <artifactId>rocketmq-client</artifactId>
-          <version>5.5.0</version>
+          <version>5.5.1</version>
         </dependency>
       </dependencies>
     </profile>
@@ -57,7 +57,7 @@
         <dependency>
           <groupId>org.apache.rocketmq</groupId>
           <artifactId>rocketmq-tools</artifactId>
-          <version>5.5.0</version>
+          <version>5.5.1</version>
           <exclusions>
             <!-- The gRPC client has different classes of the same names. -->
             <exclusion>
@@ -131,7 +131,7 @@
         <dependency>
           <groupId>org.slf4j</groupId>
           <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
+          <version>2.0.20</version>
         </dependency>
       </dependencies>
     </profile>
@@ -142,7 +142,7 @@
           <dependency>
             <groupId>org.springframework.boot</groupId>
             <artifactId>spring-boot-dependencies</artifactId>
-            <version>3.5.6</version>
+            <version>4.2.1</version>
             <type>pom</type>
             <scope>import</scope>
           </dependency>

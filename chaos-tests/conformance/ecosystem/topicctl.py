@@ -10,7 +10,7 @@ GUIDE = ROOT.parents[1] / "docs/operations/topics-as-code.md"
 
 def download(directory):
     package, version = (ROOT / "ecosystem/topicctl.txt").read_text().strip().split("@")
-    (directory / "go.mod").write_text(f"module tool\ngo 1.24\nrequire {package.split('/cmd/')[0]} {version}\n")
+    (directory / "go.mod").write_text(f"module tool\ngo 1.27\nrequire {package.split('/cmd/')[0]} {version}\n")
     subprocess.run(["go", "build", "-mod=mod", "-buildvcs=false", "-o", "topicctl", package], cwd=directory, check=True)
 
 

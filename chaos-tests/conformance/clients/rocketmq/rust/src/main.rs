@@ -16,7 +16,7 @@ async fn main() {
     let mut words = std::env::args().skip(1);
     let verb = words.next().expect("a verb");
     let words: Vec<String> = words.collect();
-    let options: Options = words.chunks_exact(2).map(|pair| (pair[0][2..].to_owned(), pair[1].clone())).collect();
+    let options: Options = words.as_chunks().0.iter().map(|[name, value]| (name[2..].to_owned(), value.clone())).collect();
     match verb.as_str() {
         "send" => send::run(options).await,
         "receive" => receive::run(options).await,
