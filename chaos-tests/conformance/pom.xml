@@ -8,6 +8,8 @@
     <kafka.version>4.4.0</kafka.version>
     <!-- The newest version for which Maven Central has all of Kafka Connect. -->
     <connect.version>4.3.2</connect.version>
+    <!-- Also for the API. Kafka brings its version 1.7, which ignores a newer provider and logs nothing. -->
+    <slf4j.version>2.0.20</slf4j.version>
   </properties>
   <profiles>
     <profile>
@@ -36,8 +38,13 @@
         </dependency>
         <dependency>
           <groupId>org.slf4j</groupId>
+          <artifactId>slf4j-api</artifactId>
+          <version>${slf4j.version}</version>
+        </dependency>
+        <dependency>
+          <groupId>org.slf4j</groupId>
           <artifactId>slf4j-simple</artifactId>
-          <version>2.0.20</version>
+          <version>${slf4j.version}</version>
         </dependency>
       </dependencies>
     </profile>
@@ -130,8 +137,13 @@
         </dependency>
         <dependency>
           <groupId>org.slf4j</groupId>
+          <artifactId>slf4j-api</artifactId>
+          <version>${slf4j.version}</version>
+        </dependency>
+        <dependency>
+          <groupId>org.slf4j</groupId>
           <artifactId>slf4j-simple</artifactId>
-          <version>2.0.20</version>
+          <version>${slf4j.version}</version>
         </dependency>
       </dependencies>
     </profile>
