@@ -66,6 +66,7 @@ enum Packages {
 /// An npm command in the console's directory. Installs Node.js and the locked packages first, if necessary.
 fn npm(packages: Packages) -> Result<Command> {
     toolchains::NODE.ensure()?;
+    tools::ensure(&[tools::NPM])?;
     let dir = build::root().join("crates/console/web");
     let command = || {
         let mut command = Command::new("npm");

@@ -32,6 +32,8 @@ pub const BUILD: [Tool; 5] = [
     },
     Tool { name: "OpenSSL's headers", packages: ["libssl-dev", "openssl-devel", "openssl"], is_installed: has_openssl },
 ];
+/// Some distributions package it apart from Node.js.
+pub const NPM: Tool = Tool { name: "npm", packages: ["npm"; 3], is_installed: || is_on_path("npm") };
 pub const PATCHELF: Tool =
     Tool { name: "patchelf", packages: ["patchelf"; 3], is_installed: || is_on_path("patchelf") };
 /// The check of arm64 expects Debian's layout of the target's libraries.
@@ -45,12 +47,13 @@ pub const ARM64: [Tool; 2] = [
 ];
 
 /// What the conformance tests need on the PATH, by the name of the program. Go downloads the version of `go.mod` itself.
-const PROGRAMS: [Tool; 5] = [
+const PROGRAMS: [Tool; 6] = [
     Tool { name: "curl", packages: ["curl"; 3], is_installed: || is_on_path("curl") },
     Tool { name: "go", packages: ["golang-go", "golang", "go"], is_installed: || is_on_path("go") },
     Tool { name: "jq", packages: ["jq"; 3], is_installed: || is_on_path("jq") },
     Tool { name: "kcat", packages: ["kcat"; 3], is_installed: || is_on_path("kcat") },
     Tool { name: "openssl", packages: ["openssl"; 3], is_installed: || is_on_path("openssl") },
+    NPM,
 ];
 
 /// The program of the conda-forge package `name` in this version, or else the one on the PATH.
@@ -117,9 +120,10 @@ pub fn ensure(tools: &[Tool]) -> Result<()> {
 
 /// Like [`ensure`], for programs of the conformance tests. It ignores those that it cannot install, such as micromamba.
 pub fn ensure_programs(names: &[&str]) -> Result<()> {
+    // First, because a downloaded Node.js includes npm.
+    toolchains::ensure_programs(names)?;
     let tools: Vec<Tool> = PROGRAMS.into_iter().filter(|tool| names.contains(&tool.name)).collect();
-    ensure(&tools)?;
-    toolchains::ensure_programs(names)
+    ensure(&tools)
 }
 
 fn install(tools: &[&Tool]) -> Result<()> {
