@@ -46,10 +46,12 @@ impl Toolchain {
         if tools::download(package, version, &prefix)? {
             prepend_to_path(&prefix.join("bin"))?;
         }
-        ensure!(
-            self.is_installed(),
-            "{name} {version} or newer is not on the PATH: install it, or micromamba, which downloads it from conda-forge"
-        );
+        let remedy = if tools::is_on_path("micromamba") {
+            ", and micromamba could not download it from conda-forge: install it yourself"
+        } else {
+            ": install it, or micromamba, which looks for it on conda-forge"
+        };
+        ensure!(self.is_installed(), "{name} {version} or newer is not on the PATH{remedy}");
         Ok(())
     }
 
