@@ -29,7 +29,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$here/../lib.sh"
 
 broker_version=4.4.0
-tools_version=4.3.1
+tools_version=4.3.2
 broker_libs=$peers_dir/kafka/libs/broker-$broker_version
 tools_libs=$peers_dir/kafka/libs/tools-$tools_version
 run=$peers_dir/kafka/clusters/${KAFKA_CLUSTER:-default}
