@@ -44,7 +44,7 @@ PARTS = {
     "follower-fetching": Part("followers/driver.py", (*JAVA, "go"), needs_duolog=True),
     "stateful": Part("stateful/driver.py", JAVA),
     "link": Part("link/driver.py", (*JAVA, *NODE, "go", "kcat", "openssl"), needs_duolog=True),
-    "ecosystem": Part("ecosystem/driver.py", (*JAVA, "micromamba", "go"), needs_duolog=True),
+    "ecosystem": Part("ecosystem/driver.py", (*JAVA, "go"), needs_duolog=True),
     "security": Part("security/driver.py", (*JAVA, *NODE, "go", "openssl")),
     "security-differential": Part("security/lockstep.py", (*JAVA, "openssl"), needs_duolog=True),
     "rocketmq-cases": Part("cases/driver.py", ("go",)),

@@ -19,11 +19,10 @@ def download(directory):
 
 
 def start_registry(test, role):
-    java = install.conda("apicurio-java", "ecosystem/conda-packages.txt") / "bin/java"
     jar = install.cached("apicurio", "ecosystem/apicurio.txt", download) / "quarkus-run.jar"
     registry = test.start(role, "env", "APICURIO_STORAGE_KIND=kafkasql", f"APICURIO_KAFKASQL_BOOTSTRAP_SERVERS={test.duolog.bootstrap}",
                           "QUARKUS_HTTP_HOST=127.0.0.1", f"QUARKUS_HTTP_PORT={PORT}", "QUARKUS_MANAGEMENT_HOST=127.0.0.1",
-                          f"QUARKUS_MANAGEMENT_PORT={PORT + 1}", java, *JAVA_OPTIONS, "-jar", jar)
+                          f"QUARKUS_MANAGEMENT_PORT={PORT + 1}", "java", *JAVA_OPTIONS, "-jar", jar)
     test.wait_until(f"the readiness of {role}", lambda: http("/health/ready", port=PORT + 1))
     return registry
 
