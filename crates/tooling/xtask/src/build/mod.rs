@@ -1,5 +1,6 @@
 //! The builds, and what they need on the machine (ADR 0040).
 
+mod archive;
 pub mod console;
 pub mod disk;
 pub mod metadata;
