@@ -23,6 +23,19 @@ pub fn defaults(bootstrap: &Bootstrap) -> ClientConfig {
     config
 }
 
+/// A member of a group with [`defaults`].
+pub fn default_member(bootstrap: &Bootstrap, group: &str) -> ClientConfig {
+    let mut config = consumer(defaults(bootstrap));
+    config.set("group.id", group);
+    config
+}
+
+/// Adds what every consumer needs. With the metadata recovery, a consumer of librdkafka 2.16 can deadlock (docs/reference/kafka.md).
+fn consumer(mut config: ClientConfig) -> ClientConfig {
+    config.set("metadata.recovery.strategy", "none");
+    config
+}
+
 /// The settings common to all other clients. They are eager, so that the load continues during short faults.
 pub fn base(bootstrap: &Bootstrap) -> ClientConfig {
     let mut config = ClientConfig::new();
@@ -75,7 +88,7 @@ pub fn producer(bootstrap: &Bootstrap) -> ClientConfig {
 
 /// A reader that reports an out-of-range position instead of resetting it.
 pub fn reader(bootstrap: &Bootstrap) -> ClientConfig {
-    let mut config = base(bootstrap);
+    let mut config = consumer(base(bootstrap));
     config
         .set("group.id", &bootstrap.unused_group)
         .set("enable.auto.commit", "false")
@@ -109,4 +122,20 @@ pub fn member(bootstrap: &Bootstrap, group: &str) -> ClientConfig {
         .set("heartbeat.interval.ms", "1000")
         .set("max.poll.interval.ms", "30000");
     config
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_consumers_disable_the_metadata_recovery() {
+        let bootstrap = Bootstrap::from("localhost:9092".to_owned());
+        let strategy = |config: ClientConfig| config.create_native_config().unwrap().get("metadata.recovery.strategy");
+        assert_eq!(strategy(reader(&bootstrap)).unwrap(), "none");
+        for member in [default_member, member, consumer_protocol_member] {
+            assert_eq!(strategy(member(&bootstrap, "group")).unwrap(), "none");
+        }
+        assert_eq!(strategy(defaults(&bootstrap)).unwrap(), "rebootstrap");
+    }
 }

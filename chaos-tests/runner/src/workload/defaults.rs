@@ -141,8 +141,7 @@ impl Client {
     }
 
     fn member(&self, group: &str) -> Result<Member> {
-        let mut config = client::defaults(&self.shared.bootstrap);
-        config.set("group.id", format!("{}-{group}", self.topic));
+        let mut config = client::default_member(&self.shared.bootstrap, &format!("{}-{group}", self.topic));
         config.set("debug", "broker,cgrp,metadata,topic").set_log_level(RDKafkaLogLevel::Debug);
         let log = DebugLog { recorder: Arc::clone(&self.shared.recorder), lines: Mutex::default() };
         let consumer = config.create_with_context(log)?;
