@@ -30,6 +30,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 const NEW_CLIENT_PAUSE: Duration = Duration::from_secs(2);
 /// Within this time, every client begins a wait and either ends it or exceeds the checker's limit.
 pub const VERDICT_TIME: Duration = Duration::from_millis(LIMIT_MS + 1_000).saturating_add(NEW_CLIENT_PAUSE);
+/// A synchronous commit and the closing of a consumer have no timeout. This limit exceeds a request's and the session's timeouts together.
+const STOP_LIMIT: Duration = Duration::from_secs(120);
 /// After a longer wait, the history gets the last lines of the consumer's debug log.
 const LOGGED_WAIT_MS: u64 = 5_000;
 const LOG_LINES_MAX: usize = 2_000;
@@ -48,14 +50,19 @@ impl Defaults {
     pub fn start(shared: &Arc<Shared>) -> Self {
         let acked_offsets = Arc::default();
         let mut threads = Threads::default();
-        for run in [Client::run_producer, Client::run_consumer, Client::run_new_producers, Client::run_new_consumers] {
+        for (kind, run) in [
+            (DefaultClient::Producer, Client::run_producer as fn(&Client) -> Result<()>),
+            (DefaultClient::Consumer, Client::run_consumer),
+            (DefaultClient::NewProducer, Client::run_new_producers),
+            (DefaultClient::NewConsumer, Client::run_new_consumers),
+        ] {
             let client = Client {
                 shared: Arc::clone(shared),
                 topic: shared.prefixed(TOPIC),
                 acked_offsets: Arc::clone(&acked_offsets),
                 stop: threads.stop.clone(),
             };
-            threads.spawn("a client with default settings".into(), move |_| run(&client));
+            threads.spawn(format!("the {} with default settings", kind.as_str()), move |_| run(&client));
         }
         Self { shared: Arc::clone(shared), threads }
     }
@@ -66,7 +73,7 @@ impl Defaults {
         let end_ms = recorder.now_ms();
         let mut watch = WaitWatch::default();
         wait_until(VERDICT_TIME, || !watch.update(recorder).has_older_than(end_ms));
-        self.threads.join()
+        self.threads.join_within(STOP_LIMIT)
     }
 }
 

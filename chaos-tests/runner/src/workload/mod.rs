@@ -24,11 +24,12 @@ pub mod transactions;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use duolog_checker::history::messages::MessageTopic;
 use duolog_checker::history::{PartitionKey, Topic};
-use duolog_checker::recorder::Recorder;
+use duolog_checker::recorder::{Recorder, wait_until};
 
 use crate::client::Bootstrap;
 use crate::load::Load;
@@ -129,5 +130,43 @@ impl Threads {
             ended.map_err(|error| error.context(name))?;
         }
         Ok(())
+    }
+
+    /// Like [`Threads::join`], for threads with calls that have no timeout. Fails, and leaves them running, if they exceed `limit`.
+    pub fn join_within(self, limit: Duration) -> Result<()> {
+        self.stop.now();
+        let running = || self.handles.iter().find(|(_, handle)| !handle.is_finished());
+        wait_until(limit, || running().is_none());
+        if let Some((name, _)) = running() {
+            bail!("{name} is blocked in a call to its client library: it has not stopped within {} s", limit.as_secs());
+        }
+        self.join()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_blocked_thread_is_named_instead_of_joined() {
+        let (_sender, blocked) = mpsc::channel::<()>();
+        let mut threads = Threads::default();
+        threads.spawn("the consumer".into(), move |_| Ok(blocked.recv()?));
+        let error = threads.join_within(Duration::ZERO).unwrap_err();
+        assert!(error.to_string().starts_with("the consumer is blocked"), "{error}");
+    }
+
+    #[test]
+    fn a_thread_that_stops_in_time_reports_its_own_error() {
+        let mut threads = Threads::default();
+        threads.spawn("the producer".into(), |stop| {
+            wait_until(Duration::from_secs(60), || stop.is_requested());
+            bail!("rejected")
+        });
+        let error = threads.join_within(Duration::from_secs(30)).unwrap_err();
+        assert_eq!(format!("{error:#}"), "the producer: rejected");
     }
 }
