@@ -4,21 +4,14 @@
 
 use super::view::MessageView;
 use crate::check::Findings;
-use crate::history::Subject;
 use crate::history::messages::{Form, Outcome};
 
 const PROPERTY: &str = "message_delays";
 
-/// The broker and the history round to milliseconds on different clocks.
-const ROUNDING_MS: u64 = 2;
-/// A guest sets its clock at each boot, from a hardware clock with whole seconds.
-const GUEST_CLOCK_ERROR_MS: u64 = 1_000;
-
 pub fn check(view: &MessageView, findings: &mut Findings) {
-    let margin_ms = if view.run.subject == Subject::Emulated { GUEST_CLOCK_ERROR_MS } else { ROUNDING_MS };
     for (time_ms, spot, value, by) in view.given() {
         if let Some(Form::Delayed { due_ms }) = view.sends.get(&value).map(|sends| sends.form)
-            && time_ms + margin_ms < due_ms
+            && time_ms + view.clock_error_ms() < due_ms
         {
             let text = format!("{by} received {value} at {time_ms} ms, {} ms too early", due_ms - time_ms);
             findings.at_spot(PROPERTY, view, spot, text);

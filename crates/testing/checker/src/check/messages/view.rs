@@ -4,7 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::messages::{End, Form, MessageEvent, MessagePosition, MessageTopic, Outcome};
 use crate::history::remoting::RemotingEvent;
-use crate::history::{Event, History, Run, Value};
+use crate::history::{Event, History, Run, Subject, Value};
+
+/// The broker and the history round to milliseconds on different clocks.
+const ROUNDING_MS: u64 = 2;
+/// A guest sets its clock at each boot, from a hardware clock with whole seconds.
+const GUEST_CLOCK_ERROR_MS: u64 = 1_000;
 
 pub struct MessageView<'a> {
     pub run: &'a Run,
@@ -148,6 +153,11 @@ impl<'a> MessageView<'a> {
             partitions.into_iter().all(|partition| ends_read.get(&(*topic, partition)) == Some(&true))
         });
         view
+    }
+
+    /// How early a deadline in cluster time may pass on the history's clock.
+    pub fn clock_error_ms(&self) -> u64 {
+        if self.run.subject == Subject::Emulated { GUEST_CLOCK_ERROR_MS } else { ROUNDING_MS }
     }
 
     /// Whether the message has an acknowledgement that was not rejected.

@@ -8,9 +8,6 @@ use crate::check::Findings;
 use crate::check::messages::view::{Delivery, MessageView};
 use crate::history::messages::Outcome;
 
-/// The broker and the history round to milliseconds on different clocks.
-const ROUNDING_MS: u64 = 2;
-
 pub fn check(view: &MessageView, findings: &mut Findings) {
     for (spot, deliveries) in &view.deliveries_at {
         let mut ordered: Vec<_> = deliveries.iter().map(|at| view.deliveries[*at]).collect();
@@ -18,7 +15,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         for pair in ordered.windows(2) {
             let (first, second) = (pair[0], pair[1]);
             let until_ms = until_ms(view, &first);
-            if first.receipt != second.receipt && second.time_ms + ROUNDING_MS < until_ms {
+            if first.receipt != second.receipt && second.time_ms + view.clock_error_ms() < until_ms {
                 let text = format!(
                     "{} was delivered at {} ms (attempt {}) and at {} ms (attempt {}), though invisible until {until_ms} ms",
                     first.value, first.time_ms, first.attempt, second.time_ms, second.attempt
@@ -52,8 +49,8 @@ fn until_ms(view: &MessageView, delivery: &Delivery) -> u64 {
 mod tests {
     use crate::check::fixture::messages::{INVISIBLE_MS, NORMAL};
     use crate::check::fixture::{Fixture, finds, passes};
-    use crate::history::Fault;
     use crate::history::messages::Outcome;
+    use crate::history::{Fault, Subject};
 
     #[test]
     fn concurrent_delivery_to_two_consumers() {
@@ -65,6 +62,25 @@ mod tests {
             if is_early {
                 finds(&fixture, "message_invisible");
                 fixture.fault_of_leader(start_ms + later_ms - 10, Fault::Clock);
+                finds(&fixture, "message_invisible");
+            } else {
+                passes(&fixture);
+            }
+        }
+    }
+
+    #[test]
+    fn only_guests_may_differ_by_the_error_of_their_clocks() {
+        for (subject, early_ms, is_early) in
+            [(Subject::Temporary, 15, true), (Subject::Emulated, 15, false), (Subject::Emulated, 1_001, true)]
+        {
+            let mut fixture = Fixture::clean();
+            fixture.history.run.subject = subject;
+            let (spot, _) = fixture.first_final(NORMAL);
+            let start_ms = fixture.start_ms(spot);
+            fixture.move_first(spot, 2_000, Outcome::Ok);
+            fixture.deliver_again(spot, start_ms, start_ms + 2_000 - early_ms);
+            if is_early {
                 finds(&fixture, "message_invisible");
             } else {
                 passes(&fixture);
