@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use serde::Serialize;
 
-use super::view::FaultAt;
+use super::view::{FaultAt, overlap};
 use super::{Findings, View};
 use crate::history::{DefaultClient, Event, Fault, Subject};
 
@@ -68,14 +68,14 @@ impl Waits {
 }
 
 pub fn check(view: &View, findings: &mut Findings) {
-    let silences = Vec::from_iter(view.faults.iter().filter(|fault| is_silent(view, fault)).map(period));
+    let silences = Vec::from_iter(view.faults.iter().filter(|fault| is_silent(view, fault)).map(FaultAt::period));
     let outages = outages(view);
     let mut waits = Waits::default();
     for (client, wait) in view.history.events.iter().filter_map(|event| waits.observe(event)) {
         let checked = longest_part_outside(&wait, &outages);
         let checked_ms = checked.end - checked.start;
         if checked_ms > LIMIT_MS && view.history.run.subject == Subject::Temporary {
-            let faults = view.faults.iter().filter(|fault| overlap(&period(fault), &checked));
+            let faults = view.faults.iter().filter(|fault| overlap(&fault.period(), &checked));
             let faults = Vec::from_iter(faults.map(|fault| format!("{} of node {}", fault.fault.as_str(), fault.node)));
             let text = format!(
                 "a {} with default settings waited {checked_ms} ms from {} ms although a quorum was healthy; \
@@ -99,22 +99,14 @@ pub fn check(view: &View, findings: &mut Findings) {
 
 /// The periods in which the limit does not apply, by their start.
 fn outages(view: &View) -> Vec<Range<u64>> {
-    let healthy_ms = Vec::from_iter(view.history.events.iter().filter_map(|event| match event {
-        Event::Healthy { time_ms } => Some(*time_ms),
-        _ => None,
-    }));
-    let until_healthy = |fault: &FaultAt| {
-        let Range { start, end } = period(fault);
-        start..healthy_ms.iter().copied().find(|time_ms| *time_ms >= end).unwrap_or(end)
-    };
-    let impairments = Vec::from_iter(view.faults.iter().map(|fault| (fault, until_healthy(fault))));
+    let impairments = Vec::from_iter(view.faults.iter().map(|fault| (fault, view.until_healthy(fault))));
     let outage = |fault: &FaultAt| {
         let peers =
             impairments.iter().filter(|(other, span)| other.node != fault.node && span.contains(&fault.time_ms));
         if ends_quorum(fault.fault, peers.map(|(other, _)| other.fault), view.history.run.node_count as usize) {
-            return Some(until_healthy(fault));
+            return Some(view.until_healthy(fault));
         }
-        is_silent(view, fault).then(|| period(fault))
+        is_silent(view, fault).then(|| fault.period())
     };
     view.faults.iter().filter_map(outage).collect()
 }
@@ -137,14 +129,6 @@ fn ends_quorum(fault: Fault, mut faults_of_peers: impl Iterator<Item = Fault>, n
         Fault::Links => faults_of_peers.filter(|other| *other == Fault::Links).count() + 1 >= node_count,
         own => disables(own) && (node_count == 1 || faults_of_peers.any(disables)),
     }
-}
-
-fn period(fault: &FaultAt) -> Range<u64> {
-    fault.time_ms..fault.end_ms.unwrap_or(u64::MAX)
-}
-
-fn overlap(one: &Range<u64>, other: &Range<u64>) -> bool {
-    one.start < other.end && other.start < one.end
 }
 
 fn longest_part_outside(wait: &Range<u64>, outages: &[Range<u64>]) -> Range<u64> {

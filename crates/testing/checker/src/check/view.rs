@@ -9,6 +9,8 @@ pub struct View<'a> {
     pub history: &'a History,
     pub acks: Vec<Ack>,
     pub faults: Vec<FaultAt>,
+    /// The times at which all nodes were found healthy.
+    healthy_ms: Vec<u64>,
     /// The rounds in which a majority lost power: from the cut until the machines were started again.
     pub blackouts: Vec<Range<u64>>,
     /// Per partition, the records of the final read in the order of reading: (offset, value).
@@ -45,12 +47,23 @@ pub struct FaultAt {
     pub end_ms: Option<u64>,
 }
 
+impl FaultAt {
+    pub fn period(&self) -> Range<u64> {
+        self.time_ms..self.end_ms.unwrap_or(u64::MAX)
+    }
+}
+
+pub fn overlap(one: &Range<u64>, other: &Range<u64>) -> bool {
+    one.start < other.end && other.start < one.end
+}
+
 impl<'a> View<'a> {
     pub fn new(history: &'a History) -> View<'a> {
         let mut view = View {
             history,
             acks: Vec::new(),
             faults: Vec::new(),
+            healthy_ms: Vec::new(),
             blackouts: Vec::new(),
             finals: BTreeMap::new(),
             final_by_offset: BTreeMap::new(),
@@ -94,6 +107,12 @@ impl<'a> View<'a> {
         self.faults.first().map_or(0, |fault| fault.time_ms)
     }
 
+    /// The period of a fault, and of the recovery from it.
+    pub fn until_healthy(&self, fault: &FaultAt) -> Range<u64> {
+        let Range { start, end } = fault.period();
+        start..self.healthy_ms.iter().copied().find(|time_ms| *time_ms >= end).unwrap_or(end)
+    }
+
     pub fn final_value(&self, partition_key: PartitionKey, offset: i64) -> Option<Value> {
         self.final_by_offset.get(&partition_key)?.get(&offset).copied()
     }
@@ -124,6 +143,7 @@ impl<'a> View<'a> {
                     fault.end_ms = Some(time_ms);
                 }
             }
+            Event::Healthy { time_ms } => self.healthy_ms.push(time_ms),
             Event::FinalRecord { partition_key, offset, value } => {
                 self.finals.entry(partition_key).or_default().push((offset, value));
                 self.final_by_offset.entry(partition_key).or_default().entry(offset).or_insert(value);

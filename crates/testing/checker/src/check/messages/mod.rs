@@ -36,7 +36,7 @@ pub fn check(records: &View, findings: &mut Findings) {
     lost::check(&view, &records.faults, findings);
     after_ack::check(&view, findings);
     attempts::check(&view, findings);
-    invisible::check(&view, findings);
+    invisible::check(&view, records, findings);
     order::check(&view, findings);
     transactions::check(&view, findings);
     delays::check(&view, findings);

@@ -7,7 +7,7 @@ use crate::history::remoting::RemotingEvent;
 use crate::history::{Event, History, Run, Subject, Value};
 
 /// The broker and the history round to milliseconds on different clocks.
-const ROUNDING_MS: u64 = 2;
+pub const ROUNDING_MS: u64 = 2;
 /// A guest sets its clock at each boot, from a hardware clock with whole seconds.
 const GUEST_CLOCK_ERROR_MS: u64 = 1_000;
 

@@ -1,21 +1,26 @@
 //! Checks that a delivered message is not redelivered within its invisible time, as last changed by its consumer.
-//! A wrong wall clock excuses nothing.
+//! A wrong wall clock excuses nothing. Only guests may be early: by the error of their clocks, and across a fault.
 //!
 //! The broker delivers between request and response. The time is therefore measured from the request of the earlier
 //! delivery or change to the response of the later delivery. A change with an unknown outcome allows both times.
 
 use crate::check::Findings;
-use crate::check::messages::view::{Delivery, MessageView};
+use crate::check::messages::view::{Delivery, MessageView, ROUNDING_MS};
+use crate::check::view::{View, overlap};
 use crate::history::messages::Outcome;
 
-pub fn check(view: &MessageView, findings: &mut Findings) {
+pub fn check(view: &MessageView, records: &View, findings: &mut Findings) {
+    let impairments = Vec::from_iter(records.faults.iter().map(|fault| records.until_healthy(fault)));
     for (spot, deliveries) in &view.deliveries_at {
         let mut ordered: Vec<_> = deliveries.iter().map(|at| view.deliveries[*at]).collect();
         ordered.sort_by_key(|delivery| (delivery.attempt, delivery.time_ms));
         for pair in ordered.windows(2) {
             let (first, second) = (pair[0], pair[1]);
             let until_ms = until_ms(view, &first);
-            if first.receipt != second.receipt && second.time_ms + view.clock_error_ms() < until_ms {
+            // After a boot or a change of leader, another clock ends the invisible time than the one that began it.
+            let has_fault = impairments.iter().any(|period| overlap(period, &(first.start_ms..second.time_ms)));
+            let margin_ms = if has_fault { view.clock_error_ms() } else { ROUNDING_MS };
+            if first.receipt != second.receipt && second.time_ms + margin_ms < until_ms {
                 let text = format!(
                     "{} was delivered at {} ms (attempt {}) and at {} ms (attempt {}), though invisible until {until_ms} ms",
                     first.value, first.time_ms, first.attempt, second.time_ms, second.attempt
@@ -70,16 +75,22 @@ mod tests {
     }
 
     #[test]
-    fn only_guests_may_differ_by_the_error_of_their_clocks() {
-        for (subject, early_ms, is_early) in
-            [(Subject::Temporary, 15, true), (Subject::Emulated, 15, false), (Subject::Emulated, 1_001, true)]
-        {
+    fn only_guests_may_be_early_and_only_across_a_fault() {
+        for (subject, has_fault, early_ms, is_early) in [
+            (Subject::Temporary, true, 15, true),
+            (Subject::Emulated, false, 15, true),
+            (Subject::Emulated, true, 15, false),
+            (Subject::Emulated, true, 1_001, true),
+        ] {
             let mut fixture = Fixture::clean();
             fixture.history.run.subject = subject;
             let (spot, _) = fixture.first_final(NORMAL);
             let start_ms = fixture.start_ms(spot);
-            fixture.move_first(spot, 2_000, Outcome::Ok);
-            fixture.deliver_again(spot, start_ms, start_ms + 2_000 - early_ms);
+            fixture.move_first(spot, 1_500, Outcome::Ok);
+            fixture.deliver_again(spot, start_ms, start_ms + 1_500 - early_ms);
+            if has_fault {
+                fixture.fault_of_leader(start_ms + 100, Fault::Kill);
+            }
             if is_early {
                 finds(&fixture, "message_invisible");
             } else {
