@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use duolog_checker::check::{self, Verdict};
 use duolog_checker::history::{Event, History, Origin, Run, Subject};
 use duolog_checker::recorder::{Recorder, wait_until};
 use duolog_kafka_client::Address;
@@ -28,7 +27,7 @@ use crate::load::Load;
 use crate::observe::Leaders;
 use crate::report::{ReportNotes, progress};
 use crate::run::clients::{self, Workloads};
-use crate::run::{Outcome, STEP_LIMIT_BASE, losses, origin, store};
+use crate::run::{CompletedRun, Outcome, STEP_LIMIT_BASE, losses, origin};
 use crate::watchdog::Watchdog;
 use crate::workload::messages::{self, Messages};
 use crate::workload::topics::{self, ConfigNames};
@@ -119,22 +118,16 @@ pub fn run(mut settings: Settings, on_fault: &dyn Fn(&Event)) -> Result<Outcome>
     // The timeline omits the wait for the confirmation.
     Arc::get_mut(&mut target.shared).expect("no client has started").recorder = Arc::new(Recorder::start());
 
-    let mut remarks = ReportNotes::default();
-    let history = target.test(&Interrupt::listen(target.shared.prefix.clone())?, on_fault, &mut remarks);
+    let mut completed = target.test(&Interrupt::listen(target.shared.prefix.clone())?, on_fault);
     progress("deleting the topics and groups of the run");
     if let Err(error) = removal::remove(&target.shared, &deployment) {
         let note = format!("some topics or groups {}… remain: {error:#}", target.shared.prefix);
         progress(&note);
-        remarks.notes.push(note);
+        if let Ok(completed) = &mut completed {
+            completed.remarks.notes.push(note);
+        }
     }
-    let history = history?;
-    let findings = check::check(&history);
-    if settings.keep || findings.verdict() != Verdict::Passed {
-        std::fs::create_dir_all(&settings.dir)?;
-        store(&history, &settings.dir.join("history.jsonl"))?;
-        remarks.kept = Some(settings.dir.clone());
-    }
-    Ok(Outcome { history, findings, remarks })
+    completed?.check(&settings.dir, settings.keep)
 }
 
 fn shared(settings: &Settings, deployment: &Deployment, admin_api: Option<&AdminApi>) -> Result<Shared> {
@@ -157,7 +150,7 @@ fn shared(settings: &Settings, deployment: &Deployment, admin_api: Option<&Admin
 }
 
 impl Target<'_> {
-    fn test(&self, interrupt: &Interrupt, on_fault: &dyn Fn(&Event), remarks: &mut ReportNotes) -> Result<History> {
+    fn test(&self, interrupt: &Interrupt, on_fault: &dyn Fn(&Event)) -> Result<CompletedRun> {
         let Self { settings, deployment, shared, nodes, .. } = self;
         let Settings { workloads, commands, duration, .. } = settings;
         let (recorder, leaders) = (&*shared.recorder, &Arc::new(Leaders::default()));
@@ -189,8 +182,9 @@ impl Target<'_> {
         progress("waiting for the clients, and reading everything back");
         let watchdog = Watchdog::start(STEP_LIMIT_BASE + *duration, format!("the topics {}… remain", shared.prefix));
         clients.end_load();
-        clients.finish(shared, &watchdog)?;
-        clients::read_back(shared, &watchdog, remarks);
+        let client_error = clients.finish(shared, &watchdog).err();
+        let mut remarks = ReportNotes::default();
+        clients::read_back(shared, &watchdog, &mut remarks);
         if self.admin_api.is_some() {
             watchdog.begin("the loss reports");
             let members = nodes.iter().map(|node| node.id).collect();
@@ -211,12 +205,9 @@ impl Target<'_> {
             records_per_second: Some(workloads.records_per_second),
             origin: Some(self.origin.clone()),
         };
-        Ok(History {
-            run,
-            topics: shared.topics.clone(),
-            message_topics: shared.message_topics.clone(),
-            events: recorder.take(),
-        })
+        let (topics, message_topics) = (shared.topics.clone(), shared.message_topics.clone());
+        let history = History { run, topics, message_topics, events: recorder.take() };
+        Ok(CompletedRun { history, remarks, client_error })
     }
 
     /// Runs rounds until the duration has passed and every fault has occurred.

@@ -121,6 +121,7 @@ impl Clients {
     }
 
     /// Waits for outstanding records and messages, probes each topic, and stops all clients.
+    /// Returns the first error of a client. The other clients still finish, because the checks need their events.
     pub fn finish(self, shared: &Arc<Shared>, watchdog: &Watchdog) -> Result<()> {
         let Self { messages, readers, observers, producers, transactions, shares, check_back, compacted, defaults } =
             self;
@@ -129,7 +130,7 @@ impl Clients {
         watchdog.begin("the Kafka producers and the probes");
         let finished = finished.and(quiesce(shared, producers));
         watchdog.begin("the RocketMQ consumers");
-        let finished = finished.and_then(|()| messages.map_or(Ok(()), Messages::drain));
+        let finished = finished.and(messages.map_or(Ok(()), Messages::drain));
         watchdog.begin("the share group");
         let finished = finished.and(shares.map_or(Ok(()), Shares::finish));
         watchdog.begin("the check-back transactions");
@@ -139,10 +140,9 @@ impl Clients {
         watchdog.begin("the compacted topic");
         let finished = finished.and(compacted.map_or(Ok(()), Compacted::finish));
         watchdog.begin("the readers to stop");
-        readers.join()?;
+        let finished = finished.and(readers.join());
         watchdog.begin("the observers to stop");
-        observers.join()?;
-        finished
+        finished.and(observers.join())
     }
 }
 

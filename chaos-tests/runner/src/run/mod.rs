@@ -3,15 +3,15 @@
 pub mod clients;
 pub(crate) mod losses;
 pub(crate) mod origin;
+mod outcome;
 
-use std::fs::{self, File};
-use std::io::{BufWriter, Write};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use duolog_checker::check::{self, Findings, Verdict};
+use anyhow::Result;
+use duolog_checker::check;
 use duolog_checker::history::{BucketCounts, Event, History, Run, Subject, Sync};
 use duolog_checker::recorder::{Recorder, wait_until};
 
@@ -26,6 +26,8 @@ use crate::watchdog::Watchdog;
 use crate::workload::messages::{self, Messages};
 use crate::workload::{Shared, check_back, shares, topics, transactions};
 use clients::Workloads;
+pub(crate) use outcome::CompletedRun;
+pub use outcome::Outcome;
 
 /// The first startup includes the elections of all groups, on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -71,12 +73,6 @@ pub struct Settings {
     pub scenario: Option<Scenario>,
     pub power_cuts: Option<power_cuts::Settings>,
     pub keep: bool,
-}
-
-pub struct Outcome {
-    pub history: History,
-    pub findings: Findings,
-    pub remarks: ReportNotes,
 }
 
 /// Runs the test. Calls `progress` with status messages and `on_fault` for each fault.
@@ -142,7 +138,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     clients.end_load();
     let backup_limit = BACKUP_LIMIT_MIN.max(settings.duration / 2);
     let recovered = recover(&shared, context.cluster, backup_limit, &watchdog);
-    let finished = clients.finish(&shared, &watchdog);
+    let client_error = clients.finish(&shared, &watchdog).err();
     recovered?;
     if !must_join_under_load {
         watchdog.begin("the membership change");
@@ -209,19 +205,11 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     };
     let (topics, message_topics) = (shared.topics.clone(), shared.message_topics.clone());
     let history = History { run, topics, message_topics, events: shared.recorder.take() };
-    let findings = check::check(&history);
-    if settings.keep || finished.is_err() || findings.verdict() != Verdict::Passed {
-        store(&history, &settings.dir.join("history.jsonl"))?;
-        remarks.kept = Some(settings.dir.clone());
-    } else {
+    let outcome = CompletedRun { history, remarks, client_error }.check(&settings.dir, settings.keep)?;
+    if outcome.remarks.kept.is_none() {
         fs::remove_dir_all(&settings.dir)?;
     }
-    // A loss often makes a client fail. The violation then says more than the client's error.
-    match finished {
-        Err(error) if findings.verdict() == Verdict::Violated => remarks.notes.push(format!("{error:#}")),
-        finished => finished?,
-    }
-    Ok(Outcome { history, findings, remarks })
+    Ok(outcome)
 }
 
 fn shared(settings: &Settings, cluster: &Cluster) -> Shared {
@@ -289,10 +277,4 @@ fn inspect_bucket(shared: &Shared, cluster: &Cluster, remarks: &mut ReportNotes)
 fn start_messages(shared: &Arc<Shared>, cluster: &Cluster) -> Result<Messages> {
     let groups = cluster.broker_groups_of(&messages::topics::remoting().name, START_LIMIT)?;
     Messages::start_on_loopback(shared, &cluster.rocketmq_ports(), &cluster.remoting_ports(), groups)
-}
-
-pub(crate) fn store(history: &History, file: &Path) -> Result<()> {
-    let mut to = BufWriter::new(File::create(file).with_context(|| format!("cannot write {}", file.display()))?);
-    history.write(&mut to)?;
-    Ok(to.flush()?)
 }
