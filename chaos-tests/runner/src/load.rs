@@ -14,6 +14,8 @@ const SLOWDOWN: u32 = 5;
 const SLOWDOWN_EMULATED: u32 = 20;
 /// Emulated nodes take seconds to respond. Clients that time out earlier only repeat their requests, and keep them overloaded.
 const TIME_SCALE_EMULATED: u32 = 5;
+/// Three guests on two cores serve about 30 requests per second. The messages of all gRPC producers would take about 20 of them.
+const GRPC_PRODUCERS_DIVISOR_EMULATED: u32 = 2;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Load {
@@ -48,6 +50,11 @@ impl Load {
     /// Scales an interval of the full load.
     pub fn interval(self, full: Duration) -> Duration {
         full * self.slowdown()
+    }
+
+    /// How many times fewer gRPC producers run than under the full load.
+    pub fn grpc_producers_divisor(self) -> u32 {
+        if self == Self::Emulated { GRPC_PRODUCERS_DIVISOR_EMULATED } else { 1 }
     }
 
     /// How many times longer clients wait for the nodes than under the full load.

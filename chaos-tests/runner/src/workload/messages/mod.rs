@@ -80,7 +80,7 @@ impl Messages {
             is_present: Box::new(|_| true),
             topics: shared.message_topics.clone(),
             remoting_groups,
-            producers_divisor: 1,
+            producers_divisor: shared.load.grpc_producers_divisor(),
             slowdown: shared.load.slowdown(),
             time_scale: shared.load.time_scale(),
             invisible: shared.load.timeout(INVISIBLE),
