@@ -52,6 +52,7 @@ fn read(source: &Shared, node: &RestoredNode, reads: &[ReadBack]) -> Result<Vec<
         prefix: source.prefix.clone(),
         topics,
         message_topics,
+        is_compacted_paused: false.into(),
         recorder: Arc::new(Recorder::start()),
         ..*source
     });

@@ -144,6 +144,7 @@ fn shared(settings: &Settings, deployment: &Deployment, admin_api: Option<&Admin
         topics,
         load,
         with_bucket: false,
+        is_compacted_paused: false.into(),
         recorder: Arc::new(Recorder::start()),
     };
     Ok(shared.with_prefix(&removal::prefix(*seed)))

@@ -226,6 +226,7 @@ fn shared(settings: &Settings, cluster: &Cluster) -> Shared {
         message_topics: if *with_messages { messages::topics::all(settings.load, settings.seed) } else { Vec::new() },
         load: settings.load,
         with_bucket: settings.with_bucket,
+        is_compacted_paused: false.into(),
         recorder: Arc::new(Recorder::start()),
     }
 }

@@ -3,7 +3,9 @@
 //! The records are large. So segments fill quickly, and followers write them directly (ADR 0058).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Sender};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -76,7 +78,11 @@ fn produce(shared: &Shared, stop: &Stop) -> Result<()> {
                 break;
             }
         }
-        if wait_until(PAUSE, || stop.is_requested()) {
+        wait_until(PAUSE, || stop.is_requested());
+        while shared.is_compacted_paused.load(Ordering::Relaxed) && !stop.is_requested() {
+            sleep(POLL);
+        }
+        if stop.is_requested() {
             break;
         }
     }

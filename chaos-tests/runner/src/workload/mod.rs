@@ -45,6 +45,8 @@ pub struct Shared {
     pub load: Load,
     /// Whether the run has tiered topics and backups.
     pub with_bucket: bool,
+    /// While it is set, the producer of the compacted topic sends nothing.
+    pub is_compacted_paused: AtomicBool,
     pub recorder: Arc<Recorder>,
 }
 

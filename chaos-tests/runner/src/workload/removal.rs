@@ -206,6 +206,7 @@ mod tests {
             topics,
             load: Load::Full,
             with_bucket: false,
+            is_compacted_paused: false.into(),
             recorder: Arc::new(Recorder::start()),
         };
         let shared = shared.with_prefix("run-");

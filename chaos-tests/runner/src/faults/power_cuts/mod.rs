@@ -9,6 +9,7 @@
 mod activity;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -158,6 +159,8 @@ impl PowerCuts<'_, '_> {
 
     /// Returns false if the cluster has not recovered from the previous round.
     fn round(&mut self, (activity, scope): (Activity, Scope)) -> Result<bool> {
+        // The large records take all CPU that the guests have left, and slow nodes reject a split.
+        self.context.shared.is_compacted_paused.store(activity == Activity::Split, Ordering::Relaxed);
         if !self.wait_recovered()? {
             return Ok(false);
         }
