@@ -45,7 +45,7 @@ impl GroupCoordinator {
             let host = self.metadata.host_of(partition)?;
             // Without the carried offset, the consumer only repeats messages.
             if let Ok(Some(carried)) = ask(&self.replicas, host, query, deadline(LEADER_WAIT)).await {
-                commit(self, group, &[(partition, carried)].into()).await;
+                commit(self, group, [(partition, carried)].into()).await;
             }
             let committed = self.fetch_at_coordinator(group, Some(vec![partition])).await?.pop();
             if committed.is_none() {
@@ -58,11 +58,10 @@ impl GroupCoordinator {
 
 /// Commits the offsets that pulls have carried since the last call.
 pub(crate) async fn commit_all(service: GroupCoordinator, term: Arc<LeaderTerm>) {
-    let commits = term.pulls.all_carried().into_iter().map(|(group, offsets)| {
+    let commits = term.pulls.carrying_groups().into_iter().map(|group| {
         let (service, term) = (service.clone(), term.clone());
         let commit: BoxFuture<'static, ()> = Box::pin(async move {
-            commit(&service, &group, &offsets).await;
-            term.pulls.remove_carried(&group, &offsets);
+            term.pulls.commit_carried(&group, |offsets| commit(&service, &group, offsets)).await;
         });
         commit
     });
@@ -70,8 +69,8 @@ pub(crate) async fn commit_all(service: GroupCoordinator, term: Arc<LeaderTerm>)
 }
 
 /// After a failure, the consumer's periodic commit stores the offset.
-async fn commit(service: &GroupCoordinator, group: &GroupId, offsets: &CarriedOffsets) {
-    if let Err(error) = try_commit(service, group, offsets).await {
+async fn commit(service: &GroupCoordinator, group: &GroupId, offsets: CarriedOffsets) {
+    if let Err(error) = try_commit(service, group, &offsets).await {
         tracing::debug!(consumer_group = %group, %error, "failed to commit the offsets that pulls have carried");
     }
 }

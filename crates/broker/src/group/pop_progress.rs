@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use duolog_leader::pop::{PopQueue, QueueKind};
 use duolog_record::group::GroupId;
 use duolog_state::reader;
 use duolog_types::TopicPartition;
-use futures_util::future::{BoxFuture, try_join_all};
 use serde::{Deserialize, Serialize};
 
 use super::stored_progress::{CommitSource, StoredProgress, TopicUse};
@@ -14,7 +12,6 @@ use super::{GroupCoordinator, coordinator};
 use crate::clock::deadline;
 use crate::error::{BrokerError, ItemResult};
 use crate::partition::leader_query::{Leader, LeaderQuery, ask_hosts};
-use crate::replica::term::published::PublishedOffset;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -69,29 +66,6 @@ impl LeaderQuery for DeleteQueues {
     type Response = ();
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<()> {
-        let Self(group, partitions) = self;
-        let mut deletions: Vec<BoxFuture<'_, ItemResult<()>>> = Vec::new();
-        for partition in partitions {
-            leader.term.pulls.forget_carried(&group, partition);
-            // A loaded queue may not have stored its cursor yet.
-            if leader.term.queues.find(&group, partition).is_some()
-                || reader::pop_cursor(&*leader.replica.tables(), partition, &group)?.is_some()
-            {
-                deletions.push(Box::pin(delete_queue(leader, &group, partition)));
-            }
-        }
-        try_join_all(deletions).await.map(drop)
+        leader.term.delete_progress(&self.0, &self.1).await
     }
-}
-
-async fn delete_queue(leader: &Leader<'_>, group: &GroupId, partition: TopicPartition) -> ItemResult<()> {
-    let Leader { replica, term, .. } = leader;
-    let load = || {
-        let state = reader::pop_state(&*replica.tables(), partition, group)?;
-        let queue = PopQueue::load(group.clone(), partition, replica.log_start(partition)?, state);
-        let now = replica.clock().now();
-        Ok((queue, PublishedOffset::nothing(now, None, now), None))
-    };
-    let handle = term.queues.queue(QueueKind::Pop, group, partition, load).await?;
-    term.delete_queue(&mut *handle.lock().await).await
 }

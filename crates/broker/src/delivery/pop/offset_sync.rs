@@ -25,7 +25,6 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use super::ack::{LedQueue, led};
 use crate::delivery::{PopService, lite};
 use crate::error::{BrokerError, ItemResult};
 use crate::group::resume_offset;
@@ -239,14 +238,7 @@ impl PopService {
         Box::pin(async move {
             let replica = self.replicas.get(host)?;
             let term = replica.served_term(Instant::now() + PARK_MAX).await?;
-            for partition in replica.partitions_with(|_| true)? {
-                term.pulls.forget_carried(group, partition);
-                let cursor = reader::pop_cursor(&*replica.tables(), partition, group)?;
-                if cursor.is_some() {
-                    let LedQueue { term, handle, .. } = led(self, group, partition).await?;
-                    term.delete_queue(&mut *handle.lock().await).await?;
-                }
-            }
+            term.delete_progress(group, &replica.partitions_with(|_| true)?).await?;
             // A split after this point copies the deletions.
             match reader::last_split(&*replica.tables())? {
                 Some(split) if split.intent.child > last_host => Err(BrokerError::LeaderNotAvailable),
@@ -286,17 +278,16 @@ pub(crate) fn idle_consumers(
 
 /// Deletes the queues of the [`idle_consumers`].
 pub(crate) async fn expire_idle(service: PopService, term: Arc<LeaderTerm>) {
-    if let Err(error) = delete_idle(&service, &term.replica).await {
+    if let Err(error) = delete_idle(&service, &term).await {
         tracing::error!(broker_group = %term.replica.id(), %error, "failed to scan for idle consumers");
     }
 }
 
-async fn delete_idle(service: &PopService, replica: &Replica) -> ItemResult<()> {
+async fn delete_idle(service: &PopService, term: &LeaderTerm) -> ItemResult<()> {
     let Some(now) = service.replicas.expiry_time() else { return Ok(()) };
-    for (group, partition) in disk_read::cold(|| idle_consumers(service, replica, now)).await? {
+    for (group, partition) in disk_read::cold(|| idle_consumers(service, &term.replica, now)).await? {
         tracing::info!(consumer_group = %group, %partition, "expiring an idle consumer of a broadcasting group");
-        let LedQueue { term, handle, .. } = led(service, &group, partition).await?;
-        term.delete_queue(&mut *handle.lock().await).await?;
+        term.delete_progress(&group, &[partition]).await?;
     }
     Ok(())
 }

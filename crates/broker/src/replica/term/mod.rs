@@ -8,6 +8,7 @@
 //! and tasks share. The rules are in the services, and `node/leader_tasks.rs` lists the tasks.
 
 mod acked;
+mod deletion;
 pub(crate) mod groups;
 pub(crate) mod locks;
 mod offsets_feed;

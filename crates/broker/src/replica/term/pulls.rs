@@ -1,6 +1,6 @@
 //! What the leader of a partition remembers between the pulls of a consumer group.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use duolog_leader::pop::Position;
@@ -8,6 +8,7 @@ use duolog_record::group::GroupId;
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::RwLock;
 
 /// The most groups with carried offsets. The others rely on their periodic commits.
 const GROUPS_MAX: usize = 100_000;
@@ -34,6 +35,8 @@ pub(crate) struct Handover {
 #[derive(Default)]
 pub(crate) struct Pulls {
     carried: Mutex<BTreeMap<GroupId, CarriedOffsets>>,
+    /// Shared by the commits of carried offsets. A deletion takes it alone, so no commit of a deleted offset is in flight.
+    commits: RwLock<()>,
     /// At most one per pop queue.
     pub(crate) handovers: Mutex<HashMap<(GroupId, TopicPartition), Handover>>,
 }
@@ -52,22 +55,32 @@ impl Pulls {
         self.carried.lock().get(group)?.get(&partition).copied()
     }
 
-    pub(crate) fn all_carried(&self) -> BTreeMap<GroupId, CarriedOffsets> {
-        self.carried.lock().clone()
+    pub(crate) fn carrying_groups(&self) -> Vec<GroupId> {
+        self.carried.lock().keys().cloned().collect()
     }
 
-    /// Drops the offset of deleted progress, which its commit would bring back.
-    pub(crate) fn forget_carried(&self, group: &GroupId, partition: TopicPartition) {
-        if let Some(carried) = self.carried(group, partition) {
-            self.remove_carried(group, &[(partition, carried)].into());
+    /// Passes a group's offsets to `commit`. Then it removes those that no later pull has replaced.
+    pub(crate) async fn commit_carried<F: Future>(&self, group: &GroupId, commit: impl FnOnce(CarriedOffsets) -> F) {
+        let _in_flight = self.commits.read().await;
+        let Some(offsets) = self.carried.lock().get(group).cloned() else { return };
+        commit(offsets.clone()).await;
+        self.remove_carried(group, |partition, carried| offsets.get(partition) == Some(carried));
+    }
+
+    /// Drops the offsets of deleted progress, and waits for their commit in flight.
+    pub(super) async fn forget_carried(&self, group: &GroupId, partitions: &[TopicPartition]) {
+        // An offset stays until its commit has ended.
+        if self.carried.lock().contains_key(group) {
+            let _alone = self.commits.write().await;
+            let deleted: BTreeSet<&TopicPartition> = partitions.iter().collect();
+            self.remove_carried(group, |partition, _| deleted.contains(partition));
         }
     }
 
-    /// Removes these offsets, unless later pulls have replaced them.
-    pub(crate) fn remove_carried(&self, group: &GroupId, removed: &CarriedOffsets) {
+    fn remove_carried(&self, group: &GroupId, is_removed: impl Fn(&TopicPartition, &Carried) -> bool) {
         let mut groups = self.carried.lock();
         let Some(offsets) = groups.get_mut(group) else { return };
-        offsets.retain(|partition, carried| removed.get(partition) != Some(&*carried));
+        offsets.retain(|partition, carried| !is_removed(partition, carried));
         if offsets.is_empty() {
             groups.remove(group);
         }

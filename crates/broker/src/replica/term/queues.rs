@@ -346,7 +346,7 @@ impl LeaderTerm {
     }
 
     /// Deletes a group's state in a partition. Current holders of the queue are rejected and start fresh on retry.
-    pub(crate) async fn delete_queue(&self, queue: &mut Queue) -> ItemResult<()> {
+    pub(super) async fn delete_queue(&self, queue: &mut Queue) -> ItemResult<()> {
         let group = queue.pop.group().clone();
         let partition = queue.pop.partition();
         let mut update = PopUpdate::new(group.clone(), partition);

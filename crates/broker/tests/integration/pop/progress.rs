@@ -8,7 +8,7 @@ use duolog_broker::api::progress::{Backlog, Detail, KnownGroup, MessageStatus};
 use duolog_broker::api::{ConfigEdit, GroupError, GroupId, RunningConsumers, TopicRef};
 use duolog_events::Selection;
 use duolog_record::consumer_protocol::encode_assignment;
-use duolog_simulator::{pass, scenario};
+use duolog_simulator::{DiskTiming, pass, scenario};
 use duolog_types::events::Category;
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 
@@ -262,6 +262,32 @@ fn carried_offset_undoes_no_deletion() {
         pass(SYNC);
         assert_eq!(node.committed("g"), None, "after the deletion of the {deleted}");
     }
+}
+
+#[scenario]
+fn commit_of_a_carried_offset_in_flight_undoes_no_deletion() {
+    const INTERVAL: Duration = Duration::from_millis(50);
+    let disk = DiskTiming::default();
+    let node = Node::start_with(|settings, options| {
+        settings.consumer_offset_interval = INTERVAL;
+        options.log.driver = disk.driver();
+    });
+    node.create_topic("t", &[]);
+    node.send_each(&["0", "1", "2"]);
+    let (groups, first) = (node.broker.groups(), partition(&node.broker));
+    commit_as_puller(&node, "g", first, 0).unwrap();
+    pull_two(&node, 2, Some(2));
+    disk.slow_down(6 * INTERVAL);
+    // The carried offset loses against this commit, and its next attempt follows the deletion.
+    let id = group();
+    let commit = groups.commit_at_coordinator(&id, vec![(first, Offset(1))]);
+    let delete = async {
+        tokio::time::sleep(2 * INTERVAL).await;
+        groups.delete_group(group()).await
+    };
+    assert_eq!(node.runtime.block_on(async { tokio::join!(commit, delete) }), (Ok(()), Ok(())));
+    pass(SYNC);
+    assert_eq!(node.committed("g"), None);
 }
 
 #[scenario]
