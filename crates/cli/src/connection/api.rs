@@ -159,7 +159,16 @@ impl Api {
             }
             let may_recover = rejection.is_some() || self.retry == Retry::Always;
             if !may_recover || left() < BACKOFF + ATTEMPT_MIN {
-                return Err(rejection.unwrap_or_else(|| no_node(&unreachable)));
+                return Err(rejection.unwrap_or_else(|| match nodes.len() - unreachable.len() {
+                    0 => no_node(&unreachable),
+                    _ => Error {
+                        code: ErrorCode::Unavailable,
+                        message: format!(
+                            "{}; the time limit ended before another node was tried",
+                            unreachable.join("; ")
+                        ),
+                    },
+                }));
             }
             tokio::time::sleep(BACKOFF).await;
         }
@@ -271,6 +280,19 @@ mod tests {
         assert_eq!(post(Retry::Never, &[&[UNAVAILABLE, OK]]), Err(ErrorCode::Unavailable));
         assert_eq!(post(Retry::Unavailable, &[&[LOST], &[OK]]), Err(ErrorCode::TimedOut));
         assert_eq!(post(Retry::Always, &[&[LOST, LOST, OK]]), Ok(7));
+    }
+
+    #[test]
+    fn nodes_that_were_not_tried_are_not_called_silent() {
+        let silent = [(); 2].map(|()| TcpListener::bind(("127.0.0.1", 0)).unwrap());
+        let message = |count: usize| {
+            let nodes = silent[..count].iter().map(|node| node.local_addr().unwrap().to_string().parse().unwrap());
+            let limit = Duration::from_millis(50);
+            let api = Api::new(nodes.collect(), Security::default(), limit).with(limit, Retry::Never);
+            crate::terminal::run::block_on(async { Ok(api.get::<()>("/x").await.unwrap_err().message) }).unwrap()
+        };
+        assert!(message(1).starts_with("no node responds"));
+        assert!(message(2).ends_with("the time limit ended before another node was tried"));
     }
 
     #[test]
