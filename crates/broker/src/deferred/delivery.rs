@@ -180,7 +180,6 @@ fn due(
 /// Waits until an acknowledged item is applied. That may never happen if it is not committed and the term ends.
 pub(super) async fn applied(replica: &Replica, sequenced: Sequenced) {
     if let Some((_, index)) = sequenced.entry {
-        // The watch closes when the node stops.
-        let _ = replica.group().applied().wait_for(|mark| mark.is_some_and(|mark| mark.index >= index.0)).await;
+        replica.wait_applied(index).await;
     }
 }

@@ -1,15 +1,19 @@
 //! Inspection of local replicas: disk usage and idempotent producers.
 
+use std::time::Duration;
+
 use duolog_state::reader;
 use duolog_state::rows::ProducerRow;
 use duolog_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
-use crate::error::ItemResult;
+use crate::error::{BrokerError, ItemResult};
 use crate::metadata::image::TopicRef;
 use crate::partition::PartitionService;
 use crate::partition::read::reader::EpochCheck;
 use crate::replica::PARK_MAX;
+
+const APPLY_WAIT: Duration = Duration::from_secs(5);
 
 /// The data directory of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,6 +101,13 @@ impl PartitionService {
         let reader = self.reader(&topic, partition)?;
         let any_replica = EpochCheck { current_leader_epoch: None, allows_follower: true };
         reader.check_replica(any_replica, Instant::now() + PARK_MAX).await?;
+        // The leader acknowledges a batch before it applies it.
+        if reader.replica.leadership().is_self
+            && let Some((_, last)) = reader.replica.group().last_entry()
+            && timeout(APPLY_WAIT, reader.replica.wait_applied(last)).await != Ok(true)
+        {
+            return Err(BrokerError::LeaderNotAvailable);
+        }
         let rows = reader::producers(&*reader.replica.tables(), reader.partition)?;
         let view = |(id, row): (_, ProducerRow)| ProducerView {
             id,

@@ -168,9 +168,7 @@ impl ReplicaManager {
                     None => sleep(POLL_INTERVAL).await,
                 }
             };
-            let mut applied = replica.group().applied();
-            let reached = applied.wait_for(|mark| mark.is_some_and(|mark| mark.index >= last.0)).await;
-            reached.is_ok().then_some(term)
+            replica.wait_applied(last).await.then_some(term)
         };
         tokio::time::timeout_at(deadline, caught_up).await.ok().flatten()
     }

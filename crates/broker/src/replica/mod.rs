@@ -231,6 +231,11 @@ impl Replica {
         self.group().current_leadership()
     }
 
+    /// Waits until an entry is applied. False if the replica closes first.
+    pub(crate) async fn wait_applied(&self, index: LogIndex) -> bool {
+        self.group().applied().wait_for(|mark| mark.is_some_and(|mark| mark.index >= index.0)).await.is_ok()
+    }
+
     /// Whether this node leads and is not suspended. A new leader may still wait for its barrier.
     pub(crate) fn accepts_requests(&self) -> bool {
         self.leadership().is_self && !self.group().is_suspended()

@@ -111,10 +111,10 @@ pub(super) async fn append(service: &TransactionService, request: WriteMarkers) 
         last = last.max(wait(&replica, response, deadline).await?.entry);
     }
     // The producer's next transaction must not find this one open in the applied state.
-    if let Some((_, index)) = last {
-        let mut applied = replica.group().applied();
-        let reached = applied.wait_for(|mark| mark.is_some_and(|mark| mark.index >= index.0)).await;
-        reached.map_err(|_| replica.not_leader())?;
+    if let Some((_, index)) = last
+        && !replica.wait_applied(index).await
+    {
+        return Err(replica.not_leader());
     }
     Ok(())
 }

@@ -9,11 +9,11 @@ use duolog_broker::{Broker, BrokerError};
 use duolog_record::patch::set_timestamp;
 use duolog_record::{BatchBuilder, Compression, RecordBatch, TimestampKind};
 use duolog_simulator::{TICK, scenario};
-use duolog_types::{ProducerEpoch, TimestampMs};
+use duolog_types::{ProducerEpoch, ProducerId, TimestampMs};
 use futures_util::future::{join, try_join_all};
 use tokio::time::{Instant, advance, sleep};
 
-use crate::common::{Node, TIMEOUT, until};
+use crate::common::{Node, TIMEOUT, topic, until};
 
 const ALL: Acks = Acks::All { timeout: TIMEOUT };
 
@@ -61,6 +61,17 @@ fn samples_show_traffic_and_latency_in_the_mode_of_the_topic() {
     let topics = node.broker.topic_activity().unwrap();
     let topic = topics[&node.broker.metadata().topic(&TopicRef::Name("t".to_owned())).unwrap().id];
     assert!(topic.rates.records_in > 0.0 && topic.produce_latency.is_some_and(|latency| latency.count == 1));
+}
+
+#[scenario]
+fn producers_of_a_partition_show_every_acknowledged_batch() {
+    let node = Node::with_topic(&[("duolog.flush", "async")]);
+    for sequence in 0..3 {
+        let builder = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), sequence);
+        produce(&node, "t", batch(builder, &[1], 1), ALL).unwrap();
+        let producers = node.runtime.block_on(node.broker.partitions().producers(topic(), 0)).unwrap();
+        assert_eq!(Vec::from_iter(producers.iter().map(|producer| producer.last_sequence)), [sequence]);
+    }
 }
 
 #[scenario]

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use crate::support::groups::{SUBSCRIPTION, simple_commit, stable_group};
 use crate::support::names::{group, name, text};
 use crate::support::transactions::Producer;
-use crate::support::{Client, EPOCH, TestNode, TestServer, batch, configured_node, eventually, three_nodes, topic_ref};
+use crate::support::{Client, EPOCH, TestNode, TestServer, batch, configured_node, eventually, three_nodes};
 use duolog_simulator::scenario;
 use duolog_types::{Acl, AclOperation, AclResourceType, BrokerGroupId, NodeId};
 use kafka_protocol::ResponseError;
@@ -338,8 +338,6 @@ async fn log_dirs_and_producers_are_described() {
     writer.epoch = client.call(5, writer.end(true)).await.producer_epoch;
     writer.wait_for(&server.node, "CompleteCommit").await;
     client.call(12, writer.produce(&[77; 10])).await;
-    let producers = || server.node.run(server.node.partitions().producers(topic_ref("t"), 0)).unwrap();
-    eventually("the batch is applied", || producers()[0].transaction_start.is_some()).await;
     let topic = TopicRequest::default().with_name(name("t")).with_partition_indexes(vec![0, 9]);
     let response = client.call(0, DescribeProducersRequest::default().with_topics(vec![topic])).await;
     let [known, unknown] = &response.topics[0].partitions[..] else { panic!("{response:?}") };

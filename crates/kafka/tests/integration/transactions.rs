@@ -240,7 +240,7 @@ async fn operator_can_abort_but_not_commit() {
     let (server, mut client, open) = with_transactions().await;
     client.call(12, open.produce(&[1])).await;
     let producers = || server.node.run(server.node.partitions().producers(topic_ref("t"), 0)).unwrap();
-    eventually("the batch is applied", || !producers().is_empty()).await;
+    assert_eq!(producers().len(), 1);
     for (topic, is_commit, expected) in [("t", true, 42), ("no", false, 3), ("t", false, 0)] {
         assert_eq!(write_marker(&mut client, &open, topic, is_commit).await, expected, "{topic}, {is_commit}");
     }
