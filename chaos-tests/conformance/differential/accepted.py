@@ -1,4 +1,4 @@
-"""The differences that are accepted. Each has a row with its reason in docs/internals/testing.md; the test does not start otherwise.
+"""The differences that are accepted. Each has a row with its reason in docs/reference/kafka.md; the test does not start otherwise.
 
 A rule takes a session.Difference. Keep it as narrow as its reason.
 """
@@ -8,7 +8,7 @@ from pathlib import Path
 from compare import ABSENT
 from values import DUOLOG, KAFKA, SIDES
 
-DOCS = Path(__file__).resolve().parents[3] / "docs" / "internals" / "testing.md"
+DOCS = Path(__file__).resolve().parents[3] / "docs" / "reference" / "kafka.md"
 SECTION = "## Accepted differences"
 LONG_MAX = str(2**63 - 1)
 

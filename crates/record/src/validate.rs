@@ -1,7 +1,7 @@
 //! Validation of a produced batch: every record is read before the batch is stored.
 //!
 //! The checks and their order follow Kafka 4.4.0 (`ProduceRequest.validateRecords`, `UnifiedLog`, `LogValidator`), so a batch
-//! with several faults gets the same error. `docs/internals/testing.md` lists where Duolog is stricter.
+//! with several faults gets the same error. `docs/reference/kafka.md` lists where Duolog is stricter.
 
 use std::io::{self, Write};
 use std::ops::RangeInclusive;

@@ -27,7 +27,7 @@ pub fn run() -> Result<()> {
     step("features", || report(features::check()?))?;
     step("source files", || report(sources::check(&sources)))?;
     step("tests that the docs name", || {
-        let lessons = std::fs::read_to_string(build::root().join("docs/internals/lessons.md"))?;
+        let lessons = std::fs::read_to_string(build::root().join("docs/internals/testing.md"))?;
         report(named_tests::check(&sources, &lessons))
     })?;
     step("paths that the docs name", || report(named_paths::check(&build::root(), &site::read_pages()?)))?;

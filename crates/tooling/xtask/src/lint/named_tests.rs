@@ -1,4 +1,5 @@
-//! Tests that must exist: `raft_must_01_…` to `raft_must_14_…` for the requirements of ADR 0002, and those that `docs/internals/lessons.md` names.
+//! Tests that must exist: `raft_must_01_…` to `raft_must_14_…` for the rules in `docs/internals/openraft.md`, and
+//! those that `docs/internals/testing.md` names.
 
 use std::collections::BTreeSet;
 
