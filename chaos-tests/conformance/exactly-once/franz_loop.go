@@ -32,7 +32,8 @@ func main() {
 	fmt.Println("fenced")
 }
 
-// Reports a refused connection as a timeout, which the client always retries: see findings/franz-go-coordinator-lookup-gives-up.sh.
+// Reports a refused connection as a timeout, which the client always retries.
+// franz-go 1.22.2 gives up a request to a coordinator when two lookups in a row are refused.
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	connection, err := (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, network, address)
 	if errors.Is(err, syscall.ECONNREFUSED) {

@@ -1,5 +1,5 @@
 //! An `LD_PRELOAD` library for chaos tests. It simulates slow, hung and failing disks, the loss of unflushed data, wall
-//! clock errors, DNS outages and a stalled reader of the output (ADR 0022).
+//! clock errors, DNS outages and a stalled reader of the output.
 //!
 //! The library wraps C library functions. It keeps a copy of the durable data in a shadow directory:
 //!

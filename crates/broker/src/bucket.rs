@@ -1,4 +1,4 @@
-//! The catalog's row about the bucket, and the check that all nodes use the same bucket (ADR 0064).
+//! The catalog's row about the bucket, and the check that all nodes use the same bucket.
 //!
 //! The *marker* is a small object that the catalog names. A node that does not find it has another bucket. It could not read
 //! what the others upload, so nothing is uploaded while such a node responds.
@@ -126,7 +126,7 @@ impl ReplicaManager {
         Box::pin(async move { target.await.map_err(|error| error.to_string()) })
     }
 
-    /// Whether this node's last check has found another writer, and the bucket was not adopted since (ADR 0075).
+    /// Whether this node's last check has found another writer, and the bucket was not adopted since.
     pub(crate) fn has_other_writer(&self) -> bool {
         let stop_epoch = self.stop_epoch.load(Ordering::Relaxed);
         stop_epoch > 0 && !self.bucket_state().is_ok_and(|state| state.epoch >= stop_epoch)

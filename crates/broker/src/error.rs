@@ -204,7 +204,7 @@ pub enum BrokerError {
 pub enum NotLeaderCause {
     /// No quorum has confirmed the leader in time, or it transfers its leadership.
     NoLease,
-    /// The leader is suspended (ADR 0090).
+    /// The leader is suspended.
     Suspended,
     /// The sequencer's queue is full. Only a node of version 0.1.0 sends it.
     InboxFull,

@@ -3,7 +3,9 @@
 //! A front end calls the services of a [`Broker`] with the types of [`api`]. This crate knows no wire protocol.
 //!
 //! A future is compiled in every crate that polls it. An operation off the message path that several crates call
-//! therefore returns a boxed future (ADR 0040).
+//! therefore returns a boxed future.
+//!
+//! An operation is a method of its service. There is no trait in between: see "Why" in `docs/internals/testing.md`.
 #![warn(missing_docs)]
 
 pub mod api;

@@ -1,4 +1,4 @@
-//! The limiter that enforces client quotas on one node, for all front ends. See ADR 0036.
+//! The limiter that enforces client quotas on one node, for all front ends.
 //!
 //! Clients that share a quota share a token bucket. A bucket refills at the quota's rate and holds at most [`BURST`] of
 //! it. A request may overdraw the bucket. The throttle time is the time until the balance is zero again.

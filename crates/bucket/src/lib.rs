@@ -1,4 +1,4 @@
-//! The bucket, which holds backups and tiered storage (ADR 0064).
+//! The bucket, which holds backups and tiered storage.
 //!
 //! ```text
 //! <prefix>/data/<object id>    written once, and read back before anything names it

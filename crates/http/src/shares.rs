@@ -1,4 +1,4 @@
-//! The connections and the memory of requests that read or write records (ADR 0081).
+//! The connections and the memory of requests that read or write records.
 //!
 //! They share three quarters of the connections. The rest stays free for probes, metrics and administration.
 

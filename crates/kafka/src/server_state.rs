@@ -86,8 +86,8 @@ impl ServerState {
     }
 
     /// Returns the cluster view for a client: the reachable nodes, and those that the response needs. Admin clients query every
-    /// listed node, and fail if one is dead. librdkafka sees all nodes, because its idempotent producer fails if one disappears
-    /// (ADR 0008). A node that cannot reach a majority lists all nodes, or its clients would never query another one.
+    /// listed node, and fail if one is dead. librdkafka sees all nodes, because its idempotent producer fails if one disappears.
+    /// A node that cannot reach a majority lists all nodes, or its clients would never query another one.
     pub(crate) fn cluster(&self, context: &RequestContext, is_needed: impl Fn(NodeId) -> bool) -> KafkaCluster {
         let mut cluster = self.broker.metadata().cluster();
         let own = self.broker.node_id();

@@ -1,10 +1,12 @@
-//! Cluster links: mirrors of another cluster's topics, with the same offsets (ADR 0087). The source is Kafka or Duolog.
+//! Cluster links: mirrors of another cluster's topics, with the same offsets. The source is Kafka or Duolog.
 //!
 //! - `copy`: the leader of each data group fetches the records of its partitions;
 //! - `sync`: the leader of the system group copies topics, configs, group offsets and ACLs;
 //! - `admin`: the operations of an administrator, on any node.
 //!
 //! Nothing is written to the source.
+//!
+//! See "Why" in `docs/design/links.md`.
 #![warn(missing_docs)]
 
 mod admin;

@@ -1,4 +1,4 @@
-//! The layer below TLS on every port: sockets on TCP or on a simulated network (ADR 0077).
+//! The layer below TLS on every port: sockets on TCP or on a simulated network.
 //!
 //! The sockets are enums, so the code above them is compiled once, and TCP needs no dynamic call.
 #![warn(missing_docs)]

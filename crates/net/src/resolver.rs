@@ -1,7 +1,10 @@
-//! The resolver of the other nodes' host names. It keeps the last good addresses while DNS fails (ADR 0090).
+//! The resolver of the other nodes' host names. It keeps the last good addresses while DNS fails.
 //!
 //! Every connection attempt starts a lookup, so nothing is cached while DNS responds quickly. A lookup has a thread of its own,
 //! because `getaddrinfo` cannot be cancelled, and must not hold a runtime's blocking threads.
+//!
+//! The addresses are only in memory. Links and the identity provider get no old address, which another host may have
+//! taken.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -6,8 +6,8 @@
 //!                 └─▶ StateMachine ─▶ ReplicatedState (applied only when flushed here)
 //! ```
 //!
-//! A node runs a [`group::RaftGroup`] for each of its replicas, each on a shard thread. `docs/adr/0002-openraft.md` lists
-//! the invariants and their tests.
+//! A node runs a [`group::RaftGroup`] for each of its replicas, each on a shard thread. `docs/internals/openraft.md`
+//! lists the invariants and their tests.
 //!
 //! Each module imports only earlier ones: `util`, `types`, `local`, `transport`, `storage`, `group`, `maintenance`, `lifecycle`.
 #![warn(missing_docs)]

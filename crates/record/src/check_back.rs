@@ -1,4 +1,4 @@
-//! The record headers of check-back (ADR 0068), and the steps that they stand for.
+//! The record headers of check-back, and the steps that they stand for.
 
 use serde::{Deserialize, Serialize};
 

@@ -150,7 +150,7 @@ impl CommittedOffset {
     pub const PULL_METADATA: &str = "duolog.pull";
     const RESET_PREFIX: &str = "duolog.reset:";
 
-    /// The metadata of a pending reset that has redirected this many pulls (ADR 0053).
+    /// The metadata of a pending reset that has redirected this many pulls.
     #[must_use]
     pub fn reset_metadata(redirects: u32) -> String {
         format!("{}{redirects}", Self::RESET_PREFIX)
@@ -168,7 +168,7 @@ impl CommittedOffset {
         Self { offset, leader_epoch: None, is_epoch_stale: false, metadata, commit_timestamp, expire_timestamp: None }
     }
 
-    /// An offset that a link has copied from another cluster, whose epochs mean nothing here (ADR 0087).
+    /// An offset that a link has copied from another cluster, whose epochs mean nothing here.
     #[must_use]
     pub fn copied(offset: Offset, metadata: String, commit_timestamp: TimestampMs) -> Self {
         Self { is_epoch_stale: true, ..Self::new(offset, metadata, commit_timestamp) }

@@ -1,4 +1,4 @@
-//! The batches of a mirror topic, which has the offsets of its source (ADR 0087).
+//! The batches of a mirror topic, which has the offsets of its source.
 //!
 //! A copied batch may have fewer records than offsets. An empty batch spans offsets that have no committed record.
 

@@ -1,9 +1,11 @@
-//! What the clients of a node share: memory pools and connections (ADR 0081).
+//! What the clients of a node share: memory pools and connections.
 //!
 //! A [`Client`] is a connection. It takes a [`Reservation`] from a pool before it allocates memory. Its *owner* is its user, or
 //! its address if it is anonymous. No connection and no owner can take all of a pool.
 //!
-//! The request log names the clients whose requests are slow or rejected (ADR 0103).
+//! The request log names the clients whose requests are slow or rejected.
+//!
+//! See "Memory" in `docs/design/node.md`.
 #![warn(missing_docs)]
 
 mod client;

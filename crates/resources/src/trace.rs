@@ -1,6 +1,8 @@
-//! What a request has waited for (ADR 0103).
+//! What a request has waited for.
 //!
 //! Code that waits leaves a note for the request that is being polled. Outside of a [`Traced`] future, notes are discarded.
+//!
+//! A trace as a parameter would change most signatures. A note does not cross tasks.
 
 use std::cell::RefCell;
 use std::fmt::Display;

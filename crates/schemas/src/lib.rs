@@ -1,4 +1,4 @@
-//! Shows keys and values as JSON, with the schemas of a Confluent-compatible registry (ADR 0106).
+//! Shows keys and values as JSON, with the schemas of a Confluent-compatible registry.
 //!
 //! ```text
 //! | 0x00 | schema id: 4 bytes, big-endian | Avro, JSON, or Protobuf after its message indexes |

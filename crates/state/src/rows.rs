@@ -60,7 +60,7 @@ pub struct MembershipRow {
     pub body: Vec<u8>,
 }
 
-/// A rebuild of the broker group from a survivor, which may have lacked the last committed entries (ADR 0072).
+/// A rebuild of the broker group from a survivor, which may have lacked the last committed entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rebuild {
     /// It is above the terms of all lost entries, and has no record.
@@ -165,7 +165,7 @@ pub struct ExpiryRow {
     pub is_paused: bool,
 }
 
-/// A recovery from a lost quorum (ADR 0092). The row exists until an operator resumes expiry. Nothing that may be a last copy is
+/// A recovery from a lost quorum. The row exists until an operator resumes expiry. Nothing that may be a last copy is
 /// deleted meanwhile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryRow {

@@ -1,4 +1,4 @@
-//! The validator that accepts or skips sequencer entries. Apply and the leader's append hook both use it (ADR 0006).
+//! The validator that accepts or skips sequencer entries. Apply and the leader's append hook both use it.
 //!
 //! A *run* is (term, n). Its leader opens it with a barrier and numbers its entries 0, 1, 2 …
 //!

@@ -1,4 +1,4 @@
-//! The state machine of a transactional id (ADR 0031). Apply runs it, and the coordinator runs it on a copy of the
+//! The state machine of a transactional id. Apply runs it, and the coordinator runs it on a copy of the
 //! row to respond to requests that change nothing. The results follow Kafka 4.4.0.
 //!
 //! ```text

@@ -1,4 +1,4 @@
-//! Lets a read begin on an async worker, and give it up only for a step that may block (ADR 0030).
+//! Lets a read begin on an async worker, and give it up only for a step that may block.
 //!
 //! The storage crates know no runtime, so the caller leaves its way to give up the worker with the thread.
 

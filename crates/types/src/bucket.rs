@@ -1,4 +1,4 @@
-//! What the replicated state knows about the bucket: its objects, the backups and their schedule (ADR 0064).
+//! What the replicated state knows about the bucket: its objects, the backups and their schedule.
 
 use std::fmt;
 
@@ -76,7 +76,7 @@ pub struct BackupSummary {
     /// The broker groups that it lacks, ascending.
     pub missing_groups: Vec<BrokerGroupId>,
     /// Whether it may have records that the cluster has lost: another writer has left it, or it is the last one before a
-    /// rebuild (ADR 0075). It never expires, and no backup builds on it.
+    /// rebuild. It never expires, and no backup builds on it.
     pub is_adopted: bool,
 }
 

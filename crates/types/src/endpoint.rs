@@ -25,7 +25,7 @@ pub enum Protocol {
     Remoting,
 }
 
-/// The ports at which a remoting listener serves one broker group (ADR 0051).
+/// The ports at which a remoting listener serves one broker group.
 ///
 /// ```text
 /// group 0             │ group 1             │ …

@@ -1,4 +1,6 @@
-//! Feature levels: one number for the stored formats, the rules of apply and the protocol between nodes (ADR 0069).
+//! Feature levels: one number for the stored formats, the rules of apply and the protocol between nodes.
+//!
+//! See "Why" in `docs/design/feature-levels.md`.
 
 use std::fmt;
 #[cfg(feature = "test-util")]
@@ -13,7 +15,7 @@ use crate::version::VERSION;
 pub struct FeatureLevel(pub u8);
 
 impl FeatureLevel {
-    /// The level of version 0.1.0. Lower ones are those of development builds (ADR 0096).
+    /// The level of version 0.1.0. Lower ones are those of development builds.
     pub const FIRST: Self = Self(5);
     /// The level after [`Self::FIRST`]. `docs/operations/upgrades.md` lists its changes.
     pub const SIX: Self = Self(6);

@@ -16,7 +16,7 @@ pub const PRODUCER_BATCHES_REMEMBERED: usize = 5;
 pub const PRODUCER_ID_BLOCK: i64 = 1_000;
 /// Coordinator slots that consumer groups hash to.
 pub const COORDINATOR_SLOTS: u32 = 64;
-/// The topic that shows committed offsets to lag monitors (ADR 0088).
+/// The topic that shows committed offsets to lag monitors.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The names of Kafka's internal topics. No client's topic may have one, because tools would take it for Kafka's.
 pub const RESERVED_TOPIC_NAMES: [&str; 4] =

@@ -1,4 +1,4 @@
-//! Cluster links, which copy the topics of another cluster with their offsets (ADR 0087). The catalog stores these types.
+//! Cluster links, which copy the topics of another cluster with their offsets. The catalog stores these types.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use crate::{EncryptedSecret, LeaderEpoch, Offset, TimestampMs, TopicId};
 /// Maximum links of a cluster.
 pub const LINKS_MAX: usize = 32;
 
-/// A read-only key of DescribeConfigs for a topic: the RocketMQ broker of each partition, in JSON (ADR 0093).
+/// A read-only key of DescribeConfigs for a topic: the RocketMQ broker of each partition, in JSON.
 pub const LAYOUT_KEY: &str = "duolog.link.layout";
 /// A read-only key of DescribeConfigs for a topic: its list of [`PendingState`], in JSON.
 pub const PENDING_KEY: &str = "duolog.link.pending";

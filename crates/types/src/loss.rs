@@ -1,4 +1,4 @@
-//! The names and the states of loss reports (ADR 0101).
+//! The names and the states of loss reports.
 
 use std::fmt;
 use std::str::FromStr;

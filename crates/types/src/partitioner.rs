@@ -1,4 +1,4 @@
-//! The placement of records whose partition the broker chooses (ADR 0073).
+//! The placement of records whose partition the broker chooses.
 
 use std::hash::Hasher;
 use std::sync::Arc;

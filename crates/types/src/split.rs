@@ -1,4 +1,4 @@
-//! Splits of broker groups (ADR 0089). The catalog stores these types.
+//! Splits of broker groups. The catalog stores these types.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The topology: the nodes of the cluster, and the replicas of each broker group (ADR 0059). It is one row of the catalog.
+//! The topology: the nodes of the cluster, and the replicas of each broker group. It is one row of the catalog.
 //!
 //! ```text
 //!  replicas {a b c} ── set_target ─▶ replicas {a b c}, target {a b d} ── complete ─▶ replicas {a b d}

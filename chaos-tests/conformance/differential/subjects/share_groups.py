@@ -36,7 +36,7 @@ def describe(group, case):
         """Kafka's choice among balanced assignments depends on hash order, so only their sizes are compared.
 
         With more members than partitions, the sizes depend on it too, unless every partition gets the same number of members.
-        See findings/kafka-share-assignment-depends-on-topic-id.sh.
+        In Kafka 4.4.0, that order follows from the topic's random id.
         """
         found = without_epochs(response)["groups"][0]
         sizes = [len(topic["partitions"]) for member in found["members"] for topic in member.pop("assignment")["topic_partitions"]]

@@ -11,7 +11,7 @@
 //!
 //! All nodes use the same address for node 1, because addresses are part of the replicated membership. The source node
 //! of a connection is identified by its socket (`socket_owner`). Connections from other processes are clients and are
-//! never affected (ADR 0022).
+//! never affected.
 
 mod relay;
 mod socket_owner;

@@ -1,6 +1,6 @@
 //! A producer that overwrites a few keys of a compacted topic, one record at a time.
 //!
-//! The records are large. So segments fill quickly, and followers write them directly (ADR 0058).
+//! The records are large. So segments fill quickly, and followers write them directly.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -36,7 +36,7 @@ const ACKS_MIN: usize = 100;
 /// The records that await their acknowledgement. The load thus follows the speed of the cluster.
 const OUTSTANDING_MAX: u64 = 5;
 const SMALL: Records = Records { padding_bytes: 0, interval: Duration::from_millis(2) };
-/// A follower writes these without the page cache (ADR 0058).
+/// A follower writes these without the page cache.
 const LARGE: Records = Records { padding_bytes: 300_000, interval: Duration::from_millis(20) };
 /// Only a wait that would never end reaches this limit.
 const LIMIT: Duration = Duration::from_secs(240);
@@ -88,7 +88,7 @@ fn load(
     ready: &AtomicUsize,
 ) -> Vec<Ack> {
     let (sender, acks) = mpsc::channel();
-    // No record may time out: see findings/librdkafka-idempotent-duplicates-after-timeout.sh.
+    // No record may time out: librdkafka 2.12 would then resend others under a new epoch, and duplicate them.
     let mut config = client::producer(bootstrap);
     config.set("message.timeout.ms", "0");
     // No node is paused, so a retry after a timeout would only add to the load.

@@ -1,4 +1,6 @@
-//! Control of the bucket: backups and their schedule, jobs, and the garbage collector (ADR 0064).
+//! Control of the bucket: backups and their schedule, jobs, and the garbage collector.
+//!
+//! See "Why" in `docs/design/bucket.md`.
 
 pub(crate) mod adoption;
 mod backups;

@@ -1,8 +1,11 @@
-//! The detection of another writer under the cluster's prefix: a copy of the cluster, or its own future (ADR 0075).
+//! The detection of another writer under the cluster's prefix: a copy of the cluster, or its own future.
 //!
 //! The owner of a bucket epoch writes one *stamp*, after the catalog has committed that epoch. So a catalog that is read after a
 //! listing explains all of it, however late a request has taken effect. A node that finds anything else writes a *stop stamp* for the
 //! first epoch of the next *era*. That stamp is ahead of every writer, so all stop deleting. An adoption moves the catalog to its epoch.
+//!
+//! Only deletions stop. Backups and uploads go on, because their names are unique. A stamp that cannot be written does
+//! not fail its epoch, because a full bucket needs the collector.
 
 use std::sync::atomic::Ordering;
 

@@ -1,6 +1,8 @@
-//! Changes of a topic on one broker, as RocketMQ's tools request them (ADR 0052).
+//! Changes of a topic on one broker, as RocketMQ's tools request them.
 //!
 //! Each command names the version of the topic that it is based on. So requests for several brokers may run at the same time.
+//!
+//! See "Topics and records" in `docs/design/rocketmq.md`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The steps of a split that the parent's leader takes (ADR 0089). A later leader can repeat each.
+//! The steps of a split that the parent's leader takes. A later leader can repeat each.
 //!
 //! ```text
 //!  catalog:  Begin ──────────────────────────────────▶ Switch ─▶ the child elects a leader

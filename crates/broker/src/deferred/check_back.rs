@@ -1,6 +1,8 @@
-//! Checks of prepared records (ADR 0068). The leader writes them to the check topic, and parks records that are too old.
+//! Checks of prepared records. The leader writes them to the check topic, and parks records that are too old.
 //!
 //! A check is written before it is recorded, so it may be repeated but is never skipped. Nothing here decides a record.
+//!
+//! See "Check-back" in `docs/design/transactions.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Publication of committed records (ADR 0068). The leader gives them their offsets in the order of their verdicts.
+//! Publication of committed records. The leader gives them their offsets in the order of their verdicts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Transaction checks: queries the producers of overdue half messages, and eventually parks the messages (ADR 0105).
+//! Transaction checks: queries the producers of overdue half messages, and eventually parks the messages.
 //!
 //! ```text
 //! due ─▶ claim: other scans skip the message for a short time ─▶ sent ─▶ counted: again after the topic's interval

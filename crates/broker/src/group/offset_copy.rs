@@ -1,4 +1,4 @@
-//! The committed offsets that a link copies from its source (ADR 0087).
+//! The committed offsets that a link copies from its source.
 //!
 //! ```text
 //! read the stored offsets ──▶ read the source's ──▶ compare and set

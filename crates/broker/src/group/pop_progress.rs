@@ -42,7 +42,7 @@ pub(super) async fn delete(service: &GroupCoordinator, group: &GroupId, scope: S
             Some(TopicUse::Members) => false,
             // A Kafka tool may have replaced pop's commit.
             Some(TopicUse::Partitions | TopicUse::Subscription) => true,
-            // A queue may not have a commit yet. In a mirror, that of a trial would hide the copied offsets (ADR 0093).
+            // A queue may not have a commit yet. In a mirror, that of a trial would hide the copied offsets.
             None => is_rocketmq || topic.mirror.is_some(),
         };
         let numbers = (0..topic.row.partitions.len() as u32).filter(|_| may_have_queues);

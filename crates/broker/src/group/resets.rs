@@ -1,4 +1,4 @@
-//! Offset resets, and how they reach consumers that pull from a position in their own memory (ADR 0053).
+//! Offset resets, and how they reach consumers that pull from a position in their own memory.
 //!
 //! ```text
 //!  reset ──▶ pending ── a pull at its offset, after a redirect ──▶ an ordinary committed offset

@@ -1,10 +1,12 @@
-//! Loss reports: what the end of a term may have cost, and the records that a node has saved (ADR 0101).
+//! Loss reports: what the end of a term may have cost, and the records that a node has saved.
 //!
 //! ```text
 //!  a term ends without a seal ─▶ gap: possible ─▶ the leader asks the old voters ─▶ none, or discarded ─▶ export, replay
 //! ```
 //!
 //! The reports of promotions are in the system group, of which every node has a replica.
+//!
+//! See "Loss reports" in `docs/design/replication.md`.
 
 mod evidence;
 pub(crate) mod inquiry;

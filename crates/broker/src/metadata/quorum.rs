@@ -1,4 +1,4 @@
-//! The quorums that this node has lost, and what its clients are told (ADR 0090).
+//! The quorums that this node has lost, and what its clients are told.
 //!
 //! A node cannot tell a cut from the death of the other nodes. It assumes a cut, because only then can its clients be served.
 

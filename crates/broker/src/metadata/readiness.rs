@@ -1,4 +1,4 @@
-//! Readiness (ADR 0061).
+//! Readiness.
 //!
 //! A starting node needs a leader of every broker group, and its own replicas caught up and in sync. Once it has been ready, only
 //! the catalog and the replicas that have been in sync count. So a node stays ready while a replica arrives or leaves, and while

@@ -1,4 +1,4 @@
-//! The broker's part of cluster links: the catalog's links, appends at given offsets, and promotions (ADR 0087).
+//! The broker's part of cluster links: the catalog's links, appends at given offsets, and promotions.
 //!
 //! The crate `link` talks to the sources.
 

@@ -1,4 +1,4 @@
-//! The source's side of a planned promotion: counts the state of topics that no Kafka consumer can read (ADR 0093).
+//! The source's side of a planned promotion: counts the state of topics that no Kafka consumer can read.
 //!
 //! The counts are no snapshot. The link reads them twice, and requires that the topics stand still in between.
 

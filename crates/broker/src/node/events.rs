@@ -1,4 +1,4 @@
-//! The node's part in the event history: the writer, the monitors, and the call that merges all nodes' events (ADR 0102).
+//! The node's part in the event history: the writer, the monitors, and the call that merges all nodes' events.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The tasks of a leader term. They start when its barrier is applied, and are cancelled when it ends (ADR 0078).
+//! The tasks of a leader term. They start when its barrier is applied, and are cancelled when it ends.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Keeps the validation and the recompression of batches from stalling the async workers (ADR 0081).
+//! Keeps the validation and the recompression of batches from stalling the async workers.
 //!
 //! Costly work needs a reservation in the pool of codecs. Its size also bounds how many threads do such work.
 //! What a batch has grown by stays reserved until its ack point. No holder waits for another pool, so the pools cannot deadlock.

@@ -1,4 +1,4 @@
-//! The headers of check-back in a produced record (ADR 0068).
+//! The headers of check-back in a produced record.
 
 use bytes::Bytes;
 use duolog_checksum::crc32c_append;

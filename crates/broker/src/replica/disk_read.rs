@@ -1,4 +1,12 @@
-//! Keeps reads that may touch the disk from stalling the async workers (ADR 0030).
+//! Keeps reads that may touch the disk from stalling the async workers.
+//!
+//! A read at the tail stays inline, because a thread switch costs more. Others use `block_in_place`. With
+//! `spawn_blocking`, the closure would own the locked pop queue and outlive a cancelled request, which loses its
+//! messages. The wait for a permit is the only cancellation point, and its holder never waits for a queue's lock.
+//!
+//! Lookups of single rows and scans of timers stay inline. So does the read of an entry that is evicted after the
+//! decision. On a file system without `RWF_NOWAIT`, every read of a file counts as a miss. A read that holds the last
+//! handle of a deleted file closes it on its worker.
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! The time by which records, offsets and all other state expire (ADR 0074).
+//! The time by which records, offsets and all other state expire.
 
 use duolog_state::reader;
 use duolog_types::TimestampMs;
@@ -11,7 +11,7 @@ impl ReplicaManager {
         reader::expiry(&*self.system().tables()).map_or(true, |row| row.is_some_and(|row| row.is_paused))
     }
 
-    /// Whether a recovery from a lost quorum has paused size limits and deletions in the bucket too (ADR 0092).
+    /// Whether a recovery from a lost quorum has paused size limits and deletions in the bucket too.
     pub(crate) fn has_recovery_hold(&self) -> bool {
         let system = self.system();
         !matches!(reader::recovery(&*system.tables()), Ok(None)) && !system.group().injected_bugs().ignored_hold()

@@ -200,7 +200,7 @@ fn next_of(point: AckPoint, marks: &Watermarks) -> u64 {
     match point {
         AckPoint::Appended => marks.appended_next,
         AckPoint::Flushed => marks.flushed_next,
-        // Followers may write first. The leader must be able to testify to every early acknowledgement (ADR 0101).
+        // Followers may write first. The leader must be able to testify to every early acknowledgement.
         AckPoint::Received => marks.received_next.min(marks.appended_next).max(marks.committed_next),
         AckPoint::Committed => marks.committed_next,
     }

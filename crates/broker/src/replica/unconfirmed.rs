@@ -1,4 +1,4 @@
-//! The last check before a write is acknowledged (ADR 0013).
+//! The last check before a write is acknowledged.
 
 use crate::error::ItemResult;
 use crate::replica::manager::ReplicaManager;

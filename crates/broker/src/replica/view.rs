@@ -1,9 +1,13 @@
-//! The applied state as requests see it: a partition that a split has moved never looks empty (ADR 0095).
+//! The applied state as requests see it: a partition that a split has moved never looks empty.
 //!
 //! One write deletes the partition's rows and adds its tombstone. So a lookup that finds a row has preceded the split, and costs
 //! nothing more. A lookup that finds none reads the tombstone afterwards.
 //!
 //! A scan across partitions is not checked. It omits the moved ones.
+//!
+//! The view is no snapshot, so readers still order their lookups against retention, tiering and compaction. A RocksDB
+//! snapshot would take the database's mutex twice, and pin no log file. One check after each read would cost a lookup
+//! even if it finds its rows, and a reader could forget it.
 
 use std::sync::Arc;
 

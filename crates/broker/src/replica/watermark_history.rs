@@ -1,4 +1,6 @@
-//! A leader's recent watermarks. They tell afterwards where a slow send has waited (ADR 0103).
+//! A leader's recent watermarks. They tell afterwards where a slow send has waited.
+//!
+//! Timestamps per stage and batch would be exact, but add work to the shard. A timer per send would wake the runtime.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! Tiered storage (ADR 0066). The leader uploads batches to the bucket, and every node reads them through its cache.
+//! Tiered storage. The leader uploads batches to the bucket, and every node reads them through its cache.
 
 pub(crate) mod cache;
 pub(crate) mod upload;

@@ -1,4 +1,4 @@
-//! Kafka transactions: the coordinator, and the participants' side of its protocol (ADR 0031).
+//! Kafka transactions: the coordinator, and the participants' side of its protocol.
 //!
 //! ```text
 //!  Produce, TxnOffsetCommit                    InitProducerId, Add…ToTxn, EndTxn
@@ -15,6 +15,8 @@
 //!
 //! Invariant: no transaction hangs. A write is accepted only for a transaction whose marker is still to come, and every
 //! new coordinator repeats the markers of the transactions that are not complete.
+//!
+//! See "Kafka transactions" in `docs/design/transactions.md`.
 
 pub(crate) mod admin;
 pub(crate) mod calls;

@@ -1,4 +1,4 @@
-//! Transactions whose participant is rebuilt from a survivor (ADR 0092).
+//! Transactions whose participant is rebuilt from a survivor.
 //!
 //! ```text
 //!  lost leader:  records 1 ─ abort 1 ─ records 2 ─ …

@@ -1,4 +1,4 @@
-//! Lone senders beside bulk topics that fill the disks of three nodes (ADR 0098). All times are virtual.
+//! Lone senders beside bulk topics that fill the disks of three nodes. All times are virtual.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The admin calls that show and raise the feature level (ADR 0069). Any node serves them.
+//! The admin calls that show and raise the feature level. Any node serves them.
 //!
 //! ```text
 //!  every build supports it ─▶ every node.json has it ─▶ the topology has it ─▶ every broker group has applied it

@@ -1,4 +1,4 @@
-//! The cut of a backup: the last log entry of each broker group at one instant (ADR 0071).
+//! The cut of a backup: the last log entry of each broker group at one instant.
 //!
 //! ```text
 //!  group 1   ── hold: entry 70 ──────────┊─── release: still 70 ──▶

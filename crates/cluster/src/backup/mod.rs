@@ -1,4 +1,4 @@
-//! Backups in the bucket, and the plan of a restore (ADR 0065).
+//! Backups in the bucket, and the plan of a restore.
 //!
 //! ```text
 //! backups/<backup id>.json          the summary; published last, so it marks the backup as complete
@@ -10,6 +10,8 @@
 //!
 //! [`crate::Cluster::write_backup`] uploads a backup. Deliberately absent: the schedule, the retention and the garbage collection,
 //! which belong to the broker.
+//!
+//! See "Backups" in `docs/design/bucket.md`.
 
 mod collect;
 pub(crate) mod cut;

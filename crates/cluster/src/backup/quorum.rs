@@ -1,4 +1,4 @@
-//! The broker groups that a partial backup leaves out (ADR 0076).
+//! The broker groups that a partial backup leaves out.
 
 use std::time::Duration;
 

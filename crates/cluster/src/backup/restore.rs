@@ -1,4 +1,4 @@
-//! Fills an empty data directory with the node's replicas of a restored cluster (ADR 0065).
+//! Fills an empty data directory with the node's replicas of a restored cluster.
 //!
 //! ```text
 //!  restoring.json ─▶ replicas ─▶ replicas.json ─▶ the node's object in the bucket ─▶ rename to node.json

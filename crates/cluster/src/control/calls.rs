@@ -1,4 +1,4 @@
-//! Typed calls between nodes (ADR 0042).
+//! Typed calls between nodes.
 //!
 //! ```text
 //!  Calls::call ─▶ encode ─┬─ another node ─▶ inter-node port ─▶ call server ─┬─▶ registry ─▶ decode ─▶ Call::serve

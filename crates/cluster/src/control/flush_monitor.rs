@@ -1,4 +1,4 @@
-//! The flush monitor: a node is unfit while its disk hangs (ADR 0090).
+//! The flush monitor: a node is unfit while its disk hangs.
 //!
 //! A disk hangs if a log completes no flush for a second, although a quorum has flushed later entries. A flush that only trails
 //! the quorum is a busy disk. If all disks stall, nothing commits, and no node is unfit.

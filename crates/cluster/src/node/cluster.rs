@@ -1,6 +1,6 @@
 //! The public handle to the replication layer of one node.
 //!
-//! Its futures are boxed, so that other crates do not compile openraft and the gRPC client again (ADR 0040).
+//! Its futures are boxed, so that other crates do not compile openraft and the gRPC client again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

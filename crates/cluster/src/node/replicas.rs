@@ -1,4 +1,4 @@
-//! Creates and deletes this node's data replicas as the topology demands (ADR 0059).
+//! Creates and deletes this node's data replicas as the topology demands.
 //!
 //! ```text
 //!  create:  files ─▶ list ─▶ Raft core and tasks

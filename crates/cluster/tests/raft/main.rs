@@ -1,4 +1,4 @@
-//! Tests of the Raft rules, named `raft_must_NN_…` after the numbers in `docs/adr/0002-openraft.md`. Three nodes
+//! Tests of the Raft rules, named `raft_must_NN_…` after the numbers in `docs/internals/openraft.md`. Three nodes
 //! run in virtual time, with real RPCs on a simulated network, and disks that can stall, crash and lose power.
 //!
 //! Tests wait for conditions instead of sleeping. To show that something does *not* happen, a test waits for events

@@ -1,4 +1,4 @@
-//! Writes that bypass the page cache (ADR 0058).
+//! Writes that bypass the page cache.
 //!
 //! ```text
 //!  pages   |         |         |         |         |
@@ -8,6 +8,13 @@
 //!
 //! No page is written both ways, and no byte of an earlier write is repeated. A direct write is not a flush: the
 //! flusher's fdatasync makes all three parts durable.
+//!
+//! A direct write of a partial page would repeat acknowledged bytes, and could undo a concurrent repair. Only followers
+//! write directly, because a leader's consumers read from the page cache. Asynchronous modes do not, because *received*
+//! must not wait for the disk. The first such entry can still wait for the direct writes that are queued before it.
+//!
+//! This saves CPU, and costs a second file descriptor and a buffer of one huge page per active segment. If apply lags
+//! by more than the tail cache, it reads from the disk.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;

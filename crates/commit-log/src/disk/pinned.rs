@@ -1,6 +1,13 @@
-//! Pages of the page cache that a pipe holds while their copy is verified (ADR 0104).
+//! Pages of the page cache that a pipe holds while their copy is verified.
 //!
 //! The kernel cannot evict such a page, so a socket gets the same page that was copied.
+//!
+//! `sendfile` would look the pages up again, and send an evicted one unverified. With a mapping, a read error is
+//! SIGBUS.
+//!
+//! A socket refers to the pages until they are delivered, so log files must never be recycled or get holes punched. If
+//! another process overwrites one, only the client's CRC check notices. `splice` has no flag against waiting for the
+//! disk, so a worker waits if only pages in the middle of a batch are missing.
 
 use std::io::{self, PipeReader, PipeWriter};
 use std::os::fd::{AsRawFd, BorrowedFd};

@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Instant;
 
-/// A multiple of the largest folio. A cut within a folio would zero bytes that a socket may still refer to (ADR 0104).
+/// A multiple of the largest folio. A cut within a folio would zero bytes that a socket may still refer to.
 const STEP_BYTES: u64 = 4 << 20;
 
 /// Has the effect of [`fs::remove_file`].

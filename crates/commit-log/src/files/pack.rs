@@ -440,7 +440,7 @@ impl Pack {
 /// The batches of one partition in a pack, from a location on. They may be dead, and the caller **must verify** them. Blocks.
 ///
 /// It ends early at an unreadable block or a corrupt head. [`crate::CommitLog::read_batches`] reports the cause.
-/// It gives no prefetch advice, because the kernel's own read-ahead is cheaper (ADR 0055).
+/// It gives no prefetch advice, because the kernel's own read-ahead is cheaper.
 pub struct PackRange {
     pack: Arc<Pack>,
     first: BatchLocation,

@@ -49,7 +49,7 @@ pub(crate) struct Pieces {
     pub(crate) continuations: Vec<Continuation>,
 }
 
-/// A part of a frame that is read once everything before it is written (ADR 0099).
+/// A part of a frame that is read once everything before it is written.
 #[derive(Debug)]
 pub(crate) struct Continuation {
     pub(crate) batches: UnreadBatches,

@@ -17,7 +17,7 @@
 //!   enqueued.
 //! - Commits that the broker has not accepted by then are dropped, because the member may continue on another
 //!   connection. They are kept if the member left its group.
-//! - A node with stale metadata closes a connection after a request that any node can serve (ADR 0090). Java and librdkafka
+//! - A node with stale metadata closes a connection after a request that any node can serve. Java and librdkafka
 //!   would otherwise repeat that request on the same connection.
 
 use std::future::poll_fn;

@@ -1,4 +1,4 @@
-//! Responses whose batches are read while they are written (ADR 0099).
+//! Responses whose batches are read while they are written.
 
 use std::rc::Rc;
 use std::time::Duration;

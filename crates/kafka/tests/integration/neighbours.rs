@@ -1,4 +1,4 @@
-//! No client stops another (ADR 0081). All clients here have one owner, which is the hardest case.
+//! No client stops another. All clients here have one owner, which is the hardest case.
 
 use std::rc::Rc;
 use std::time::Duration;

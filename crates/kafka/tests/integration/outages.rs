@@ -1,4 +1,4 @@
-//! A node that clients reach, but that cannot serve them: it is cut off from other nodes, or its disk hangs (ADR 0090).
+//! A node that clients reach, but that cannot serve them: it is cut off from other nodes, or its disk hangs.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Compaction by key: the leader's decisions, which [`Rewrite`] commands replicate (ADR 0034).
+//! Compaction by key: the leader's decisions, which [`Rewrite`] commands replicate.
 //!
 //! A *pass* first maps the keys of the dirty records to their last offsets. It then filters all batches from the log
 //! start. If the key map fills up, the pass ends at that record and another one follows.
@@ -9,6 +9,8 @@
 //! - The last batch of a pass stays, so consumers reach the last stable offset and the log end.
 //! - The last committed record of a pass stays, also if markers follow it. Consumers commit the offset after it, and some
 //!   read until they get it.
+//!
+//! Removing a superseded record is safe at any point, so an abandoned pass needs no undo.
 
 mod key_map;
 mod plan;

@@ -5,8 +5,7 @@
 //!                        clean_end            end
 //! ```
 //!
-//! Partitions have no segments of their own, so Kafka's active segment is derived from arrival times and positions
-//! (ADR 0050).
+//! Partitions have no segments of their own, so Kafka's active segment is derived from arrival times and positions.
 
 use duolog_state::rows::{BatchRow, CompactionRow, Horizon};
 use duolog_state::{StateError, TableReader, reader};

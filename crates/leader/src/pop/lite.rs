@@ -1,4 +1,4 @@
-//! Consumption by lite topic (ADR 0054).
+//! Consumption by lite topic.
 //!
 //! A lite topic is a message group with its own cursor. Its ordering key is the hash of its name. Its pending messages
 //! are in the partition's ordinary deliveries. The partition's cursor stays where the group started or was reset to, and

@@ -1,4 +1,4 @@
-//! The queue of a share group (KIP-932, ADR 0067).
+//! The queue of a share group (KIP-932).
 //!
 //! | state of a record | in the queue |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Refusal of a prepare whose id is taken (ADR 0068). An id is validated against the applied state and the steps in flight.
+//! Refusal of a prepare whose id is taken. An id is validated against the applied state and the steps in flight.
 //!
 //! The whole batch is refused. A producer assumes that a failed batch has used no sequence, and stored no record.
 

@@ -350,7 +350,7 @@ fn group_max_size_is_enforced() {
     }
 }
 
-/// Kafka 4.4.0 does the same: see findings/kafka-static-member-exceeds-group-size.sh.
+/// Kafka 4.4.0 does the same: during a rebalance, its limit counts only the members that have joined.
 #[test]
 fn static_member_that_misses_a_rebalance_stays_beyond_the_size_limit() {
     let mut w = World::with(CoordinatorConfig { group_size_max: 2, ..CoordinatorConfig::default() });

@@ -1,4 +1,4 @@
-//! Commits that wait for their records (ADR 0093).
+//! Commits that wait for their records.
 //!
 //! An application writes its output, and then commits its input. So a commit is stored only when the mirrors have everything that
 //! the source had when the commit was read. Otherwise an input could count as processed after a fail-over, and have no output.

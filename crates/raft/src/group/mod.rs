@@ -84,7 +84,7 @@ pub struct RaftGroup {
     /// Set before the Raft core runs.
     pub(crate) topology: OnceLock<watch::Receiver<Arc<Topology>>>,
     pub(crate) shard: Arc<shards::Shard>,
-    /// The Raft core. It knows neither renewals nor the power-loss guard, so only this module may call it (ADR 0094).
+    /// The Raft core. It knows neither renewals nor the power-loss guard, so only this module may call it.
     raft: ThreadSafe<GroupRaft>,
     /// See [`RaftGroup::stop_core`].
     is_stopping: AtomicBool,

@@ -343,7 +343,7 @@ impl RaftGroup {
     }
 }
 
-/// Builds the openraft configuration. `docs/adr/0002-openraft.md` explains the settings.
+/// Builds the openraft configuration. `docs/internals/openraft.md` has the rules that it must keep.
 pub(crate) fn raft_config(cluster_name: &str, times: RaftTimes, hooks: &Hooks) -> Result<Config, String> {
     let mut config = Config {
         cluster_name: cluster_name.to_owned(),

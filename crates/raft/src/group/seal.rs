@@ -1,4 +1,4 @@
-//! The seal of a term: the log's proof that every acknowledged entry precedes it (ADR 0101).
+//! The seal of a term: the log's proof that every acknowledged entry precedes it.
 //!
 //! ```text
 //!  log:                       elected ── Unseal ──────────────────────── Seal ── the next term finds no gap

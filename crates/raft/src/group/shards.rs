@@ -1,8 +1,8 @@
-//! Shards: the threads that run the broker groups (ADR 0038).
+//! Shards: the threads that run the broker groups.
 //!
 //! A group's Raft core, sequencer, apply and lanes all run on its shard, so an entry passes between them without waking
 //! a thread. Nothing may block there, because the shard also serves the heartbeats of its groups.
-//! A busy append lane moves to the lane threads (ADR 0100).
+//! A busy append lane moves to the lane threads.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! The suspension of a leader that has lost its quorum (ADR 0090).
+//! The suspension of a leader that has lost its quorum.
 //!
 //! A suspended leader serves no client, and its node does not name it. It stays the leader in Raft, so it resumes without an
 //! election if its followers return. Safety never depends on a suspension, only on the lease.

@@ -1,4 +1,4 @@
-//! Disk space monitor (ADR 0047). The free space below the low-water mark is a reserve for the work that frees space:
+//! Disk space monitor. The free space below the low-water mark is a reserve for the work that frees space:
 //!
 //! ```text
 //!  free bytes ──│ mark + ¼ ──│ mark ───────────│ mark / 2 ────────│ mark / 8 ───────── 0

@@ -1,4 +1,4 @@
-//! Whether this node is fit to lead (ADR 0047). Each monitor sets and clears its own reason.
+//! Whether this node is fit to lead. Each monitor sets and clears its own reason.
 //! The leader balancer moves leadership away from a node with any reason.
 
 use std::collections::BTreeMap;

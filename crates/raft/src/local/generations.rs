@@ -1,4 +1,4 @@
-//! The generations of a data directory, which reveal that it was replaced by an older copy (ADR 0049).
+//! The generations of a data directory, which reveal that it was replaced by an older copy.
 //!
 //! ```text
 //!   run a: 1 2 3 │ 4 5     run b: 6 7      a peer remembers b:7

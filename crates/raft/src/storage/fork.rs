@@ -1,4 +1,4 @@
-//! Forks: what a replica leaves for the child of its broker group before it applies a split at index i (ADR 0089).
+//! Forks: what a replica leaves for the child of its broker group before it applies a split at index i.
 //!
 //! ```text
 //!  fork:   links of the log below i ─▶ checkpoint at i - 1 ─▶ fork.json ─▶ the parent applies i

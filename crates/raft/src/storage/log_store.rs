@@ -129,7 +129,7 @@ impl LogStore {
         Self { log, observer, append_hook, guard, scrub, tail_saver, is_follower }
     }
 
-    /// A follower's large `sync/sync` batches need no page cache (ADR 0058).
+    /// A follower's large `sync/sync` batches need no page cache.
     fn caching(&self, entries: &[LogEntry]) -> Caching {
         let bytes: u64 = entries.iter().map(|entry| entry.body.len() as u64).sum();
         let is_recent =

@@ -1,6 +1,8 @@
-//! The choice of the applied entries that a follower drops from the page cache (ADR 0056).
+//! The choice of the applied entries that a follower drops from the page cache.
 //!
 //! Consumers read from the leader. Small batches stay cached, because the cleaner of each replica reads them to pack them.
+//!
+//! The next writes reuse the dropped pages. A new leader reads large batches from before its election from the disk.
 
 use std::ops::Range;
 

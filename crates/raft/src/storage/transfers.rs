@@ -1,4 +1,4 @@
-//! The copies to new replicas, and their throttle (ADR 0062).
+//! The copies to new replicas, and their throttle.
 //!
 //! ```text
 //!  the leader's log   ──── backlog: throttled ────┤ the entry that adds the learner ├──── not throttled ────▶
@@ -8,6 +8,9 @@
 //! throttled.
 //!
 //! After a crash, a data group may have a leader before the node has replayed the catalog. The backlog waits until the rate is known.
+//!
+//! The receiver keeps its packs in the log, because staged ones would need their own recovery and accounting. If a new
+//! leader sends entries instead of a snapshot, those packs are duplicates until the cleaner merges them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;

@@ -1,4 +1,4 @@
-//! One end of a lane for appends, which moves to another thread while it is busy (ADR 0100).
+//! One end of a lane for appends, which moves to another thread while it is busy.
 //!
 //! ```text
 //!  quiet   shard: owner ◀─▶ lane
@@ -6,6 +6,10 @@
 //! ```
 //!
 //! The whole lane moves, with its buffers, so the frames keep their order. The owner starts the relay, and the relay ends itself.
+//!
+//! A quiet lane stays, because each handover wakes a thread. A shard with several workers would pass every entry
+//! between threads, and several connections per follower would need reordering. So one lane uses at most one core. The
+//! simulation has no lane threads: only unit tests and chaos cover the moves.
 
 use std::io;
 use std::pin::pin;

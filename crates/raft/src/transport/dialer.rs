@@ -1,4 +1,4 @@
-//! A node's connections to other nodes, and the addresses that they announce (ADR 0035).
+//! A node's connections to other nodes, and the addresses that they announce.
 //!
 //! A member is dialed at the address that its incarnation announced last, or else at the one in the membership. Nodes
 //! therefore find each other before they have the quorum that updates the membership.

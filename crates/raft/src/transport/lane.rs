@@ -1,4 +1,4 @@
-//! A lane: a connection that carries appends or heartbeats as length-prefixed frames (ADR 0038).
+//! A lane: a connection that carries appends or heartbeats as length-prefixed frames.
 //!
 //! Lanes share the inter-node port with gRPC. The dialer sends [`MAGIC`], and then both sides send frames:
 //!

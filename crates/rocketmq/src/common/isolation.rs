@@ -1,4 +1,4 @@
-//! When an isolated node closes its client connections (ADR 0090).
+//! When an isolated node closes its client connections.
 //!
 //! No error makes a RocketMQ client reconnect. Behind a load balancer, it would stay at a node that serves nothing.
 

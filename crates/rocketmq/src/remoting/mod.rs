@@ -1,7 +1,9 @@
-//! The server of RocketMQ's remoting protocol: name server and brokers for the classic clients (ADR 0039).
+//! The server of RocketMQ's remoting protocol: name server and brokers for the classic clients.
 //!
 //! Each data broker group is one broker, with its own ports on every node. Routes name the group's leader. Any other node
 //! forwards what it cannot serve, over the inter-node port.
+//!
+//! See "Brokers" in `docs/design/rocketmq.md`.
 
 mod access;
 mod api;

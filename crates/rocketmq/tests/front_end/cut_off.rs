@@ -1,4 +1,4 @@
-//! A node that is cut off from the other nodes sends its clients away (ADR 0090).
+//! A node that is cut off from the other nodes sends its clients away.
 
 use std::time::{Duration, Instant};
 

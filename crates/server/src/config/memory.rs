@@ -1,4 +1,4 @@
-//! The memory limit of a node, and its division among the caches and pools (ADR 0081).
+//! The memory limit of a node, and its division among the caches and pools.
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,9 @@
 //! The settings of glibc's allocator.
 
-/// Makes glibc reuse the buffers of requests, entries and reads (ADR 0056). Call it before the node starts its threads.
+/// Makes glibc reuse the buffers of requests, entries and reads. Call it before the node starts its threads.
+///
+/// New pages would take up to a third of the CPU of large reads and writes. A pool of buffers would repeat the
+/// allocator's work, and need size classes and a limit of its own.
 pub(super) fn configure(limit_bytes: usize) {
     /// A smaller block comes from an arena. By itself, glibc gets to this threshold only after it has freed such a block.
     const MAPPED_BYTES_MIN: libc::c_int = 32 << 20;

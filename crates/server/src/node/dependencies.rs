@@ -1,4 +1,4 @@
-//! The state of what the process uses besides its disk and its peers, for the health, the log and the metrics (ADR 0091).
+//! The state of what the process uses besides its disk and its peers, for the health, the log and the metrics.
 //!
 //! The bucket, the links and the file descriptors report their own problems.
 

@@ -1,4 +1,4 @@
-//! An output of log lines that never blocks its callers: a bounded queue, and a thread that writes it (ADR 0091).
+//! An output of log lines that never blocks its callers: a bounded queue, and a thread that writes it.
 
 use std::io::{self, Write};
 use std::sync::Arc;

@@ -45,7 +45,7 @@ fn corrupt_batch_is_reported_and_neither_served_nor_truncated() {
     }
 }
 
-/// Sends the first fetch of the third record. If the page cache has it, the node closes that connection (ADR 0099).
+/// Sends the first fetch of the third record. If the page cache has it, the node closes that connection.
 fn touch_corrupt_record(cluster: &Cluster, node: u64) {
     wait_for("a fetch finds the corruption", || match cluster.node(node).client().fetch(TOPIC, 2, Duration::ZERO) {
         Ok(fetched) => fetched.error_code != NOT_LEADER,

@@ -1,5 +1,5 @@
 //! Goal: after a kill at any moment, the directory holds the state at exactly one applied index, and resuming from it
-//! gives the same state as a full replay (ADR 0003).
+//! gives the same state as a full replay.
 //!
 //! Method: a child process applies a sample log with tiny write buffers, so that memtables are flushed all the time. It
 //! is killed with SIGKILL after a while; the parent opens the directory, compares, and starts the next child on it.

@@ -1,4 +1,4 @@
-//! Prepares, verdicts and checks (ADR 0068). The first prepare of an id and its first verdict win.
+//! Prepares, verdicts and checks. The first prepare of an id and its first verdict win.
 //!
 //! Invariant: an id is in doubt exactly while its message is `Prepared`. Only a verdict or the topic's deletion ends that.
 

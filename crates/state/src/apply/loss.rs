@@ -1,4 +1,4 @@
-//! Applies seals, and records a gap where a term ends without one (ADR 0101).
+//! Applies seals, and records a gap where a term ends without one.
 //!
 //! Listing the partitions of a gap reads each of them, so it is no part of a fail-over. The gap is *pending* until the new leader
 //! asks for the list, or until a command could change the partitions, their configs or their leader epochs.

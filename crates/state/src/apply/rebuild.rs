@@ -1,4 +1,4 @@
-//! Applies the commands of a recovery from a lost quorum (ADRs 0072 and 0092).
+//! Applies the commands of a recovery from a lost quorum.
 
 use duolog_types::events::Event;
 use duolog_types::{Term, TimestampMs};

@@ -1,4 +1,4 @@
-//! Applies the commands of tiered storage (ADR 0066).
+//! Applies the commands of tiered storage.
 //!
 //! Invariants: a partition's runs cover the offsets from its log start to its remote end, without a gap or an overlap. The
 //! local start exceeds the log start only within them. Only a tiered topic has runs.

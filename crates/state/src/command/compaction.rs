@@ -1,4 +1,4 @@
-//! The command that replicates the decisions of compaction (ADR 0034).
+//! The command that replicates the decisions of compaction.
 
 use duolog_record::RecordBatch;
 use duolog_types::{LogIndex, Offset, Term, TopicPartition};

@@ -1,4 +1,4 @@
-//! Catalog commands for cluster links (ADR 0087).
+//! Catalog commands for cluster links.
 
 use duolog_types::link::{Link, Promotion};
 use duolog_types::{Acl, Offset, TimestampMs, TopicId};

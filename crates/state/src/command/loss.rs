@@ -1,4 +1,4 @@
-//! Commands for the seal of a term and for loss reports (ADR 0101).
+//! Commands for the seal of a term and for loss reports.
 
 use duolog_types::topology::ReplicaId;
 use duolog_types::{Term, TimestampMs, TopicId};

@@ -1,4 +1,4 @@
-//! The catalog's commands for splits of broker groups (ADR 0089).
+//! The catalog's commands for splits of broker groups.
 
 use duolog_types::split::SplitIntent;
 use duolog_types::{BrokerGroupId, LogIndex};

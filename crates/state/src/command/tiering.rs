@@ -1,4 +1,4 @@
-//! Commands of tiered storage (ADR 0066).
+//! Commands of tiered storage.
 
 use duolog_types::bucket::ObjectId;
 use duolog_types::{Offset, TopicPartition};
@@ -29,7 +29,7 @@ pub enum TierCommand {
         /// The batch that holds this offset is the first that stays local.
         offset: Offset,
     },
-    /// Moves the local batches of a lost object's runs to a new object (ADR 0075). The response is `Unchanged`
+    /// Moves the local batches of a lost object's runs to a new object. The response is `Unchanged`
     /// if all runs are skipped.
     ///
     /// A run is skipped if its object is fenced, or if it is not the last part of a run in the lost object.

@@ -1,8 +1,11 @@
-//! The check that consecutive batches of a pack equal those of the consume queue, without a row per batch (ADR 0055).
+//! The check that consecutive batches of a pack equal those of the consume queue, without a row per batch.
 //!
 //! A pack holds batches that were live when it was written. Only compaction stores a second batch with the same base offset, or
 //! deletes a row between two others. So from `gaps_end` on, batches whose offsets lead from one row to another without a gap are
 //! the batches of the rows in between.
+//!
+//! The pack's own checksums would not cover the way from the producer. Offsets in the pack's index would make the
+//! commit log know Kafka's format, and compaction would make them stale.
 
 use bytes::Bytes;
 use duolog_types::{BatchLocation, Offset, TopicPartition};

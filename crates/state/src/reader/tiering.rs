@@ -1,4 +1,4 @@
-//! Tiered runs (ADR 0066). Every function fails as [`super::applied`] does.
+//! Tiered runs. Every function fails as [`super::applied`] does.
 //!
 //! ```text
 //!           log start     local start     remote end     log end

@@ -59,7 +59,7 @@ pub fn max_timestamp_batch(
     Ok(greatest)
 }
 
-/// The log start for time-based retention; `None` if no batch has expired (ADR 0050).
+/// The log start for time-based retention; `None` if no batch has expired.
 ///
 /// It is [`older_end`], unless all timestamps are before `keep_from`. The partition is then emptied whenever its batches
 /// arrived, as in Kafka. An open transaction prevents that, because its marker will have a current timestamp.

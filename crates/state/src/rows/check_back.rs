@@ -1,4 +1,4 @@
-//! Values of the table `prepared_ids` (ADR 0068).
+//! Values of the table `prepared_ids`.
 
 use duolog_record::check_back::{IdHash, Verdict};
 use duolog_record::entry::Address;

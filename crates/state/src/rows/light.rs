@@ -42,7 +42,7 @@ pub struct LightCommit {
     pub offset: Offset,
     /// When it was last committed, by the leader's clock.
     pub at: TimestampMs,
-    /// The redirected pulls of a pending reset (ADR 0053); `None` if none is pending.
+    /// The redirected pulls of a pending reset; `None` if none is pending.
     pub redirects: Option<u32>,
 }
 

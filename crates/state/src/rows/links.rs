@@ -1,4 +1,4 @@
-//! The rows of cluster links (ADR 0087).
+//! The rows of cluster links.
 
 use duolog_types::link::{Link, Promotion};
 use duolog_types::{LeaderEpoch, Offset, TimestampMs};

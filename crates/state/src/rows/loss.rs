@@ -1,4 +1,4 @@
-//! The rows of loss reports (ADR 0101).
+//! The rows of loss reports.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Values of the table `tiered_runs` (ADR 0066).
+//! Values of the table `tiered_runs`.
 
 use std::ops::Range;
 

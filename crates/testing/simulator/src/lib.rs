@@ -1,4 +1,4 @@
-//! Processes, a network and disks on one thread, in virtual time (ADR 0077).
+//! Processes, a network and disks on one thread, in virtual time.
 //!
 //! ```text
 //!              ┌─ process n0 ─┐  ┌─ process n1 ─┐  ┌─ clients ────┐     Each process is a tokio runtime with a paused

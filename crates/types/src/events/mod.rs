@@ -1,4 +1,4 @@
-//! The events of the cluster's history (ADR 0102).
+//! The events of the cluster's history.
 //!
 //! An [`Event`] is never stored, so its variants may change freely. Nodes store and exchange its [`Description`].
 //! No event may contain a secret or the contents of a message.

@@ -1,4 +1,4 @@
-//! The configs of check-back (ADR 0068), and of the checks of half messages.
+//! The configs of check-back, and of the checks of half messages.
 
 use std::time::Duration;
 

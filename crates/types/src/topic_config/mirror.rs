@@ -1,4 +1,4 @@
-//! The mark of a mirror topic (ADR 0087).
+//! The mark of a mirror topic.
 //!
 //! It is stored among the explicit configs, so it reaches the hosting broker groups with them. It is no config key, so clients can
 //! neither see nor set it.

@@ -1,4 +1,4 @@
-//! The switches of a topic per broker group: its permission, its read and write queues, and its deletion there (ADR 0052).
+//! The switches of a topic per broker group: its permission, its read and write queues, and its deletion there.
 //!
 //! A *queue* is a partition, numbered from 0 within its broker group. Partitions are never removed. A queue that is neither a
 //! read queue nor a write queue is *closed*.

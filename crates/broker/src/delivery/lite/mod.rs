@@ -1,4 +1,4 @@
-//! Lite topics and light message queues (ADR 0054).
+//! Lite topics and light message queues.
 //!
 //! ```text
 //!  apply ─▶ index row ─▶ backlog of each subscriber ─▶ receive ─▶ ordinary delivery of the parent partition
@@ -6,6 +6,8 @@
 //! ```
 //!
 //! This file switches a pop queue to and from consumption by lite topic.
+//!
+//! See "Lite topics" in `docs/design/rocketmq.md`.
 
 pub(crate) mod pull;
 mod retention;

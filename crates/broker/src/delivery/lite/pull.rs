@@ -234,7 +234,7 @@ impl PopService {
         propose(self, broker_group, vec![change]).await.map(drop)
     }
 
-    /// Resets a group of pull consumers. The reset is pending until they have followed it (ADR 0053).
+    /// Resets a group of pull consumers. The reset is pending until they have followed it.
     ///
     /// # Errors
     /// As [`Self::commit_light`].

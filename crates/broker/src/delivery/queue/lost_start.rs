@@ -1,4 +1,4 @@
-//! The start of a group that may have begun to consume in the entries that a rebuild has lost (ADR 0092).
+//! The start of a group that may have begun to consume in the entries that a rebuild has lost.
 
 use duolog_state::reader::{self, CurrentEpoch};
 use duolog_types::{Offset, TopicPartition};

@@ -1,4 +1,4 @@
-//! The deliveries of Kafka share groups (KIP-932, ADR 0067), on the queues and the proposer of pop.
+//! The deliveries of Kafka share groups (KIP-932), on the queues and the proposer of pop.
 //!
 //! ```text
 //!  request ─▶ session ─▶ per partition: lock the queue ─▶ acknowledge ─▶ acquire ─▶ one PopUpdate ─▶ response when applied

@@ -1,7 +1,10 @@
-//! The leader's task that writes `__consumer_offsets` for lag monitors (ADR 0088).
+//! The leader's task that writes `__consumer_offsets` for lag monitors.
 //!
 //! The topic is derived from the rows of the consumer groups, and no coordinator relies on it. Partition N has the groups of
 //! coordinator slot N, and is in that slot's broker group.
+//!
+//! Many clients list all topics, so only a fetch starts the task. It compares the rows with a hash of each key's last
+//! record. It learns those hashes by reading the partition, so it needs no cursor and no stored format.
 
 mod partition;
 

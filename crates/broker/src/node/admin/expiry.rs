@@ -1,4 +1,4 @@
-//! The pause of expiry, and what is deleted when it ends (ADR 0074).
+//! The pause of expiry, and what is deleted when it ends.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! A session also skips its idle partitions from one fetch to the next ([`FetchSet`]).
 //! A partition whose run is not loaded waits like an empty one, so a slow bucket does not delay the others.
 //!
-//! A leader directs a consumer to a follower in its rack (KIP-392, ADR 0061). Only the leader rejects a position: a follower
+//! A leader directs a consumer to a follower in its rack (KIP-392). Only the leader rejects a position: a follower
 //! returns records, waits, or sends the consumer back.
 
 use std::collections::BTreeMap;

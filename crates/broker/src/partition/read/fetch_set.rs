@@ -1,4 +1,4 @@
-//! The partitions of a fetch, which a session keeps between its requests (ADR 0099).
+//! The partitions of a fetch, which a session keeps between its requests.
 //!
 //! ```text
 //! insert ─▶ due ─▶ a fetch reads it ─┬─ records, an error or unread data ─▶ it leaves the set
@@ -8,6 +8,10 @@
 //!
 //! Invariant: a read of an idle partition would repeat its last result. The watch, the state and the conditions all precede
 //! that read. The set holds no replica, so it delays no deletion.
+//!
+//! Only end offsets rely on wakeups. Each fetch compares all else, because a new kind of change could forget to set a
+//! mark. A lasting watch would let each abandoned session slow every later write. A fetch without a session reads every
+//! partition, and one new log start causes a read of all partitions of its broker group.
 
 use std::collections::BTreeMap;
 use std::mem;

@@ -1,4 +1,7 @@
-//! Joins the small batches of a pack into large buffers, while the CPU cache holds them (ADR 0055).
+//! Joins the small batches of a pack into large buffers, while the CPU cache holds them.
+//!
+//! The copy costs less than a socket write with a slice per batch. RocketMQ consumers need each batch's arrival time,
+//! so they read packs by rows.
 
 use std::mem;
 

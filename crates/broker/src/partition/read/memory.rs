@@ -1,4 +1,4 @@
-//! The memory of a response, from before its records are read until the front end counts it (ADR 0081).
+//! The memory of a response, from before its records are read until the front end counts it.
 
 use std::time::Duration;
 

@@ -1,7 +1,9 @@
-//! The records that a cold pull has read for the following pulls (ADR 0030).
+//! The records that a cold pull has read for the following pulls.
 //!
 //! They are verified, unfiltered and below the last stable offset, so they suit every consumer of the same term.
 //! A pull must still check the leader and the log start.
+//!
+//! A classic consumer pulls 32 messages at a time, and would pay the system calls and the row lookups for each pull.
 
 use std::collections::BTreeMap;
 use std::{mem, vec};

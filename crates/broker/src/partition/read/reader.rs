@@ -2,6 +2,8 @@
 //!
 //! It reads the leader's tail first, then the consume queue and the segments, and then the bucket ([`super::tiered_read`]).
 //! [`super::records`] decodes its batches.
+//!
+//! It stores no position. A fetch brings its offset and a pop queue's cursor is replicated, so a copy could disagree.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -448,7 +450,7 @@ impl PartitionReader {
         Ok((Page::Located(rows.iter().map(|batch| BatchRef::of_row(partition, batch)).collect()), end))
     }
 
-    /// Reads a range of a pack from `first` on (ADR 0055). It ends before a corrupt batch, which the read by rows then reports.
+    /// Reads a range of a pack from `first` on. It ends before a corrupt batch, which the read by rows then reports.
     fn read_packed(
         &self,
         tables: &dyn TableReader,

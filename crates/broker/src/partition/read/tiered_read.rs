@@ -1,4 +1,4 @@
-//! The partition reader below the local start offset (ADR 0066).
+//! The partition reader below the local start offset.
 //!
 //! The local start moves in the write that deletes rows, and never decreases. So a reader asks the consume queue first, and reads
 //! the local start afterwards. Any row that it has missed is then below that offset, and in a run.

@@ -1,8 +1,11 @@
 //! Large batches that a fetch only locates. The connection reads, verifies and writes them piece by piece, so that they stay in
-//! the CPU's cache (ADR 0099).
+//! the CPU's cache.
 //!
 //! This covers only the plain case: consecutive applied batches in the page cache. Any other read, and every error, is left to
 //! [`PartitionReader::read_batches`].
+//!
+//! A corrupt or deleted piece closes the connection, because the error code is already sent. The partition's fetches
+//! then read before they respond, so the retry gets that code. The latency metric of Fetch omits the reads of pieces.
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -46,7 +49,7 @@ pub struct UnreadBatches {
 pub struct VerifiedPiece {
     /// Its bytes.
     pub buffers: Vec<Bytes>,
-    /// The leading bytes of `buffers`, which a socket can take without a copy (ADR 0104).
+    /// The leading bytes of `buffers`, which a socket can take without a copy.
     pub pages: Option<PinnedPages>,
 }
 

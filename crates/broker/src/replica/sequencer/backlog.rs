@@ -1,4 +1,4 @@
-//! The items that wait for room in the window. Their topics take turns, by deficit round robin (ADR 0098).
+//! The items that wait for room in the window. Their topics take turns, by deficit round robin.
 //!
 //! Invariants:
 //! - The items of a topic keep their order.

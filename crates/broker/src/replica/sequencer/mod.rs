@@ -452,7 +452,7 @@ impl Task {
         }
     }
 
-    /// `point` if a gap would report the loss of an appended batch, and else the commit (ADR 0101).
+    /// `point` if a gap would report the loss of an appended batch, and else the commit.
     fn reportable_point(&mut self, term: Term, topic: TopicId, point: AckPoint) -> AckPoint {
         let read = || match reader::hosted_topic(&*self.replica.unchecked_tables(), topic) {
             Ok(Some(TopicRow::Live { config, .. })) => config.weakest_durability(),

@@ -5,9 +5,14 @@
 //! and do not wake the sequencer. A request for any other point starts a round at once.
 //!
 //! A round costs as much CPU as ten small batches. So while the cores are *contended*, the sequencer *lingers* after a
-//! round of many senders, until they have sent again (ADR 0084). With spare cores, that would only add latency.
+//! round of many senders, until they have sent again. With spare cores, that would only add latency.
 //!
 //! The senders share the [`RoundTrigger`] under the lock of the inbox. Only the sequencer uses the [`RoundPolicy`].
+//!
+//! The thresholds were chosen on two cores, and a busy neighbour also counts as contention. `SCHED_BATCH` saves as much
+//! CPU, but starves a lone sender beside other work. Rounds overlap across a slow link, which shortens the wait but
+//! makes them smaller: at 10 ms, they take about 1.8 times the CPU per record. A dead follower keeps its round trip
+//! until the next term, so rounds do not overlap if it was the near one.
 
 use std::collections::HashSet;
 use std::hash::Hash;

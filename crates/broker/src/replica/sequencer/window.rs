@@ -1,4 +1,4 @@
-//! The limit of a broker group's bytes between the inbox and their apply (ADR 0098). It has no clock and no I/O.
+//! The limit of a broker group's bytes between the inbox and their apply. It has no clock and no I/O.
 //!
 //! A flush covers everything that was written before it, so a synchronous sender waits for the whole window. While such a
 //! sender has a neighbour, the window is *short*: it holds what the group applies within a target time.
@@ -10,6 +10,9 @@
 //!
 //! The time of a flush under load includes the window itself, so a target that followed it would only grow. A *probe*
 //! therefore closes the window until it is empty, and times an empty entry.
+//!
+//! A fixed target would starve the bulk once two flushes take that long. The leader's own flush time would miss slow
+//! followers. All groups probe at the same moments, because they share disks.
 
 use std::time::Duration;
 

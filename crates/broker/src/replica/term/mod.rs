@@ -1,4 +1,4 @@
-//! The leader term: the state and the tasks that exist while this node leads a broker group (ADR 0078).
+//! The leader term: the state and the tasks that exist while this node leads a broker group.
 //!
 //! ```text
 //!  elected ──▶ barrier is applied ──▶ LeaderTerm::new ──▶ tasks start ──▶ … ──▶ deposed ──▶ LeaderTerm::stop
@@ -6,6 +6,9 @@
 //!
 //! A term starts empty, and its tasks load what they need from the applied state. This folder holds only the data that requests
 //! and tasks share. The rules are in the services, and `node/leader_tasks.rs` lists the tasks.
+//!
+//! Each feature has a typed field, so a reader sees what a leader holds. A map of terms in each service would need its
+//! own lookup and cleanup.
 
 mod acked;
 mod deletion;

@@ -1,4 +1,4 @@
-//! Lets the timers of other topics overtake a backlog (ADR 0081).
+//! Lets the timers of other topics overtake a backlog.
 //!
 //! Timers are stored by time, and a task serves the oldest page. If that whole page is due, the task also takes turns: it reads
 //! the due timers behind the page once, and queues the first few of each topic.

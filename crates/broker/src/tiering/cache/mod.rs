@@ -1,4 +1,4 @@
-//! The run cache: the tiered runs that a node has loaded from the bucket (ADR 0066).
+//! The run cache: the tiered runs that a node has loaded from the bucket.
 //!
 //! A read is synchronous. It gets a verified run or a [`Miss`], for which its caller waits without a lock.
 //! [`policy`] decides what is loaded and evicted, and [`loader`] sends the requests.

@@ -1,4 +1,4 @@
-//! Local retention: the leader advances the local starts of tiered partitions (ADR 0075).
+//! Local retention: the leader advances the local starts of tiered partitions.
 //!
 //! Invariant: a local start passes a batch only just after its object was found in the bucket. The batches of a missing or corrupt
 //! object stay, and [`super::repair`] uploads them again.

@@ -1,4 +1,4 @@
-//! The uploader of tiered storage (ADR 0066). The leader of a broker group copies applied batches to the bucket.
+//! The uploader of tiered storage. The leader of a broker group copies applied batches to the bucket.
 //!
 //! It keeps no durable state: each round starts at the remote ends. An upload that is not committed leaves only garbage.
 //! [`local_retention`] deletes the local batches.

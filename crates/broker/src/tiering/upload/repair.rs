@@ -1,4 +1,4 @@
-//! The repair of missing and corrupt objects: the leader uploads their batches again, as far as they are local (ADR 0075).
+//! The repair of missing and corrupt objects: the leader uploads their batches again, as far as they are local.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! The rebuild of broker groups that have lost their quorum for good (ADRs 0072 and 0092). The broker's recovery takes these steps.
+//! The rebuild of broker groups that have lost their quorum for good. The broker's recovery takes these steps.
 //!
 //! ```text
 //!  plan ─▶ fence the lost nodes on every survivor ─▶ system group ─▶ topology ─▶ data groups ─▶ the balancer adds replicas

@@ -1,4 +1,4 @@
-//! The rules of a rebuild: which broker groups have lost their quorum, and which survivor continues each (ADR 0072).
+//! The rules of a rebuild: which broker groups have lost their quorum, and which survivor continues each.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

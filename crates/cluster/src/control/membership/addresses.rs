@@ -1,4 +1,4 @@
-//! Address changes of members (ADR 0035). A node announces its addresses in every probe, and the leader of each broker
+//! Address changes of members. A node announces its addresses in every probe, and the leader of each broker
 //! group writes those that have changed into the membership. The topology follows the system group's membership.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! The admission of a node that has an empty data directory (ADR 0060). Any member can decide it.
+//! The admission of a node that has an empty data directory. Any member can decide it.
 //!
 //! Admission only registers the node in the topology. The balancer then gives it replicas, under new replica ids.
 

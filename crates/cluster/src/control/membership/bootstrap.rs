@@ -1,4 +1,4 @@
-//! What a node with an empty data directory does: it founds a cluster, or asks a member to admit it (ADR 0060).
+//! What a node with an empty data directory does: it founds a cluster, or asks a member to admit it.
 //!
 //! The listed node with the lowest id initializes the system group, and only when *every* listed node reports that it may
 //! found a cluster. The first leader then places the data groups.

@@ -1,4 +1,4 @@
-//! The monitor that makes this node unfit while its config contradicts the cluster's (ADR 0049).
+//! The monitor that makes this node unfit while its config contradicts the cluster's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;

@@ -1,4 +1,4 @@
-//! The rules by which a node's config contradicts those of the other members (ADR 0049).
+//! The rules by which a node's config contradicts those of the other members.
 //!
 //! A difference alone is no conflict, because configs differ during a rolling change.
 

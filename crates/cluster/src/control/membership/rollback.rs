@@ -1,8 +1,11 @@
-//! Detection of a data directory that went back in time (ADR 0049).
+//! Detection of a data directory that went back in time.
 //!
 //! A node begins a new generation when its logs have changed, and its peers remember the newest one. The leaders know
 //! what the node has flushed since. Probes carry both in each direction. A node that lacks either stops, and its next
 //! start sets the directory aside.
+//!
+//! A log with a torn tail is exempt from the leaders' check, because a corrupt last write looks the same. So is a
+//! member that may get a snapshot. See "Nodes" in `docs/design/membership.md`.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,5 +1,5 @@
 //! The contents of a data directory that went back in time. They are kept in `set-aside/INCARNATION` until the node is refilled,
-//! because they may be the last copy of some records (ADR 0060).
+//! because they may be the last copy of some records.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The leader table: what the leaders of all broker groups have announced to this node (ADR 0061).
+//! The leader table: what the leaders of all broker groups have announced to this node.
 //!
 //! The term of a group never falls. It is the highest one that had a known leader: a candidate's term does not count, because
 //! a replica that was cut off or removed may have raised it alone.

@@ -1,4 +1,4 @@
-//! The detection of a partial cut: two running nodes cannot connect, in one direction or in both (ADR 0090).
+//! The detection of a partial cut: two running nodes cannot connect, in one direction or in both.
 //!
 //! Raft may keep both as leaders, but transactions and forwarded requests between them fail. So the end with more broken links is
 //! unfit, or both ends if they have equally many. Leadership then moves to nodes that all others reach.

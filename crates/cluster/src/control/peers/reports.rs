@@ -1,4 +1,4 @@
-//! The liveness probe. Each node asks every other node for a report twice per second (ADR 0061).
+//! The liveness probe. Each node asks every other node for a report twice per second.
 //!
 //! One response carries the node's state, its clocks and the groups that it leads. So the number of messages does not grow with
 //! the number of broker groups.

@@ -1,4 +1,4 @@
-//! The routes of all broker groups, whether or not this node has a replica (ADR 0061).
+//! The routes of all broker groups, whether or not this node has a replica.
 //!
 //! A route combines the local replica with the leader table. The replica learns of a change first, but it may be new, cut off
 //! or removed. So it names the leader only in the highest known term, and the voters only while it is one of them.

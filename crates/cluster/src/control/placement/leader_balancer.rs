@@ -1,6 +1,6 @@
 //! Leader balancer. Each group has a preferred leader, and leadership returns to it once it has caught up.
 //!
-//! An unfit leader transfers its groups at once, but only to a fitter node (ADR 0047).
+//! An unfit leader transfers its groups at once, but only to a fitter node.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

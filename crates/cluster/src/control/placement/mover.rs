@@ -1,4 +1,4 @@
-//! The mover: a group's leader changes the Raft membership until it matches the group's placement (ADR 0059).
+//! The mover: a group's leader changes the Raft membership until it matches the group's placement.
 //!
 //! ```text
 //!  add learners ──▶ they catch up ──▶ (transfer leadership, if the leader leaves) ──▶ swap the voters ──▶ complete the move

@@ -1,4 +1,4 @@
-//! The resend of a message to a topic. Only an origin that the broker has stated or confirmed selects the target (ADR 0073).
+//! The resend of a message to a topic. Only an origin that the broker has stated or confirmed selects the target.
 
 use duolog_admin_api::{Resend, Resent};
 use duolog_broker::admin::scan::Goal;

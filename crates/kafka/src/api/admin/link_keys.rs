@@ -1,4 +1,4 @@
-//! The read-only keys of DescribeConfigs through which a link reads what Kafka's protocol lacks (ADR 0093).
+//! The read-only keys of DescribeConfigs through which a link reads what Kafka's protocol lacks.
 //!
 //! A response has one only if the request names it. They need version 4, whose strings have no length limit.
 

@@ -1,6 +1,6 @@
 //! Promotes mirrors to ordinary topics. It runs on the leader of the system group.
 //!
-//! One entry of the catalog fences all topics of a request, or none (ADR 0093).
+//! One entry of the catalog fences all topics of a request, or none.
 //!
 //! ```text
 //!  planned:    read the source ─▶ quiet time ─▶ read it again ─▶ compare ─▶ copy offsets ─▶ fence ─▶ admit producers

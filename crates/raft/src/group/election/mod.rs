@@ -1,4 +1,4 @@
-//! When a replica votes, and when it stands for election (ADR 0085).
+//! When a replica votes, and when it stands for election.
 //!
 //! ```text
 //!  last contact      lease   promise      maximum timeout        + a random timeout
@@ -8,6 +8,9 @@
 //! ```
 //!
 //! `machine` has the rules. The other modules give it events, and pass to the Raft core what it allows.
+//!
+//! Suspecting voters stand in turns. Turns of 25 ms would split the vote at a round trip of 60 ms. See "Transport and
+//! elections" in `docs/design/replication.md`.
 
 mod cause;
 mod contact;

@@ -1,4 +1,4 @@
-//! The in-sync replicas of a broker group (ADR 0046). The leader decides them, and its heartbeats tell the followers.
+//! The in-sync replicas of a broker group. The leader decides them, and its heartbeats tell the followers.
 //!
 //! The leader gives each follower a target: its own position at that time. A follower that reaches its target gets the
 //! next one. The lag is the age of the target, so it depends on neither the size nor the rate of entries.

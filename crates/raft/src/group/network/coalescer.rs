@@ -1,4 +1,4 @@
-//! Coalesces the small appends of a *spare* follower: one whose last append was committed before it responded (ADR 0057).
+//! Coalesces the small appends of a *spare* follower: one whose last append was committed before it responded.
 //!
 //! ```text
 //!  entries            1   2   3   4   5   6   7
@@ -11,6 +11,9 @@
 //! Held entries are also sent when one of them is not committed after [`HEDGE_AFTER`].
 //!
 //! Invariant: the replicas that made the latest commit are not spare, so a quorum gets each entry at once.
+//!
+//! Entries of asynchronous modes are never held, which would add exposure. A follower without recent readers is held
+//! longest, so its first read can lag by the hold and a heartbeat.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! The cluster clock: this node's monotonic clock, plus an offset that only a quorum's wall clocks change (ADR 0048).
+//! The cluster clock: this node's monotonic clock, plus an offset that only a quorum's wall clocks change.
+//!
+//! See "Nodes" in `docs/design/membership.md`.
 
 pub mod agreement;
 

@@ -1,6 +1,8 @@
-//! Early packing (ADR 0055): the choice of the segments of small batches that are packed before `log.pack_after_ms`.
+//! Early packing: the choice of the segments of small batches that are packed before `log.pack_after_ms`.
 //!
 //! They would be packed at that age anyway. Early packing reads them from the page cache, and prefers a pause of the writes.
+//!
+//! Packing each segment when it is sealed would make every burst share the disk with its own copy.
 
 use std::collections::BTreeMap;
 use std::io;

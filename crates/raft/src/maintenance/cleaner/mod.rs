@@ -1,4 +1,4 @@
-//! The log cleaner (ADR 0033). It frees the disk by replacing files with packs of their live batches.
+//! The log cleaner. It frees the disk by replacing files with packs of their live batches.
 //!
 //! ```text
 //!  survey ─▶ plan ─▶ purge and archive ─▶ copy the live batches ─▶ flush the state ─▶ add the packs, delete the files
@@ -7,6 +7,8 @@
 //! Each replica cleans by itself, and never changes the state. Retention, topic deletion and compaction only delete rows.
 //! Sizes only select the files. The rows alone decide which batches are kept.
 //! A crash at any point leaves the old files, the new ones, or both.
+//!
+//! See "Cleaning, retention and compaction" in `docs/design/storage.md`.
 
 mod early;
 mod plan;

@@ -1,10 +1,13 @@
-//! The summary of a log file: the size and the offsets of each partition's live batches in it (ADR 0082).
+//! The summary of a log file: the size and the offsets of each partition's live batches in it.
 //!
 //! Comparing it with the log starts gives the file's live size without its rows. It only selects the files to clean.
 //!
 //! ```text
 //!  stored   CRC-32 of the file's range and of the rest 4 (little endian), version 1, bincode of `StoredSummary`
 //! ```
+//!
+//! So it needs no flush, replication or feature level. One file with the totals of all would be quicker to read, but
+//! RocksDB can flush a deletion that it has not seen. A file without a summary has each of its rows read once.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

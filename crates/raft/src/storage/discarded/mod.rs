@@ -1,4 +1,4 @@
-//! The entries that a node's replicas have dropped from their logs, and how complete that record is (ADR 0101).
+//! The entries that a node's replicas have dropped from their logs, and how complete that record is.
 //!
 //! ```text
 //!  lost/index.json   the files, and the coverage of each replica

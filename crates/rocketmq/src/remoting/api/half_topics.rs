@@ -1,4 +1,4 @@
-//! RocketMQ's two system topics of half messages, and the request that resumes the checks of one (ADR 0105).
+//! RocketMQ's two system topics of half messages, and the request that resumes the checks of one.
 //!
 //! The topics store nothing. A query searches the half messages of a broker's queues, in the topics that the client may read.
 

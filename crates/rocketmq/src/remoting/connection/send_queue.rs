@@ -1,7 +1,10 @@
-//! The queues in which a connection's sends wait to be forwarded (ADR 0100).
+//! The queues in which a connection's sends wait to be forwarded.
 //!
 //! A queue has one call in flight, so its sends reach the leader in order. Those that arrive meanwhile share the next call.
 //! The oldest send makes that call, so a queue needs no task. A queue never repeats a send.
+//!
+//! Several calls in flight would need sequence numbers at the leader. One queue for all connections would let a slow
+//! send delay other clients. A connection with one send in flight still pays for a call per send.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Applies a split in the parent and in the child (ADR 0089). Both begin with the same state, and each deletes the other's rows.
+//! Applies a split in the parent and in the child. Both begin with the same state, and each deletes the other's rows.
 //!
 //! | rows | side |
 //! |---|---|

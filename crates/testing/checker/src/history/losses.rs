@@ -1,4 +1,4 @@
-//! The cluster's own loss reports at the end of a run (ADR 0101).
+//! The cluster's own loss reports at the end of a run.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Slow, stalled and greedy clients, and a well-behaved client that must make progress beside them (ADR 0081).
+//! Slow, stalled and greedy clients, and a well-behaved client that must make progress beside them.
 //!
 //! All use one partition, and follow its leader. An anonymous client's owner is its address. So the neighbours have a host of
 //! their own, and do not use the share of the other workloads.

@@ -1,4 +1,6 @@
-//! The builds, and what they need on the machine (ADR 0040).
+//! The builds, and what they need on the machine.
+//!
+//! See "Why" in `docs/internals/build-times.md`.
 
 mod archive;
 pub mod console;

@@ -1,4 +1,4 @@
-//! The recovery from a lost quorum (ADR 0092). [`Rebuilder`] gives the broker groups a quorum. The steps between and after
+//! The recovery from a lost quorum. [`Rebuilder`] gives the broker groups a quorum. The steps between and after
 //! repair what refers to lost entries.
 //!
 //! ```text
@@ -6,6 +6,8 @@
 //! ```
 //!
 //! The catalog stores that a recovery is incomplete. Every step can be repeated.
+//!
+//! See "Recovery" in `docs/design/membership.md`.
 
 mod share_starts;
 mod topics;

@@ -1,4 +1,4 @@
-//! The decision to split a broker group (ADR 0089).
+//! The decision to split a broker group.
 
 pub(crate) mod automatic;
 mod halves;

@@ -1,6 +1,6 @@
 //! The lag in time: how long the oldest unread record of a partition has waited.
 //!
-//! It counts from the record's arrival (ADR 0050), because producers choose timestamps freely. It reads neither the log nor the bucket.
+//! It counts from the record's arrival, because producers choose timestamps freely. It reads neither the log nor the bucket.
 
 use duolog_record::entry::MARKER_BATCH_BYTES;
 use duolog_record::{BATCH_HEADER_BYTES, BatchFilter};

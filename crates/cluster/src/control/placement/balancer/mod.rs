@@ -1,6 +1,8 @@
-//! The balancer: pure functions from the topology and the load of the nodes to the next topology (ADR 0059).
+//! The balancer: pure functions from the topology and the load of the nodes to the next topology.
 //!
 //! [`plan`] lists all moves up to a balanced cluster. [`advance`] starts the first of them, and is called again as they end.
+//!
+//! See "Placement" in `docs/design/membership.md`.
 
 mod changes;
 mod leaders;

@@ -1,4 +1,4 @@
-//! When broker groups split, and what forbids it (ADR 0089). The broker chooses the group and its halves.
+//! When broker groups split, and what forbids it. The broker chooses the group and its halves.
 //!
 //! Groups never merge. So a single spare node waits, because it may replace another node.
 

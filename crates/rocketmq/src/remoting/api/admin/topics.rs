@@ -1,4 +1,4 @@
-//! Creating, changing, deleting and describing a topic on one broker (ADR 0052).
+//! Creating, changing, deleting and describing a topic on one broker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

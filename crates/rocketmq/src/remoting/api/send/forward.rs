@@ -1,4 +1,4 @@
-//! The call that carries the sends of one connection to their leader (ADR 0100).
+//! The call that carries the sends of one connection to their leader.
 
 use duolog_broker::{Call, CallOptions, CallResult, Traffic};
 use duolog_types::{BrokerGroupId, Protocol, Session, TopicId};

@@ -1,4 +1,4 @@
-//! The three races that bucket epochs must decide (ADR 0064). Each holds one response of the store while other work overtakes it.
+//! The three races that bucket epochs must decide. Each holds one response of the store while other work overtakes it.
 //!
 //! Random faults almost never produce them: several backups or collections must succeed within the timeout of that request.
 

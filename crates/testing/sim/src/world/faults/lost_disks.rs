@@ -7,7 +7,7 @@ use duolog_checker::history::{Event, Fault};
 use super::{Ending, World};
 use crate::node::{Crash, MembershipStatus, NODES, node_id};
 
-/// By this age of a copy, the peers remember a later generation of its data directory (ADR 0049).
+/// By this age of a copy, the peers remember a later generation of its data directory.
 const COPY_AGE_MIN: Duration = Duration::from_secs(4);
 
 /// A disk whose replicas have not all been replaced.

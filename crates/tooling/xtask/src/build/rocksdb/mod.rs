@@ -1,4 +1,4 @@
-//! The RocksDB library of all profiles: the system's, conda-forge's, or one that is compiled here (ADR 0040).
+//! The RocksDB library of all profiles: the system's, conda-forge's, or one that is compiled here.
 //!
 //! The result is `.cargo/rocksdb.toml`, which `.cargo/config.toml` includes. So plain cargo commands link the same library.
 

@@ -1,4 +1,4 @@
-//! `soak`: runs every check of a commit, and prints one table (ADR 0097).
+//! `soak`: runs every check of a commit, and prints one table.
 //!
 //! Each step is another xtask command, in its own process. Its result is stored when it ends, so a repeated command
 //! continues after an interruption.
