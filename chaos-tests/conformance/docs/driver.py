@@ -131,8 +131,7 @@ os.mkdir("bin")
 os.symlink(options.binary, "bin/duolog")
 for arguments in ("ca", "node node --host broker-0.example", "node node-0 --host broker-0.example"):
     duolog("cert", *arguments.split()).check_returncode()
-# A decision record describes the commands of its time.
-listing = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "*.md", ":!docs/adr"]
+listing = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "*.md"]
 for path in sorted(subprocess.check_output(listing, cwd=REPOSITORY, text=True).splitlines()):
     if path.startswith(options.test or "") and (REPOSITORY / path).exists():
         with recording_failure(path):

@@ -6,7 +6,7 @@ use crate::site::Pages;
 
 const CHECKED: [&str; 3] = ["README.md", "CONTRIBUTING.md", "docs"];
 /// A path of the repository begins with one of these.
-const ROOTS: [&str; 8] = [".cargo/", ".ci/", ".github/", "chaos-tests/", "crates/", "deploy/", "docs/", "findings/"];
+const ROOTS: [&str; 7] = [".cargo/", ".ci/", ".github/", "chaos-tests/", "crates/", "deploy/", "docs/"];
 /// A word with one of these is a pattern, and names no single file.
 const PLACEHOLDERS: [char; 4] = ['…', '*', '<', '{'];
 /// The first build writes this file.
