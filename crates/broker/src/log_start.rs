@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use duolog_cluster::ProposeError;
+use duolog_raft::group::proposals::ProposeError;
 use duolog_state::command::{Command, PartitionCommand, TierCommand};
 use duolog_state::{Response, StateError, TableReader, reader};
 use duolog_types::{Offset, TopicPartition};

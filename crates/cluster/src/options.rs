@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use duolog_bucket::Bucket;
 use duolog_commit_log::{Disk, LogOptions};
+use duolog_node::identity::IdentityError;
 use duolog_raft::group::RaftGroup;
-use duolog_raft::local::identity::IdentityError;
 use duolog_raft::storage::cleaning::CleanerOptions;
 use duolog_raft::storage::log_store::AppendListener;
 use duolog_raft::storage::scrub::ScrubOptions;

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use duolog_node::files;
 use duolog_raft::storage::fork::Fork;
-use duolog_raft::util::files;
 use duolog_types::BrokerGroupId;
 use duolog_types::topology::ReplicaId;
 use parking_lot::Mutex;

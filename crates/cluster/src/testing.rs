@@ -17,8 +17,8 @@ use tonic_prost::ProstCodec;
 use crate::control::placement::leader_balancer::STEADY_CHECKS;
 use crate::node::cluster::Cluster;
 
+pub use duolog_node::InjectedBugs;
 pub use duolog_raft::transport::hooks::Hooks;
-pub use duolog_raft::types::injected_bugs::InjectedBugs;
 
 const LANE_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -9,16 +9,14 @@
 //! A node runs a [`group::RaftGroup`] for each of its replicas, each on a shard thread. `docs/internals/openraft.md`
 //! lists the invariants and their tests.
 //!
-//! Each module imports only earlier ones: `util`, `types`, `local`, `transport`, `storage`, `group`, `maintenance`, `lifecycle`.
+//! Each module imports only earlier ones: `types`, `transport`, `storage`, `group`, `maintenance`, `lifecycle`.
 #![warn(missing_docs)]
 
 pub mod group;
 pub mod lifecycle;
-pub mod local;
 mod maintenance;
 pub mod storage;
 pub mod transport;
 pub mod types;
-pub mod util;
 
 pub use maintenance::cleaner::empty_summary;

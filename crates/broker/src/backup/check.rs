@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use duolog_cluster::UnfitReason;
+use duolog_node::fitness::UnfitReason;
 use duolog_state::TableId;
 use tokio::time::sleep;
 

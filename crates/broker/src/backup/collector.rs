@@ -9,7 +9,8 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use duolog_bucket::Objects;
-use duolog_cluster::{backup, blocking};
+use duolog_cluster::backup;
+use duolog_node::blocking;
 use duolog_state::command::{Command, TierCommand};
 use duolog_state::reader;
 use duolog_types::bucket::{BackupSummary, BucketState, ObjectId};

@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use duolog_cluster::{Call, CallResult, CallService, DiskState};
+use duolog_cluster::{Call, CallResult, CallService};
+use duolog_node::disk_space::DiskState;
 use duolog_state::reader;
 use duolog_state::rows::TopicRow;
 use duolog_types::{BrokerGroupId, TopicId};

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::{ProposeError, until_tick};
+use duolog_node::clock::until_tick;
+use duolog_raft::group::proposals::ProposeError;
 use duolog_state::command::{CatalogCommand, Command, PartitionCommand};
 use duolog_state::rows::TopicRow;
 use duolog_state::{Response, StateError, TableReader, reader};

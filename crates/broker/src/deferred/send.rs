@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_cluster::{Call, CallOptions, CallResult, TimeEstimate, Traffic};
+use duolog_cluster::{Call, CallOptions, CallResult};
+use duolog_node::clock::TimeEstimate;
+use duolog_raft::transport::dialer::Traffic;
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{CodecCost, RecordBatch, ValidationRules};
 use duolog_types::{Offset, ProducerId, TimestampMs, TopicPartition};

@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::{ProposeError, until_tick};
 use duolog_leader::groups::{
     CoordinatorConfig, Event, GroupChange, GroupMachine, GroupProposal, Output, ProposalFailure, ProposalId, Reply,
     ReplyBody, RequestId,
 };
+use duolog_node::clock::until_tick;
+use duolog_raft::group::proposals::ProposeError;
 use duolog_record::consumer_group::ShareReset;
 use duolog_record::group::{GroupId, GroupRecord, GroupState, OffsetCommit};
 use duolog_state::command::{Command, GroupCommand, TransactionCommand};

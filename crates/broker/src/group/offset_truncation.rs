@@ -6,7 +6,7 @@
 //! epoch counts as one of the lost epochs if it is older than a rebuild of the partition's broker group. Every other
 //! offset is returned as it was committed, also one beyond the log end. The consumer then gets OFFSET_OUT_OF_RANGE, as in Kafka.
 
-use duolog_cluster::ProposeError;
+use duolog_raft::group::proposals::ProposeError;
 use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_state::command::{Command, GroupCommand, OffsetTruncation};
 use duolog_state::rows::TopicRow;

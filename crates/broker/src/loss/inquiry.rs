@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::decode_voters;
+use duolog_raft::group::membership::decode_voters;
 use duolog_state::command::LossCommand;
 use duolog_state::rows::{Gap, GapCause};
 use duolog_state::{Command, Response, reader};

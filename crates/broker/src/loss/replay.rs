@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use duolog_cluster::Backoff;
+use duolog_node::Backoff;
 use duolog_record::{BatchBuilder, BuildError, RecordBatch};
 use duolog_state::command::LossCommand;
 use duolog_state::rows::Replay;

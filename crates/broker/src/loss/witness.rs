@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_cluster::{Call, CallOptions, CallResult, Mark, Traffic};
+use duolog_cluster::{Call, CallOptions, CallResult};
+use duolog_raft::transport::dialer::Traffic;
+use duolog_raft::types::watermarks::Mark;
 use duolog_record::entry::{Deferred, EntryView, SlotKind};
 use duolog_state::rows::Discarded;
 use duolog_types::loss::{Coverage, LossId};

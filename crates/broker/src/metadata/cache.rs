@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use duolog_cluster::{DiskState, NodeReport};
+use duolog_cluster::NodeReport;
+use duolog_node::disk_space::DiskState;
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, NodeId, TopicId, TopicPartition};
 use futures_util::FutureExt;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::DiskState;
+use duolog_node::disk_space::DiskState;
 use duolog_types::NodeId;
 
 use crate::metadata::cache::MetadataCache;

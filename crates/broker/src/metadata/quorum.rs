@@ -2,7 +2,8 @@
 //!
 //! A node cannot tell a cut from the death of the other nodes. It assumes a cut, because only then can its clients be served.
 
-use duolog_cluster::{CallError, UnfitReason};
+use duolog_cluster::CallError;
+use duolog_node::fitness::UnfitReason;
 use duolog_types::{BrokerGroupId, NodeId};
 
 use crate::error::{BrokerError, ItemResult};

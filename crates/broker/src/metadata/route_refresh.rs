@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use duolog_cluster::{Call, CallResult, CallService, Leadership};
+use duolog_cluster::{Call, CallResult, CallService};
+use duolog_raft::group::Leadership;
 use duolog_types::NodeId;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};

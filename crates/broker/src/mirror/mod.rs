@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::InjectedBugs;
+use duolog_node::InjectedBugs;
 use duolog_state::command::{CatalogCommand, LinkCommand};
 use duolog_state::{Response, reader};
 use duolog_types::link::{Link, Mirror, Promotion};

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_cluster::{Call, CallOptions, CallResult, CallService, Traffic};
+use duolog_cluster::{Call, CallOptions, CallResult, CallService};
+use duolog_raft::transport::dialer::Traffic;
 use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, NodeId, Offset, Principal, Protocol, Session, TimestampMs, TopicPartition};

@@ -4,10 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::{
-    Call, CallOptions, CallResult, CallService, Cluster, Gathered, RaftGroup, UnfitReasons, blocking,
-};
+use duolog_cluster::{Call, CallOptions, CallResult, CallService, Cluster, Gathered};
 use duolog_events::{EventHistory, Selection, Timeline};
+use duolog_node::blocking;
+use duolog_node::fitness::UnfitReasons;
+use duolog_raft::group::RaftGroup;
 use duolog_types::events::{ElectionCause, Event, EventRecord};
 use duolog_types::{NodeId, Term};
 use futures_util::future::BoxFuture;

@@ -13,7 +13,8 @@ pub(crate) mod term_probe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::{CallService, Calls, ThreadSafe};
+use duolog_cluster::{CallService, Calls};
+use duolog_node::ThreadSafe;
 use duolog_resources::{Admission, Client, Resources, TooManyConnections};
 use duolog_types::{NodeId, Principal, Protocol, Session, UserType};
 use parking_lot::Mutex;
@@ -201,7 +202,7 @@ impl Broker {
 
     /// The cluster clock.
     #[must_use]
-    pub fn clock(&self) -> &duolog_cluster::ClusterClock {
+    pub fn clock(&self) -> &duolog_node::clock::ClusterClock {
         self.0.replicas.clock()
     }
 

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use duolog_cluster::{Cluster, ClusterOptions, PrepareReplica, StartError, ThreadSafe};
+use duolog_cluster::{Cluster, ClusterOptions, PrepareReplica, StartError};
 use duolog_events::EventHistory;
+use duolog_node::ThreadSafe;
 use duolog_resources::Resources;
 use duolog_state_store::StoreBudget;
 use tokio::sync::mpsc;

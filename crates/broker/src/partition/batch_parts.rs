@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use duolog_cluster::TimeEstimate;
 use duolog_leader::sequencer::BatchSteps;
+use duolog_node::clock::TimeEstimate;
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{BatchBuilder, Deferrals, Record, RecordBatch, RecordHeader};
 use duolog_state::sequence;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use duolog_cluster::ProposeError;
+use duolog_raft::group::proposals::ProposeError;
 use duolog_state::Response;
 use duolog_types::{BrokerGroupId, Offset, TopicPartition};
 use futures_util::future::try_join_all;

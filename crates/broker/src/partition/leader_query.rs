@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::{Backoff, Call, CallOptions, CallResult};
+use duolog_cluster::{Call, CallOptions, CallResult};
+use duolog_node::Backoff;
 use duolog_types::{BrokerGroupId, TopicPartition};
 use futures_util::future::{BoxFuture, join_all};
 use serde::de::DeserializeOwned;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_cluster::DiskState;
 use duolog_leader::sequencer::{Item, MirrorItem, ProduceItem, TransactionalWrite};
+use duolog_node::disk_space::DiskState;
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{CodecCost, RecordBatch, ValidationRules, inspect_produced, validate_produced};
 use duolog_resources::{PoolKind, Reservation, Stage};

@@ -1,6 +1,6 @@
 //! Applies a topic's configs to the validation of a produced batch.
 
-use duolog_cluster::TimeEstimate;
+use duolog_node::clock::TimeEstimate;
 use duolog_record::{BatchError, BatchErrorKind, ValidationRules};
 use duolog_types::TimestampType;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use duolog_cluster::AppendListener;
+use duolog_raft::storage::log_store::AppendListener;
 use duolog_record::entry::{EntryView, Slot, SlotKind};
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::run::{LogEnds, RunBarrier, Verdict};

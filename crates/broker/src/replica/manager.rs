@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use duolog_cluster::{Cluster, ClusterClock, ProposeError};
+use duolog_cluster::Cluster;
 use duolog_events::EventHistory;
+use duolog_node::clock::ClusterClock;
+use duolog_raft::group::proposals::ProposeError;
 use duolog_state::Response;
 use duolog_state::command::Command;
 use duolog_types::bucket::ObjectRef;

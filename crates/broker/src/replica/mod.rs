@@ -26,7 +26,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use duolog_cluster::{ClusterClock, Leadership, RaftGroup, ThreadSafe};
+use duolog_node::ThreadSafe;
+use duolog_node::clock::ClusterClock;
+use duolog_raft::group::{Leadership, RaftGroup};
 use duolog_record::light::LightQueue;
 use duolog_state::rows::TopicRow;
 use duolog_state::run::EntryValidator;

@@ -8,7 +8,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::{ScrubPass, ScrubPosition, ScrubTarget, blocking, until_tick};
+use duolog_node::blocking;
+use duolog_node::clock::until_tick;
+use duolog_raft::storage::scrub_schedule::{ScrubPass, ScrubPosition, ScrubTarget};
 use duolog_state::TableId;
 use tokio::time::sleep;
 

@@ -6,8 +6,10 @@ use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use duolog_cluster::{CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
 use duolog_events::EventHistory;
+use duolog_raft::storage::state_dir::{ReplicatedState, StateFactory, StateFiles};
+use duolog_raft::types::type_config::CommandResponse;
+use duolog_raft::types::watermarks::Mark;
 use duolog_record::entry::EntryView;
 use duolog_state::command::Command;
 use duolog_state::rows::{Applied, MembershipRow};

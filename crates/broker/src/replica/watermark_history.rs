@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use duolog_cluster::Watermarks;
+use duolog_raft::types::watermarks::Watermarks;
 use duolog_resources::{Stage, note_group_wait};
 use duolog_types::{BrokerGroupId, LogIndex};
 use parking_lot::Mutex;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::until_tick;
+use duolog_node::clock::until_tick;
 use duolog_state::rows::Participant;
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{

@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use duolog_broker::api::bucket::JobRequest;
 use duolog_broker::api::{Acks, ProducePartition};
-use duolog_cluster::{CleanerOptions, RaftGroup, empty_summary};
 use duolog_commit_log::{DiskHook, HookedDisk, RealDisk, SegmentRole};
+use duolog_raft::empty_summary;
+use duolog_raft::group::RaftGroup;
+use duolog_raft::storage::cleaning::CleanerOptions;
 use duolog_simulator::{pass, scenario};
 use duolog_test_broker::{DATA_GROUP, batch, topic_ref};
 

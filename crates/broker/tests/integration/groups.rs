@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-use crate::background::{quiet, rows_per_item, rows_read_in};
-use crate::common::{Node, TIMEOUT, until};
-use crate::transactions::Producer;
 use bytes::Bytes;
 use duolog_broker::BrokerError;
 use duolog_broker::api::{
@@ -12,7 +9,7 @@ use duolog_broker::api::{
     MemberId, MemberProtocol, OffsetCommits, PartitionOffset, ProducePartition, SyncRequest, TopicRef,
 };
 use duolog_broker::resources::PoolKind;
-use duolog_cluster::Proposal;
+use duolog_raft::types::type_config::Proposal;
 use duolog_record::BatchBuilder;
 use duolog_record::group::{CommittedOffset, OffsetCommit};
 use duolog_simulator::{Executor, pass, scenario};
@@ -22,6 +19,10 @@ use duolog_types::{
     BrokerGroupId, FeatureLevel, FlushPolicy, LeaderEpoch, Offset, TimestampMs, TopicPartition, TransactionOutcome,
     TransactionVersion,
 };
+
+use crate::background::{quiet, rows_per_item, rows_read_in};
+use crate::common::{Node, TIMEOUT, until};
+use crate::transactions::Producer;
 
 fn join_of(group: &str) -> JoinRequest {
     JoinRequest {

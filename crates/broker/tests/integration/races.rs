@@ -19,15 +19,16 @@ use duolog_broker::{
     Broker, BrokerError, NotLeaderCause, Settings, ShareConnection, StateReader, StateStore, StoredTables,
 };
 use duolog_bucket::Bucket;
+use duolog_cluster::ClusterOptions;
 use duolog_cluster::testing::Hooks;
-use duolog_cluster::{ClusterOptions, Mark, StateFiles};
+use duolog_raft::storage::state_dir::StateFiles;
+use duolog_raft::types::watermarks::Mark;
 use duolog_record::BatchView;
 use duolog_simulator::{Executor, scenario};
 use duolog_state::command::{Command, PartitionCommand, Rewrite};
-use duolog_state::reader;
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemoryTables, Row};
-use duolog_state::{AppliedEntry, EntryKind, Machine, StateError, TableId, TableReader, TableWriter, WriteSet};
+use duolog_state::{AppliedEntry, EntryKind, Machine, StateError, TableId, TableReader, TableWriter, WriteSet, reader};
 use duolog_test_broker::{DATA_GROUP, TestNode, tier, wait_for_rest};
 use duolog_types::split::{SplitIntent, SplitReason};
 use duolog_types::{

@@ -14,8 +14,8 @@ mod upgrade;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_node::ThreadSafe;
 use duolog_raft::group::RaftGroup;
-use duolog_raft::util::thread_safe::ThreadSafe;
 use duolog_types::{BrokerGroupId, NodeId};
 use serde::{Deserialize, Serialize};
 

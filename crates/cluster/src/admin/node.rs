@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_node::Backoff;
+use duolog_node::disk_space::DiskState;
 use duolog_raft::group::RaftGroup;
-use duolog_raft::local::disk_space::DiskState;
 use duolog_raft::storage::cleaning::CleanerStatus;
-use duolog_raft::util::backoff::Backoff;
 use duolog_types::BrokerGroupId;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use duolog_raft::util::blocking::blocking;
+use duolog_node::blocking;
 use duolog_types::split::SplitIntent;
 use serde::{Deserialize, Serialize};
 

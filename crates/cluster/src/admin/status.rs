@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use duolog_node::Backoff;
+use duolog_node::disk_space::DiskState;
+use duolog_node::fitness::UnfitReasons;
 use duolog_raft::group::membership::MemberView;
-use duolog_raft::local::disk_space::DiskState;
-use duolog_raft::local::fitness::UnfitReasons;
 use duolog_raft::transport::codec;
-use duolog_raft::util::backoff::Backoff;
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -60,11 +60,11 @@ pub struct ReplicaStatus {
     pub flushed_index: Option<u64>,
     /// Next log index that it will apply.
     pub applied_next: u64,
-    /// Its [`crate::CleanerStatus::live_bytes`], if it responded and has measured them.
+    /// Its [`duolog_raft::storage::cleaning::CleanerStatus::live_bytes`], if it responded and has measured them.
     pub live_bytes: Option<u64>,
-    /// Its [`crate::CleanerStatus::reclaimable_bytes`], if it responded and has measured them.
+    /// Its [`duolog_raft::storage::cleaning::CleanerStatus::reclaimable_bytes`], if it responded and has measured them.
     pub reclaimable_bytes: Option<u64>,
-    /// Its [`crate::RaftGroup::log_corruption`]. Also `None` if it did not respond.
+    /// Its [`duolog_raft::group::RaftGroup::log_corruption`]. Also `None` if it did not respond.
     pub log_corruption: Option<String>,
     /// Whether one of its scrubbers has missed its period.
     pub scrub_overdue: bool,

@@ -12,8 +12,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_node::ThreadSafe;
 use duolog_raft::group::proposals::outcome;
-use duolog_raft::util::thread_safe::ThreadSafe;
 use duolog_state::Command;
 use duolog_types::{BrokerGroupId, LogIndex, Term};
 use futures_util::future::{join_all, try_join_all};

@@ -11,9 +11,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use duolog_bucket::{Bucket, BucketError, LostObjects, Objects};
+use duolog_node::{blocking, files};
 use duolog_raft::transport::codec::{self, proto};
-use duolog_raft::util::blocking::blocking;
-use duolog_raft::util::files;
 use duolog_types::bucket::{BackupSummary, ObjectId, ObjectRef};
 use duolog_types::{BatchLocation, BrokerGroupId, FeatureLevel, LogIndex, NodeId};
 use futures_util::future::BoxFuture;

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_bucket::{Bucket, BucketError, ErrorKind, LostObjects, Objects};
-use duolog_raft::local::identity::LevelField;
+use duolog_node::identity::LevelField;
 use duolog_types::bucket::{BackupSummary, ObjectId, ObjectRef};
 use futures_util::{StreamExt, stream};
 use serde::Serialize;

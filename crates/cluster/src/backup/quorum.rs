@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use duolog_raft::util::backoff::Backoff;
+use duolog_node::Backoff;
 use duolog_types::BrokerGroupId;
 use futures_util::future::join_all;
 use tokio::time::Instant;

@@ -21,7 +21,8 @@ use std::{fs, io};
 
 use duolog_bucket::Objects;
 use duolog_commit_log::{CommitLog, PackWriter};
-use duolog_raft::local::identity::NodeFile;
+use duolog_node::files;
+use duolog_node::identity::NodeFile;
 use duolog_raft::storage::copy::{finish_pack, write_page};
 use duolog_raft::storage::log_store::{ProgressObserver, encode_vote, flushed};
 use duolog_raft::storage::state_dir::{ReplicatedState, write_current};
@@ -30,7 +31,6 @@ use duolog_raft::transport::codec::proto::ProbeReply;
 use duolog_raft::transport::codec::to_log_entry;
 use duolog_raft::transport::dialer::Dialer;
 use duolog_raft::types::type_config::{Proposal, RaftEntry, RaftMembership, RaftPayload, RaftVote, raft_log_id};
-use duolog_raft::util::files;
 use duolog_state::command::{CatalogCommand, Command, LossCommand, SplitCommand, TransactionCommand};
 use duolog_types::bucket::BucketState;
 use duolog_types::topology::{BROKER_GROUPS_MAX, ReplicaId, Topology};

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use duolog_node::blocking;
 use duolog_raft::group::RaftGroup;
 use duolog_raft::storage::copy::LiveBatches;
 use duolog_raft::storage::snapshot::{Scratch, SnapshotSource};
 use duolog_raft::transport::codec::proto::BackupMessage;
 use duolog_raft::types::watermarks::Mark;
-use duolog_raft::util::blocking::blocking;
 use duolog_types::split::Splits;
 use duolog_types::{BrokerGroupId, LogIndex, Term};
 use futures_util::StreamExt;

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use duolog_bucket::Objects;
+use duolog_node::blocking;
 use duolog_raft::storage::copy::{LiveBatches, page_bytes};
-use duolog_raft::util::blocking::blocking;
 use duolog_types::bucket::ObjectRef;
 use duolog_types::{LogIndex, NodeId, Term};
 use ring::digest::{SHA256, digest};

@@ -15,11 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_node::{Backoff, ThreadSafe};
 use duolog_raft::transport::client;
 use duolog_raft::transport::codec::{MESSAGE_BYTES_MAX, proto};
 use duolog_raft::transport::dialer::Traffic;
-use duolog_raft::util::backoff::Backoff;
-use duolog_raft::util::thread_safe::ThreadSafe;
 use duolog_types::topology::Member;
 use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::FutureExt;

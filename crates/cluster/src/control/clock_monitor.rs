@@ -7,12 +7,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_node::clock::agreement::{SECOND_US, SKEW_US_MAX, Verdict};
+use duolog_node::clock::{monotonic_us, until_tick};
+use duolog_node::fitness::UnfitReason;
+use duolog_node::{blocking, files};
 use duolog_raft::group::membership::MemberView;
-use duolog_raft::local::clock::agreement::{SECOND_US, SKEW_US_MAX, Verdict};
-use duolog_raft::local::clock::{monotonic_us, until_tick};
-use duolog_raft::local::fitness::UnfitReason;
-use duolog_raft::util::blocking::blocking;
-use duolog_raft::util::files;
 use duolog_types::{NodeId, TimestampMs};
 use futures_util::future::join_all;
 

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_node::fitness::UnfitReason;
 use duolog_raft::group::RaftGroup;
-use duolog_raft::local::fitness::UnfitReason;
 use duolog_raft::storage::log_store::flushed;
 use tokio::time::sleep;
 

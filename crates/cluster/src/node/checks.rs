@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use duolog_node::identity::Caller;
 use duolog_raft::group::RaftGroup;
-use duolog_raft::local::identity::Caller;
 use duolog_types::BrokerGroupId;
 use duolog_types::topology::{Departure, ReplicaId};
 use tonic::Status;

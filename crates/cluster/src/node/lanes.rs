@@ -6,9 +6,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_node::identity::Caller;
 use duolog_raft::group::RaftGroup;
 use duolog_raft::group::shards::Shards;
-use duolog_raft::local::identity::Caller;
 use duolog_raft::transport::append_lane::AppendLane;
 use duolog_raft::transport::codec::proto::lane_response::Kind;
 use duolog_raft::transport::codec::{self, proto};

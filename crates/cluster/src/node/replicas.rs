@@ -13,11 +13,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_node::blocking;
 use duolog_raft::group::RaftGroup;
 use duolog_raft::group::election::VoteKind;
 use duolog_raft::storage::fork::Fork;
 use duolog_raft::storage::snapshot::SnapshotSource;
-use duolog_raft::util::blocking::blocking;
 use duolog_types::BrokerGroupId;
 use duolog_types::topology::{Member, ReplicaId, Topology};
 use futures_util::StreamExt;

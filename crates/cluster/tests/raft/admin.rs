@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_cluster::admin::{AdminError, Drain, TopologyChange};
-use duolog_cluster::{Mark, quorum_received_next};
+use duolog_raft::types::watermarks::{Mark, quorum_received_next};
 use duolog_simulator::{DiskOperation, scenario};
 use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
 

@@ -1,7 +1,8 @@
 //! The log cleaner frees dead batches and keeps live ones, while replicas have different files.
 
-use duolog_cluster::{CleanerOptions, ScrubOptions};
 use duolog_commit_log::{Disk, SegmentInfo, SegmentRole};
+use duolog_raft::storage::cleaning::CleanerOptions;
+use duolog_raft::storage::scrub::ScrubOptions;
 use duolog_simulator::{DiskOperation, scenario};
 
 use crate::common::corruption::corrupt_entry;

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use duolog_cluster::{RaftTimes, TypeConfig, UnfitReason};
+use duolog_node::fitness::UnfitReason;
+use duolog_raft::types::raft_times::RaftTimes;
+use duolog_raft::types::type_config::TypeConfig;
 use duolog_simulator::scenario;
 use duolog_types::{LeaderEpoch, Term};
 use openraft::type_config::alias::LeaderIdOf;

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use duolog_cluster::RaftTimes;
+use duolog_raft::types::raft_times::RaftTimes;
 use duolog_simulator::{TICK, pass, scenario};
 use duolog_types::{FlushPolicy, Term};
 use futures_util::FutureExt;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use duolog_cluster::RaftTimes;
-use duolog_cluster::UnfitReason::{self, Disk};
 use duolog_cluster::testing::balancer_has_decided;
+use duolog_node::fitness::UnfitReason::{self, Disk};
+use duolog_raft::types::raft_times::RaftTimes;
 use duolog_simulator::{pass, scenario};
 
 use crate::common::{Nodes, Settings};

@@ -171,7 +171,7 @@ fn io_error_is_recorded_before_node_exits() {
     drop(nodes.propose(leader, body("meets the failure", 0), FlushPolicy::Now));
     nodes.until_true("the node must exit", || fatal.borrow().is_some());
     let guard = nodes.data_dir(failed).join("guard.json");
-    let recorded: serde_json::Value = duolog_cluster::files::read_json(&guard).unwrap().unwrap();
+    let recorded: serde_json::Value = duolog_node::files::read_json(&guard).unwrap().unwrap();
     assert_eq!(recorded["io_error"], true, "{fatal:?}");
     nodes.kill(failed);
     nodes.disk(failed).end_faults();

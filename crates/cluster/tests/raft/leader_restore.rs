@@ -39,7 +39,7 @@ fn raft_must_01_a_restarted_leader_does_not_lead_its_old_term() {
     let elections = nodes.elections();
     assert!(nodes.write("after").0 > index);
     nodes.until_everywhere("after");
-    let old = |(_, seen): &&(u64, duolog_cluster::Leadership)| seen.is_self && seen.term.0 <= term;
+    let old = |(_, seen): &&(u64, duolog_raft::group::Leadership)| seen.is_self && seen.term.0 <= term;
     assert_eq!(elections.lock().iter().find(old), None, "nobody leads term {term} again");
     for id in nodes.running() {
         assert_eq!(nodes.recorder(id).texts(GROUP), ["before", "kept", "after"], "node {id}");

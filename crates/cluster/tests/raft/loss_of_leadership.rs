@@ -2,7 +2,8 @@
 
 use std::time::Instant;
 
-use duolog_cluster::{Proposal, ProposeError};
+use duolog_raft::group::proposals::ProposeError;
+use duolog_raft::types::type_config::Proposal;
 use duolog_simulator::scenario;
 use duolog_state::EntryKind;
 use duolog_types::{FlushPolicy, Term};

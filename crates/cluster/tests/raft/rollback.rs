@@ -1,6 +1,6 @@
 //! A node that returns with an older copy of its data directory stops. Its next start sets the copy aside and refills.
 
-use duolog_cluster::Identity;
+use duolog_node::identity::Identity;
 use duolog_simulator::scenario;
 use serde_json::Value;
 

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use duolog_cluster::ScrubOptions;
 use duolog_commit_log::SegmentRole;
+use duolog_raft::storage::scrub::ScrubOptions;
 use duolog_simulator::{pass, scenario};
 use duolog_types::LogIndex;
 

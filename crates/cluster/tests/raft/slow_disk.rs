@@ -79,7 +79,7 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
         while started.elapsed() < LOAD_TIME {
             tick.tick().await;
             for _ in 0..RECORDS_PER_TICK {
-                let proposal = duolog_cluster::Proposal {
+                let proposal = duolog_raft::types::type_config::Proposal {
                     kind: duolog_state::EntryKind::Command,
                     flush: LATER,
                     body: payload.clone(),

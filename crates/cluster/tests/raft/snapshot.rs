@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use duolog_cluster::backup::BackupRequest;
-use duolog_cluster::{RaftGroup, ScrubOptions, testing};
+use duolog_cluster::testing;
 use duolog_commit_log::{LogError, SegmentRole};
+use duolog_raft::group::RaftGroup;
+use duolog_raft::storage::scrub::ScrubOptions;
 use duolog_simulator::{DiskOperation, pass, scenario};
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
 

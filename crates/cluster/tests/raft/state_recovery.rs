@@ -5,14 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use duolog_cluster::ScrubOptions;
 use duolog_cluster::admin::TopologyChange;
+use duolog_raft::storage::scrub::ScrubOptions;
 use duolog_simulator::scenario;
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
 
-use crate::common::corruption as disk_corruption;
 use crate::common::nodes::{TIMEOUT, body};
-use crate::common::{GROUP, Nodes, Settings};
+use crate::common::{GROUP, Nodes, Settings, corruption as disk_corruption};
 use crate::snapshot::assert_no_holes;
 
 fn state_dir(nodes: &Nodes, id: u64) -> PathBuf {

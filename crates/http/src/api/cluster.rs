@@ -11,8 +11,8 @@ use duolog_broker::activity::{self, SAMPLE_INTERVAL};
 use duolog_broker::admin::health;
 use duolog_broker::admin::survey::{self, ClusterHealth};
 use duolog_broker::{Call, CallResult};
-use duolog_cluster::Member;
 use duolog_cluster::admin::{GroupStatus, ReplicaStatus};
+use duolog_raft::types::type_config::Member;
 use duolog_types::AclOperation::Describe;
 use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, NodeId, Protocol, TimestampMs, millis};
 use futures_util::future::join;
@@ -212,9 +212,9 @@ fn status(status: health::HealthStatus) -> HealthStatus {
 
 fn disk(report: &survey::NodeReport) -> Disk {
     let state = match report.disk {
-        duolog_cluster::DiskState::Writable => DiskState::Writable,
-        duolog_cluster::DiskState::ReadOnly => DiskState::NearlyFull,
-        duolog_cluster::DiskState::Exhausted => DiskState::Full,
+        duolog_node::disk_space::DiskState::Writable => DiskState::Writable,
+        duolog_node::disk_space::DiskState::ReadOnly => DiskState::NearlyFull,
+        duolog_node::disk_space::DiskState::Exhausted => DiskState::Full,
     };
     Disk { state, total_bytes: report.total_bytes, free_bytes: report.free_bytes }
 }

@@ -7,8 +7,8 @@ use duolog_admin_api::{
 };
 use duolog_broker::admin::stop_check;
 use duolog_broker::{Call, CallOptions, CallResult};
-use duolog_cluster::CleanerStatus;
 use duolog_cluster::admin::{self, AdminService};
+use duolog_raft::storage::cleaning::CleanerStatus;
 use duolog_types::AclOperation::{Alter, Describe};
 use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::future::join_all;

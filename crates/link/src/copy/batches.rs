@@ -5,8 +5,8 @@
 //!  mirror   [records][───────────── empty ──────────][records]
 //! ```
 
-use duolog_cluster::InjectedBugs;
 use duolog_kafka_client::FetchedBatch;
+use duolog_node::InjectedBugs;
 use duolog_record::{RecordBatch, gap_batches};
 use duolog_state::rows::MirrorRow;
 use duolog_types::{LeaderEpoch, Offset, TimestampMs};

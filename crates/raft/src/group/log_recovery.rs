@@ -11,13 +11,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use duolog_commit_log::{ChainGap, CommitLog, LogError, LogObserver, Recovered, Resume, has_segments};
+use duolog_node::blocking;
 use duolog_types::{LogIndex, NodeId, Term};
 
 use crate::group::open::GroupOptions;
 use crate::group::repair_source::{Peer, Sources};
 use crate::storage::log_store::decode_vote;
 use crate::types::type_config::Member;
-use crate::util::blocking::blocking;
 
 /// Opens the log of the replica in `dir`. With a chain gap it waits until another replica confirms where the log can resume.
 ///

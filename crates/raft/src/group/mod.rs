@@ -24,6 +24,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use duolog_commit_log::{CommitLog, Recovered};
+use duolog_node::clock::ClusterClock;
+use duolog_node::power_loss_guard::PowerLossGuard;
+use duolog_node::{InjectedBugs, Tasks, ThreadSafe};
 use duolog_scheduler::{Scheduler, Work};
 use duolog_types::topology::{ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, NodeId, Term};
@@ -41,8 +44,6 @@ use crate::group::followers::received_marks::ReceivedMarks;
 use crate::group::network::renewals::Renewals;
 use crate::group::repair_source::Peers;
 use crate::group::suspension::Suspension;
-use crate::local::clock::ClusterClock;
-use crate::local::power_loss_guard::PowerLossGuard;
 use crate::storage::cleaning::{Cleaner, CleanerStatus};
 use crate::storage::copy::{BatchSources, LiveBatches};
 use crate::storage::discarded::TailSaver;
@@ -53,12 +54,9 @@ use crate::storage::snapshot::SnapshotSource;
 use crate::storage::state_dir::StateDir;
 use crate::storage::state_machine::StateMachine;
 use crate::storage::transfers::Transfers;
-use crate::types::injected_bugs::InjectedBugs;
 use crate::types::raft_times::RaftTimes;
 use crate::types::type_config::{RaftVote, TypeConfig};
 use crate::types::watermarks::{Mark, Watermarks};
-use crate::util::tasks::Tasks;
-use crate::util::thread_safe::ThreadSafe;
 
 /// After a read of a follower's state, further reads are expected for this long.
 const READS_EXPECTED_FOR: Duration = Duration::from_secs(60);

@@ -8,6 +8,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use duolog_commit_log::{Activity, CommitLog, Disk, LogOptions};
+use duolog_node::clock::ClusterClock;
+use duolog_node::identity::Identity;
+use duolog_node::power_loss_guard::PowerLossGuard;
+use duolog_node::{Tasks, ThreadSafe, blocking};
 use duolog_scheduler::Scheduler;
 use duolog_types::topology::ReplicaId;
 use duolog_types::{BrokerGroupId, LogIndex, NodeId};
@@ -27,9 +31,6 @@ use crate::group::repair_source::Peers;
 use crate::group::shards::Shard;
 use crate::group::suspension::Suspension;
 use crate::group::{GroupRaft, Leadership, RaftGroup, error_text, heartbeat, log_recovery, state_recovery};
-use crate::local::clock::ClusterClock;
-use crate::local::identity::Identity;
-use crate::local::power_loss_guard::PowerLossGuard;
 use crate::storage::cleaning::Cleaner;
 use crate::storage::copy::BatchSources;
 use crate::storage::discarded::{DiscardedEntries, TailSaver};
@@ -47,9 +48,6 @@ use crate::transport::hooks::Hooks;
 use crate::types::raft_times::RaftTimes;
 use crate::types::type_config::{Member, RaftEntry, raft_log_id};
 use crate::types::watermarks::{Mark, Watermarks};
-use crate::util::blocking::blocking;
-use crate::util::tasks::Tasks;
-use crate::util::thread_safe::ThreadSafe;
 
 /// How often a discarded replica checks for other handles, and after which time it reports them.
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use duolog_node::InjectedBugs;
 use duolog_types::Term;
 use duolog_types::topology::ReplicaId;
 use openraft::ServerState;
@@ -15,7 +16,6 @@ use crate::group::followers::received_marks::ReceivedMarks;
 use crate::group::{GroupRaft, Leadership};
 use crate::storage::log_store::{LogProgress, ProgressObserver};
 use crate::storage::transfers::Transfers;
-use crate::types::injected_bugs::InjectedBugs;
 use crate::types::type_config::{TypeConfig, raft_log_id};
 use crate::types::watermarks::{Mark, Watermarks, quorum_received_next};
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_node::identity::Identity;
 use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, NodeId};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
@@ -15,7 +16,6 @@ use tonic::{Request, Status};
 
 use crate::group::RaftGroup;
 use crate::group::open::GroupOptions;
-use crate::local::identity::Identity;
 use crate::storage::copy::BatchPeers;
 use crate::transport::client::{self, Client};
 use crate::transport::codec::{location_to_wire, member_from_wire, proto};

@@ -19,6 +19,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use duolog_commit_log::{CommitLog, LogId};
+use duolog_node::blocking;
 use duolog_types::{LogIndex, NodeId, Term};
 
 use crate::group::open::GroupOptions;
@@ -30,7 +31,6 @@ use crate::storage::state_dir::{Received, StateDir};
 use crate::transport::codec::proto;
 use crate::types::type_config::{Member, term_of};
 use crate::types::watermarks::Mark;
-use crate::util::blocking::blocking;
 
 /// Opens a replica's state. A corrupt state is first copied from another node. If no node can provide it and the log
 /// still has its first entry, the state is rebuilt from the log.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_commit_log::Hole;
+use duolog_node::blocking;
 use duolog_scheduler::Work;
 use tokio::time::sleep;
 
 use crate::group::RaftGroup;
 use crate::maintenance::cleaner;
-use crate::util::blocking::blocking;
 
 /// Pause between two attempts to fill the holes.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);

@@ -19,6 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use duolog_commit_log::{CommitLog, LogError, Repair, SegmentInfo, SegmentRole};
+use duolog_node::blocking;
 use duolog_scheduler::Work;
 use duolog_types::{BrokerGroupId, LogIndex};
 use futures_util::future::BoxFuture;
@@ -35,7 +36,6 @@ use crate::storage::scrub_schedule::{ScrubPass, ScrubPosition, ScrubSchedule, Sc
 use crate::storage::snapshot::SnapshotSource;
 use crate::storage::state_dir::StateDir;
 use crate::transport::codec;
-use crate::util::blocking::blocking;
 
 /// Limits of one verification step.
 const CHUNK_BYTES: u64 = 256 << 10;

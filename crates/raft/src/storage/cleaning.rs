@@ -4,11 +4,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use duolog_node::disk_space::{DiskMonitor, DiskState};
 use duolog_types::LogIndex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, MutexGuard, Notify, Semaphore, watch};
-
-use crate::local::disk_space::{DiskMonitor, DiskState};
 
 /// Smaller batches of several partitions are slow to read from a segment.
 pub(crate) const SMALL_BATCH_BYTES: u64 = 16 << 10;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use duolog_commit_log::{CommitLog, PackSize, PackWriter, SegmentRole, WrittenPack};
+use duolog_node::blocking;
 use duolog_scheduler::{Scheduler, Work};
 use duolog_state::reader::{Cursors, LiveBatch, LiveQuery, StoredBatch};
 use duolog_types::{BatchLocation, LogIndex, TopicPartition};
@@ -20,7 +21,6 @@ use tokio::time::Instant;
 
 use crate::storage::scrub::Scrub;
 use crate::storage::state_dir::StateFiles;
-use crate::util::blocking::blocking;
 
 /// A page that is sent is small, because its rate is limited page by page.
 const PAGE: PageLimits = PageLimits { rows: 1_024, bytes: 1 << 20 };

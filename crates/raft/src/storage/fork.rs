@@ -12,6 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use duolog_commit_log::{Activity, CommitLog};
+use duolog_node::files;
 use duolog_state::{AppliedEntry, Command};
 use duolog_types::split::SplitIntent;
 use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, Term};
@@ -26,7 +27,6 @@ use crate::storage::state_machine::applied_entry;
 use crate::transport::codec::to_log_entry;
 use crate::types::type_config::{Member, Proposal, RaftEntry, RaftVote, raft_log_id};
 use crate::types::watermarks::Mark;
-use crate::util::files;
 
 /// The file in the child's directory that completes a fork.
 pub const FORK_FILE: &str = "fork.json";

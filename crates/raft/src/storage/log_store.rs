@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use duolog_commit_log::{Caching, CommitLog, LogEntry, LogError, LogObserver};
+use duolog_node::blocking;
+use duolog_node::power_loss_guard::PowerLossGuard;
 use duolog_state::{AppliedEntry, EntryKind};
 use duolog_types::{FlushPolicy, LogIndex, Term};
 use futures_util::{Stream, TryStreamExt, stream};
@@ -18,14 +20,12 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use crate::local::power_loss_guard::PowerLossGuard;
 use crate::storage::cleaning::SMALL_BATCH_BYTES;
 use crate::storage::discarded::TailSaver;
 use crate::storage::scrub::Scrub;
 use crate::transport::codec::{from_log_entry, to_log_entry};
 use crate::types::type_config::{RaftEntry, RaftLogId, RaftVote, TypeConfig, raft_log_id, term_of};
 use crate::types::watermarks::Mark;
-use crate::util::blocking::blocking;
 
 /// Maximum bytes per replication read. A larger entry is returned alone.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -407,9 +407,9 @@ mod tests {
     use duolog_types::{BrokerGroupId, NodeId};
 
     use super::*;
-    use crate::local::clock::ClusterClock;
     use crate::storage::discarded::DiscardedEntries;
     use crate::types::type_config::entry_bytes;
+    use duolog_node::clock::ClusterClock;
 
     const EIO: i32 = 5;
 

@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::util::blocking::blocking;
+use duolog_node::blocking;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// This much may always be pinned, so that a replica can move away from a full disk.

@@ -11,14 +11,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use duolog_commit_log::CommitLog;
+use duolog_node::{blocking, files};
 use duolog_scheduler::{Scheduler, Work};
 use duolog_types::TimestampMs;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use crate::storage::scrub::ScrubOptions;
-use crate::util::blocking::blocking;
-use crate::util::files;
 
 /// Maximum delay from startup to the first step.
 const START_DELAY_MAX: Duration = Duration::from_secs(60);

@@ -20,6 +20,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_commit_log::{CommitLog, PackWriter, SegmentRole};
+use duolog_node::disk_space::DiskMonitor;
+use duolog_node::identity::Identity;
+use duolog_node::{blocking, files};
 use duolog_scheduler::Work;
 use duolog_types::LogIndex;
 use duolog_types::topology::ReplicaId;
@@ -29,8 +32,6 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
-use crate::local::disk_space::DiskMonitor;
-use crate::local::identity::Identity;
 use crate::storage::copy::{BatchSources, LiveBatches, finish_pack, page_bytes, write_page};
 use crate::storage::kept_files::KeptFiles;
 use crate::storage::pinned_files;
@@ -40,8 +41,6 @@ use crate::transport::codec::proto::snapshot_chunk::Kind;
 use crate::transport::codec::{self, proto};
 use crate::types::type_config::{RaftVote, SnapshotMeta, TypeConfig};
 use crate::types::watermarks::Mark;
-use crate::util::blocking::blocking;
-use crate::util::files;
 
 /// Bytes of one chunk of a file.
 const CHUNK_BYTES: usize = 1 << 20;

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use duolog_commit_log::{CommitLog, LogEntry};
+use duolog_node::{blocking, files};
 use duolog_state::reader::{self, Cursors, Deletions, LiveBatch, LiveQuery, StoredBatch};
 use duolog_state::{AppliedEntry, EntryKind, RecentBatch, TableReader};
 use duolog_types::bucket::{BucketState, ObjectRef};
@@ -28,8 +29,6 @@ use crate::types::type_config::{
     CommandResponse, RaftLogId, RaftMembership, SnapshotMeta, StoredMembership, raft_log_id, term_of,
 };
 use crate::types::watermarks::Mark;
-use crate::util::blocking::blocking;
-use crate::util::files;
 
 /// A file in the directory of a state: the state cannot advance from this replica's log.
 const COPY_REQUIRED: &str = "COPY_REQUIRED";

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_commit_log::CommitLog;
+use duolog_node::{InjectedBugs, blocking};
 use duolog_scheduler::Scheduler;
 use duolog_state::{AppliedEntry, Command, EntryKind};
 use duolog_types::{BrokerGroupId, LogIndex, Term};
@@ -31,10 +32,8 @@ use crate::storage::page_eviction::PageEviction;
 use crate::storage::snapshot::{Snapshot, SnapshotHandle, SnapshotSource};
 use crate::storage::state_dir::StateDir;
 use crate::transport::codec::to_log_entry;
-use crate::types::injected_bugs::InjectedBugs;
 use crate::types::type_config::{RaftLogId, SnapshotMeta, StoredMembership, TypeConfig, term_of};
 use crate::types::watermarks::Mark;
-use crate::util::blocking::blocking;
 
 /// Maximum entries and bytes of one applied chunk.
 pub(crate) const APPLY_ENTRIES_MAX: usize = 256;

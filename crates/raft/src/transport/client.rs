@@ -5,6 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use duolog_net::{CONNECT_TIMEOUT, Network};
+use duolog_node::identity::{IdentityError, NodeFile};
 use duolog_security::tls::Connector;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
@@ -13,7 +14,6 @@ use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{ConnectError, Request, Response, Status};
 
-use crate::local::identity::{IdentityError, NodeFile};
 use crate::transport::codec::{self, proto};
 use crate::transport::connector::Connection;
 use crate::transport::tls::HANDSHAKE_TIMEOUT;

@@ -4,6 +4,10 @@ use std::io;
 
 use bytes::Bytes;
 use duolog_commit_log::LogEntry;
+use duolog_node::clock::ClockReport;
+use duolog_node::disk_space::DiskState;
+use duolog_node::fitness::{UnfitReason, UnfitReasons};
+use duolog_node::generations::Generation;
 use duolog_state::EntryKind;
 use duolog_types::{
     BatchLocation, Endpoint, FeatureLevel, FlushPolicy, LogIndex, NodeId, Protocol, Term, TopicId, TopicPartition,
@@ -12,10 +16,6 @@ use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tonic::Status;
 
-use crate::local::clock::ClockReport;
-use crate::local::disk_space::DiskState;
-use crate::local::fitness::{UnfitReason, UnfitReasons};
-use crate::local::generations::Generation;
 use crate::types::raft_times::RaftTimes;
 use crate::types::type_config::{
     AppendResult, Member, Proposal, RaftEntry, RaftLogId, RaftMembership, RaftVote, TypeConfig, raft_log_id, term_of,

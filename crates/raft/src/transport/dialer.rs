@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_net::{Network, Resolver};
+use duolog_node::identity::NodeFile;
 use duolog_security::tls::Connector;
 use duolog_types::topology::Topology;
 use duolog_types::{NodeId, format_address};
@@ -19,7 +20,6 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 use tonic::Request;
 
-use crate::local::identity::NodeFile;
 use crate::transport::client::{self, Client};
 use crate::transport::codec::{member_from_wire, proto};
 use crate::transport::connector::Connection;

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_net::Network;
+use duolog_node::InjectedBugs;
 use openraft::Config;
-
-use crate::types::injected_bugs::InjectedBugs;
 
 /// A test's overrides for a node.
 #[derive(Clone, Default)]

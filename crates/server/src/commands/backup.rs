@@ -24,7 +24,7 @@ pub fn run(args: Args) -> anyhow::Result<Exit> {
     }
     // A listing logs the summaries that it cannot read, and a long job logs that it waits for the bucket.
     tracing_subscriber::fmt()
-        .with_env_filter("duolog_bucket=warn,duolog_cluster=warn,duolog_raft=warn")
+        .with_env_filter("duolog_bucket=warn,duolog_cluster=warn,duolog_node=warn,duolog_raft=warn")
         .with_ansi(false)
         .fmt_fields(crate::node::log_fields::EscapedFields)
         .with_writer(std::io::stderr)

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use duolog_bucket::{Bucket, Setting};
-use duolog_cluster::files;
+use duolog_node::files;
 
 use crate::config::BucketConfig;
 

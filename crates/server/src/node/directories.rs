@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context;
-use duolog_cluster::files;
+use duolog_node::files;
 use rustix::fs::{Access, access};
 
 /// Creates the data directory, and checks that this process may write to it and to the files of the broker groups.

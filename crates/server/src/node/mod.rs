@@ -30,14 +30,17 @@ use std::time::Duration;
 use anyhow::Context;
 use duolog_broker::api::{BrokerConfigValue, CoordinatorConfig};
 use duolog_broker::{BootstrapUser, Broker, Settings};
-use duolog_cluster::{
-    CleanerOptions, ClusterOptions, Identity, NodeAddress, NodeFile, NodeTls, RaftTimes, ScrubOptions, StartError,
-};
+use duolog_cluster::{ClusterOptions, NodeAddress, StartError};
 use duolog_commit_log::LogOptions;
 use duolog_http::{HttpConfig, HttpState, LogLevelSwitch};
 use duolog_kafka::{KafkaConfig, KafkaServer};
 use duolog_link::Links;
 use duolog_net::Network;
+use duolog_node::identity::{Identity, NodeFile};
+use duolog_raft::storage::cleaning::CleanerOptions;
+use duolog_raft::storage::scrub::ScrubOptions;
+use duolog_raft::transport::tls::NodeTls;
+use duolog_raft::types::raft_times::RaftTimes;
 use duolog_rocketmq::{AccessConfig, FrontEnds, RemotingConfig, RocketmqConfig};
 use duolog_security::scram;
 use duolog_types::{NodeId, Protocol, User, UserType, VERSION, format_address, quick_build_notice};

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::time::Duration;
 
 use duolog_broker::Broker;
-use duolog_cluster::UnfitReason;
+use duolog_node::fitness::UnfitReason;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Upper bounds, regardless of the open file limit.

@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use duolog_cluster::empty_summary;
 use duolog_commit_log::{Disk, DiskFile, DiskUsage, SimDisk};
+use duolog_raft::empty_summary;
 use duolog_types::LogIndex;
 use parking_lot::Mutex;
 

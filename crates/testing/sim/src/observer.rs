@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use duolog_broker::Broker;
 use duolog_broker::api::TopicRef;
-use duolog_cluster::{Leadership, RaftGroup};
+use duolog_raft::group::{Leadership, RaftGroup};
 use duolog_types::topology::{Placement, ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, LeaderEpoch, NodeId, Term, TopicPartition};
 

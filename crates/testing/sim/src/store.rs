@@ -2,14 +2,14 @@
 //! earlier applied position.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, io};
 
 use duolog_broker::{StateReader, StateStore, StoredTables};
-use duolog_cluster::{Mark, StateFiles};
+use duolog_raft::storage::state_dir::StateFiles;
+use duolog_raft::types::watermarks::Mark;
 use duolog_simulator::Random;
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemorySnapshot, MemoryTables, Row};

@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use duolog_broker::Settings;
 use duolog_broker::api::CoordinatorConfig;
-use duolog_cluster::{CleanerOptions, ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
+use duolog_cluster::{ClusterOptions, NodeAddress};
 use duolog_commit_log::{LogDriver, LogOptions, RealDisk};
 use duolog_local_cluster::PortBlock;
+use duolog_raft::storage::cleaning::CleanerOptions;
+use duolog_raft::storage::scrub::ScrubOptions;
+use duolog_raft::types::raft_times::RaftTimes;
 use duolog_simulator::{DiskTiming, is_virtual};
 use duolog_types::{Endpoint, NodeId, Protocol};
 

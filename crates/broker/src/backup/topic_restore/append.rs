@@ -5,8 +5,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_cluster::{Backoff, Call, CallOptions, CallResult, Traffic};
+use duolog_cluster::{Call, CallOptions, CallResult};
 use duolog_leader::sequencer::{Item, MirrorItem};
+use duolog_node::Backoff;
+use duolog_raft::transport::dialer::Traffic;
 use duolog_record::RecordBatch;
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, Offset, TopicId, TopicPartition};

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use duolog_bucket::Objects;
 use duolog_cluster::backup::GroupManifest;
-use duolog_cluster::{DiskState, blocking};
+use duolog_node::blocking;
+use duolog_node::disk_space::DiskState;
 use duolog_state::TableReader;
 use duolog_state_store::{RocksReader, StoreBudget};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use duolog_cluster::Backoff;
 use duolog_leader::groups::GroupError;
+use duolog_node::Backoff;
 use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_state::{TableReader, reader};
 use duolog_types::{TopicId, TopicPartition};

@@ -8,7 +8,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use duolog_cluster::{blocking, files};
+use duolog_node::{blocking, files};
 use duolog_types::{ProducerIdentity, TopicId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;

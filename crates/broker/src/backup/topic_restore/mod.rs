@@ -25,8 +25,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_bucket::Bucket;
-use duolog_cluster::Backoff;
 use duolog_cluster::backup::{self, Progress};
+use duolog_node::Backoff;
 use duolog_state::reader;
 use duolog_types::bucket::BackupSummary;
 use duolog_types::{BrokerGroupId, TopicId};

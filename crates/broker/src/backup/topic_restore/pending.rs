@@ -8,8 +8,10 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use duolog_cluster::{Backoff, Call, CallOptions, CallResult, Traffic};
+use duolog_cluster::{Call, CallOptions, CallResult};
 use duolog_leader::sequencer::BatchSteps;
+use duolog_node::Backoff;
+use duolog_raft::transport::dialer::Traffic;
 use duolog_record::check_back::Step;
 use duolog_record::entry::{Address, Deferred, DeferredReason};
 use duolog_record::{BatchBuilder, RecordBatch, ValidationRules};

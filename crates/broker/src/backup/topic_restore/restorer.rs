@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use duolog_bucket::Objects;
 use duolog_cluster::backup::{GroupManifest, Manifest, Progress};
-use duolog_cluster::blocking;
+use duolog_node::blocking;
 use duolog_record::{RecordBatch, gap_batches};
 use duolog_state::rows::{Participant, TieredRunRow};
 use duolog_state::{TableReader, reader, tiered_run};

@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::Backoff;
 use duolog_leader::pop::order_of;
+use duolog_node::Backoff;
 use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_record::light::LightQueue;

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::ProposeError;
 use duolog_leader::pop::PopUpdate;
+use duolog_raft::group::proposals::ProposeError;
 use duolog_state::command::Command;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_cluster::{Call, CallOptions, CallResult, Traffic};
+use duolog_cluster::{Call, CallOptions, CallResult};
+use duolog_raft::transport::dialer::Traffic;
 use duolog_types::{Offset, TopicId};
 use serde::{Deserialize, Serialize};
 

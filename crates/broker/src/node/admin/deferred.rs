@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use duolog_cluster::{Call, CallOptions, CallResult, blocking};
+use duolog_cluster::{Call, CallOptions, CallResult};
+use duolog_node::blocking;
 use duolog_types::{NodeId, TimestampMs};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use duolog_cluster::admin::{GroupStatus, ReplicaStatus};
-use duolog_cluster::{DiskState, UnfitReason};
+use duolog_node::disk_space::DiskState;
+use duolog_node::fitness::UnfitReason;
 use serde::{Deserialize, Serialize};
 
 use self::HealthStatus::{Degraded, Healthy, Unavailable};
@@ -280,7 +281,7 @@ pub(crate) mod tests {
             stopping: false,
             guarded: false,
             drained: false,
-            unfit: duolog_cluster::UnfitReasons::new(),
+            unfit: duolog_node::fitness::UnfitReasons::new(),
             disk: DiskState::Writable,
             last_index: Some(50_000),
             flushed_index: Some(50_000),

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_cluster::{Call, CallOptions, CallResult, Traffic};
+use duolog_cluster::{Call, CallOptions, CallResult};
+use duolog_raft::transport::dialer::Traffic;
 use duolog_record::{BatchError, NameSearch, Record, RecordBatch, RecordHeader};
 use duolog_types::{IsolationLevel, Offset, TimestampMs, TopicId};
 use futures_util::future::join_all;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use duolog_cluster::admin::{GroupStatus, ReplicaStatus};
-use duolog_cluster::{DiskState, UnfitReason};
+use duolog_node::disk_space::DiskState;
+use duolog_node::fitness::UnfitReason;
 use duolog_types::NodeId;
 use futures_util::future::join;
 

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_cluster::admin::GroupStatus;
-use duolog_cluster::{Call, CallResult, DiskState, Member};
+use duolog_cluster::{Call, CallResult};
+use duolog_node::disk_space::DiskState;
+use duolog_raft::types::type_config::Member;
 use duolog_state::reader;
 use duolog_types::loss::LossStatus;
 use duolog_types::{BrokerGroupId, NodeId};

@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use duolog_cluster::admin::{AlertKind, BalanceReport};
-use duolog_cluster::{CleanerStatus, DiskState, UnfitReason};
+use duolog_node::disk_space::DiskState;
+use duolog_node::fitness::UnfitReason;
+use duolog_raft::storage::cleaning::CleanerStatus;
 use duolog_scheduler::Work;
 use duolog_state::rows::CheckBackCounts;
 use duolog_state::{StateError, reader};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use duolog_cluster::until_tick;
+use duolog_node::clock::until_tick;
 
 use crate::replica::manager::ReplicaManager;
 use crate::replica::watermark_history::SAMPLE_INTERVAL;

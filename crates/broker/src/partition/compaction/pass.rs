@@ -5,9 +5,9 @@
 use std::hash::RandomState;
 use std::time::Duration;
 
-use duolog_cluster::DiskState;
 use duolog_commit_log::Activity;
 use duolog_leader::compaction::{Compaction, Plan};
+use duolog_node::disk_space::DiskState;
 use duolog_record::RecordBatch;
 use duolog_scheduler::Work;
 use duolog_state::command::{Command, Rewrite};

@@ -1,6 +1,7 @@
 //! The offset lookup that any node offers. It calls the partition's leader, and retries while there is none.
 
-use duolog_cluster::{Backoff, Call, CallResult, CallService};
+use duolog_cluster::{Call, CallResult, CallService};
+use duolog_node::Backoff;
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_cluster::UnfitReason;
+use duolog_node::fitness::UnfitReason;
 use duolog_record::{BATCH_HEADER_BYTES, BatchView, gap_marker};
 use duolog_resources::Client;
 use duolog_state::reader::open_transactions;

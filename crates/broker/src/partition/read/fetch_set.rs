@@ -18,7 +18,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::Leadership;
+use duolog_raft::group::Leadership;
 use duolog_types::{BrokerGroupId, IsolationLevel, NodeId};
 use tokio::time::Instant;
 

@@ -19,11 +19,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::{Leadership, Proposal, Watermarks, outcome};
 use duolog_leader::sequencer::{
     Acknowledgement, Item, ItemOutcome, Output, ProduceError, ProposedEntry, Reply, Sequencer, SequencerProposal,
     TableState, WaiterId,
 };
+use duolog_raft::group::Leadership;
+use duolog_raft::group::proposals::outcome;
+use duolog_raft::types::type_config::Proposal;
+use duolog_raft::types::watermarks::Watermarks;
 use duolog_record::entry::EntryHeader;
 use duolog_state::rows::TopicRow;
 use duolog_state::run::RunBarrier;

@@ -29,7 +29,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use duolog_cluster::{Proposal, ProposalResult, ProposeError, Tasks, outcome};
+use duolog_node::Tasks;
+use duolog_raft::group::proposals::{ProposalResult, ProposeError, outcome};
+use duolog_raft::types::type_config::Proposal;
 use duolog_state::{Command, Response, StateEvent};
 use duolog_types::loss::LossStatus;
 use duolog_types::{Term, TimestampMs, TopicPartition};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_bucket::Objects;
-use duolog_cluster::blocking;
+use duolog_node::blocking;
 use duolog_state::tiered_run::{self, TieredBatch};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;

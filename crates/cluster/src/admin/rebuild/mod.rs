@@ -14,7 +14,7 @@ pub(super) mod survivor;
 
 use std::time::Duration;
 
-use duolog_raft::util::backoff::Backoff;
+use duolog_node::Backoff;
 use duolog_state::command::CatalogCommand;
 use duolog_types::BrokerGroupId;
 use duolog_types::topology::{Departure, ReplicaId, Topology};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::iter::successors;
 
+use duolog_node::Backoff;
 use duolog_raft::storage::snapshot::SnapshotSource;
-use duolog_raft::util::backoff::Backoff;
 use duolog_state::command::{CatalogCommand, Command, Response, SplitCommand};
 use duolog_state::reader;
 use duolog_types::split::{SplitIntent, SplitReason};

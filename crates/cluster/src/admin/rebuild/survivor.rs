@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use duolog_node::blocking;
 use duolog_raft::group::RaftGroup;
 use duolog_raft::storage::fork::Fork;
 use duolog_raft::transport::dialer::Address;
 use duolog_raft::types::type_config::Proposal;
-use duolog_raft::util::blocking::blocking;
 use duolog_state::Command;
 use duolog_types::topology::{BROKER_GROUPS_MAX, Member, ReplicaId};
 use duolog_types::{BrokerGroupId, LogIndex, NodeId, Term};

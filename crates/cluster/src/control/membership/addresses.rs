@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_node::clock::until_tick;
 use duolog_raft::group::RaftGroup;
-use duolog_raft::local::clock::until_tick;
 use duolog_raft::transport::dialer::Address;
 use duolog_raft::types::type_config::{Member, MembershipChange, RaftMembership};
 use duolog_types::NodeId;

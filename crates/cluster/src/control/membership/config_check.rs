@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_raft::local::fitness::UnfitReason;
+use duolog_node::fitness::UnfitReason;
 use duolog_raft::transport::client;
 use duolog_raft::transport::codec::{member_from_wire, proto, times_from_wire};
 use duolog_types::{Endpoint, NodeId};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use duolog_raft::local::identity::IdentityError;
+use duolog_node::identity::IdentityError;
 use duolog_raft::transport::client;
 use duolog_raft::transport::codec::proto;
 use duolog_raft::transport::dialer::Address;

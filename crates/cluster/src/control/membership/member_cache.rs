@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use duolog_node::files;
 use duolog_raft::types::type_config::Member;
-use duolog_raft::util::files;
 use duolog_types::NodeId;
 
 use crate::control::Shared;

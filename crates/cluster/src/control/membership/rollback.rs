@@ -12,11 +12,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_raft::local::generations::History;
+use duolog_node::blocking;
+use duolog_node::generations::History;
 use duolog_raft::storage::log_store::decode_vote;
 use duolog_raft::transport::client;
 use duolog_raft::transport::codec::{generation_from_wire, generation_to_wire, proto};
-use duolog_raft::util::blocking::blocking;
 use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use duolog_raft::local::identity::{Identity, IdentityError, NodeFile};
-use duolog_raft::util::blocking::blocking;
-use duolog_raft::util::files;
+use duolog_node::identity::{Identity, IdentityError, NodeFile};
+use duolog_node::{blocking, files};
 
 use crate::control::Shared;
 use crate::options::ClusterOptions;

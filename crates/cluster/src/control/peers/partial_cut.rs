@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_raft::local::fitness::{Fitness, UnfitReason};
+use duolog_node::fitness::{Fitness, UnfitReason};
 use duolog_types::{NodeId, list};
 
 /// The consecutive rounds of probes that set or clear the reason. Nodes notice a start or a crash up to two rounds apart.

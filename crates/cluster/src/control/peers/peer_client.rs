@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use duolog_node::clock::monotonic_us;
 use duolog_raft::group::RaftGroup;
 use duolog_raft::group::proposals::ProposeError;
-use duolog_raft::local::clock::monotonic_us;
 use duolog_raft::transport::client;
 use duolog_raft::transport::codec::{self, proto};
 use duolog_raft::types::type_config::{CommandResponse, Member};

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_raft::local::clock::monotonic_us;
-use duolog_raft::local::disk_space::DiskState;
+use duolog_node::clock::monotonic_us;
+use duolog_node::disk_space::DiskState;
 use duolog_raft::transport::client;
 use duolog_raft::transport::codec::{self, proto};
 use duolog_raft::types::type_config::Member;
@@ -43,7 +43,7 @@ pub struct NodeReport {
     pub disk_total_bytes: u64,
     /// The free space there.
     pub disk_free_bytes: u64,
-    /// The [`crate::RaftGroup::stored_bytes`] of each open replica.
+    /// The [`duolog_raft::group::RaftGroup::stored_bytes`] of each open replica.
     pub replica_bytes: BTreeMap<BrokerGroupId, u64>,
     /// What each replica has appended to its log since it was opened. An older version does not report it.
     pub appended_bytes: BTreeMap<BrokerGroupId, u64>,

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
-use duolog_raft::util::files;
+use duolog_node::files;
 
 const FILE: &str = "drain.json";
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use duolog_node::fitness::{UnfitReason, UnfitReasons};
 use duolog_raft::group::RaftGroup;
 use duolog_raft::group::membership::MemberView;
-use duolog_raft::local::fitness::{UnfitReason, UnfitReasons};
 use duolog_raft::transport::codec::{self, proto};
 use duolog_types::NodeId;
 use futures_util::future::join_all;

@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_node::clock::until_tick;
 use duolog_raft::group::RaftGroup;
-use duolog_raft::local::clock::until_tick;
 use duolog_raft::transport::codec::proto;
 use duolog_raft::types::type_config::{MembershipChange, RaftMembership, StoredMembership};
 use duolog_types::topology::{Placement, ReplicaId, Topology};

@@ -139,7 +139,7 @@ async fn round(shared: &Shared) -> Result<(), TopologyError> {
     let load = shared.cluster_load(&next);
     let alerts = balancer::advance(&mut next, &load);
     if shared.system().injected_bugs().restless_balancer() {
-        duolog_raft::types::injected_bugs::start_needless_move(&mut next);
+        duolog_node::start_needless_move(&mut next);
     }
     {
         let mut seen = shared.balancer.lock();

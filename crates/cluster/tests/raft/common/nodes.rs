@@ -9,12 +9,15 @@ use bytes::Bytes;
 use duolog_cluster::admin::{AddNode, AdminError, BalanceReport, ChangeTopology, FindMember, TopologyChange};
 use duolog_cluster::backup::BackupRequest;
 use duolog_cluster::testing::{self, Hooks};
-use duolog_cluster::{Call, CallResult, Identity};
-use duolog_cluster::{
-    CleanerOptions, CleanerStatus, Cluster, ClusterOptions, CommandResponse, Leadership, Member, NodeAddress, Proposal,
-    ProposeError, RaftGroup, RaftTimes, ReplicaParts, ScrubOptions, StartError, TypeConfig, outcome,
-};
+use duolog_cluster::{Call, CallResult, Cluster, ClusterOptions, NodeAddress, ReplicaParts, StartError};
 use duolog_commit_log::{HookedDisk, LogDriver, LogOptions, SimDisk};
+use duolog_node::identity::Identity;
+use duolog_raft::group::proposals::{ProposeError, outcome};
+use duolog_raft::group::{Leadership, RaftGroup};
+use duolog_raft::storage::cleaning::{CleanerOptions, CleanerStatus};
+use duolog_raft::storage::scrub::ScrubOptions;
+use duolog_raft::types::raft_times::RaftTimes;
+use duolog_raft::types::type_config::{CommandResponse, Member, Proposal, TypeConfig};
 use duolog_simulator::{DiskTiming, Executor, directory_bucket, host, is_virtual, pass};
 use duolog_state::EntryKind;
 use duolog_types::bucket::BackupSummary;

@@ -8,7 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use duolog_cluster::{AppendListener, CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
+use duolog_raft::storage::log_store::AppendListener;
+use duolog_raft::storage::state_dir::{ReplicatedState, StateFactory, StateFiles};
+use duolog_raft::types::type_config::CommandResponse;
+use duolog_raft::types::watermarks::Mark;
 use duolog_simulator::DiskOperation;
 use duolog_state::command::CatalogCommand;
 use duolog_state::reader::{Cursors, Deletions, LiveBatch, LiveQuery, StoredBatch};
@@ -140,7 +143,7 @@ impl StateFactory for Recorder {
     fn open(&self, group: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>> {
         std::fs::create_dir_all(dir)?;
         let path = dir.join("state.json");
-        let file: File = duolog_cluster::files::read_json(&path)?.unwrap_or_default();
+        let file: File = duolog_node::files::read_json(&path)?.unwrap_or_default();
         let opened_with = file.seen.len();
         self.0.lock().insert(
             group,
@@ -236,7 +239,7 @@ impl StateFiles for State {
         let mut all = self.recorder.0.lock();
         let recorded = all.get_mut(&self.group).expect("inserted by open");
         let path = recorded.path.as_ref().ok_or_else(|| io::Error::other("the node was killed"))?;
-        duolog_cluster::files::write_json(path, &recorded.file)?;
+        duolog_node::files::write_json(path, &recorded.file)?;
         recorded.durable_entries = recorded.file.seen.len();
         Ok(recorded.file.applied())
     }
@@ -246,7 +249,7 @@ impl StateFiles for State {
         std::fs::create_dir(dir)?;
         self.recorder.0.lock().get_mut(&self.group).expect("inserted by open").checkpoints += 1;
         let file = self.with(|file| file.clone());
-        duolog_cluster::files::write_json(&dir.join("state.json"), &file)?;
+        duolog_node::files::write_json(&dir.join("state.json"), &file)?;
         Ok(file.applied())
     }
 

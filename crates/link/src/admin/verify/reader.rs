@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use duolog_broker::api::{EpochCheck, Fetch, FetchPartition, OffsetQuery, TopicRef};
 use duolog_broker::resources::Reservation;
-use duolog_cluster::blocking;
 use duolog_kafka_client::{FetchLimits, FetchedBatch, IsolationLevel, OffsetSpec, Position, complete_batches};
+use duolog_node::blocking;
 use duolog_record::BatchError;
 use duolog_types::{Offset, TopicId};
 use kafka_protocol::ResponseError;

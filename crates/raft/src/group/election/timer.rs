@@ -114,7 +114,7 @@ fn random_timeout(times: RaftTimes) -> Duration {
     Duration::from_millis(range.new_rand_election_timeout::<TokioRuntime>()) + (times.promise() - times.lease())
 }
 
-/// The effect of [`crate::types::injected_bugs::InjectedBugs::suspicion_ends_lease`].
+/// The effect of [`duolog_node::InjectedBugs::suspicion_ends_lease`].
 async fn end_suspected_lease(group: &RaftGroup, vote: RaftVote) {
     if group.election.borrow().suspected_since(Term(vote.leader_id.term)).is_some()
         && *group.may_stand.borrow()

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
+use duolog_node::Tasks;
 use duolog_types::NodeId;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
@@ -18,7 +19,6 @@ use crate::transport::codec::{self, proto};
 use crate::transport::dialer::Address;
 use crate::transport::lane::{Event, Lane};
 use crate::types::type_config::TypeConfig;
-use crate::util::tasks::Tasks;
 
 /// A node's id, incarnation and address.
 type Target = (NodeId, String, Address);

@@ -16,6 +16,10 @@ use std::future::Future;
 use std::io;
 use std::sync::Arc;
 
+use duolog_node::Tasks;
+use duolog_node::clock::{ClusterClock, monotonic_us};
+use duolog_node::disk_space::DiskMonitor;
+use duolog_node::identity::Identity;
 use duolog_types::NodeId;
 use duolog_types::topology::ReplicaId;
 use futures_util::stream::BoxStream;
@@ -40,9 +44,6 @@ use crate::group::Leadership;
 use crate::group::followers::in_sync::InSyncTracker;
 use crate::group::followers::lease::{Lease, Support};
 use crate::group::followers::received_marks::ReceivedMarks;
-use crate::local::clock::{ClusterClock, monotonic_us};
-use crate::local::disk_space::DiskMonitor;
-use crate::local::identity::Identity;
 use crate::storage::copy::BatchSources;
 use crate::storage::log_store::ProgressObserver;
 use crate::storage::snapshot::{self, Snapshot, SnapshotHandle, SnapshotSource};
@@ -57,7 +58,6 @@ use crate::types::type_config::{
     AppendRequest, AppendResult, Member, RaftLogId, RaftVote, TypeConfig, entry_bytes, has_records,
 };
 use crate::types::watermarks::Mark;
-use crate::util::tasks::Tasks;
 
 type BoxFuture<'a, T> = futures_util::future::BoxFuture<'a, T>;
 

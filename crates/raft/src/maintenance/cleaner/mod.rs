@@ -23,6 +23,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use duolog_commit_log::{Activity, Caching, SegmentRole, WrittenPack};
+use duolog_node::blocking;
 use duolog_scheduler::Work;
 use duolog_state::reader::Cursors;
 use duolog_types::topology::Topology;
@@ -36,7 +37,6 @@ use self::survey::{Survey, Surveyed};
 use crate::group::RaftGroup;
 use crate::storage::cleaning::{Cleaner, CleanerStatus};
 use crate::storage::copy::{LiveBatches, finish_pack, page_bytes, write_page};
-use crate::util::blocking::blocking;
 
 pub use self::summary::empty_summary;
 

@@ -32,10 +32,10 @@ use rustix::io::Errno;
 
 use self::index::{Index, SavedFile};
 pub(crate) use self::tail::TailSaver;
-use crate::local::clock::ClusterClock;
 use crate::types::watermarks::Mark;
-use crate::util::blocking::blocking;
-use crate::util::files;
+use duolog_node::blocking;
+use duolog_node::clock::ClusterClock;
+use duolog_node::files;
 
 /// The directory's name in the data directory.
 pub const DIR: &str = "lost";

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use duolog_commit_log::{CommitLog, Recovered};
+use duolog_node::blocking;
+use duolog_node::clock::ClusterClock;
 use duolog_record::entry::EntryView;
 use duolog_state::EntryKind;
 use duolog_types::{Durability, LogIndex};
 
 use super::index::Index;
 use super::{DiscardedEntries, Owner, Tail};
-use crate::local::clock::ClusterClock;
 use crate::types::watermarks::Mark;
-use crate::util::blocking::blocking;
 
 /// How much of a tail is read, from its end. A leader has less than this in flight, except beside one huge batch.
 const TAIL_BYTES_MAX: usize = 32 << 20;

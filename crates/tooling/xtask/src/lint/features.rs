@@ -58,7 +58,7 @@ mod tests {
     #[test]
     fn test_code_in_a_release_is_found() {
         assert_eq!(
-            test_code("tokio v1|rt\nduolog-state v1 (/x)|test-util\nduolog-raft v1 (/x)|injected-bugs").len(),
+            test_code("tokio v1|rt\nduolog-state v1 (/x)|test-util\nduolog-node v1 (/x)|injected-bugs").len(),
             2
         );
     }

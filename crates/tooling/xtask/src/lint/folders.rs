@@ -10,7 +10,7 @@ const ORDER: &[(&str, &str)] = &[
         "broker",
         "error monitoring quota message config clock replica log_start bucket tiering metadata controller partition group transaction deferred delivery mirror loss backup node api",
     ),
-    ("raft", "util types local transport storage group maintenance lifecycle"),
+    ("raft", "types transport storage group maintenance lifecycle"),
     ("cluster", "options replica_list control admin backup node testing"),
     (
         "kafka",

@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_cluster::admin::{AdminError, AdminService, Rebuild, RebuildPlan, Rebuilder, find_coordinator};
-use duolog_cluster::{Backoff, Call, CallOptions, CallResult, CallService};
+use duolog_cluster::{Call, CallOptions, CallResult, CallService};
+use duolog_node::Backoff;
 use duolog_state::command::CatalogCommand;
 use duolog_types::BrokerGroupId;
 use futures_util::future::BoxFuture;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use duolog_cluster::admin::{AdminError, GROUP_BYTES_MAX, SPLIT_NODES_MIN, SplitNeed};
-use duolog_cluster::until_tick;
+use duolog_node::clock::until_tick;
 use duolog_types::BrokerGroupId;
 use duolog_types::split::SplitReason;
 use futures_util::future::try_join_all;

@@ -6,8 +6,8 @@ pub(crate) mod measure;
 
 use std::time::Duration;
 
-use duolog_cluster::Backoff;
 use duolog_cluster::admin::AdminError;
+use duolog_node::Backoff;
 use duolog_types::BrokerGroupId;
 use duolog_types::split::SplitReason;
 use futures_util::future::BoxFuture;

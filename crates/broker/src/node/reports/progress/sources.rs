@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_cluster::{Call, CallOptions, CallResult, blocking};
+use duolog_cluster::{Call, CallOptions, CallResult};
+use duolog_node::blocking;
 use duolog_record::group::GroupId;
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, TopicPartition};

@@ -121,7 +121,7 @@ impl Tasks {
     }
 
     /// A handle whose tasks outlive this scope.
-    pub(crate) fn of_node(&self) -> Self {
+    pub fn of_node(&self) -> Self {
         Self { scope: None, ..self.clone() }
     }
 
@@ -139,7 +139,7 @@ impl Tasks {
     }
 
     /// Cancels the tasks of this scope, and waits until they are dropped.
-    pub(crate) async fn end(&self) {
+    pub async fn end(&self) {
         for task in self.cancel() {
             // The only error is the cancellation.
             let _ = task.await;

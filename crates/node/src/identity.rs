@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
-use crate::local::generations::{Generation, History};
-use crate::util::files;
+use crate::files;
+use crate::generations::{Generation, History};
 
 /// The field that `node.json` and the JSON objects of a backup have at every level. It is read before the others.
 #[derive(Deserialize)]

@@ -19,9 +19,9 @@ use duolog_commit_log::{Disk, DiskUsage};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
-use crate::local::clock::until_tick;
-use crate::local::fitness::{Fitness, UnfitReason};
-use crate::util::blocking::blocking;
+use crate::blocking;
+use crate::clock::until_tick;
+use crate::fitness::{Fitness, UnfitReason};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A file without content in the data directory. It holds space that no other process can take.
@@ -116,17 +116,17 @@ impl DiskMonitor {
     }
 
     /// The bytes that can be written before the node becomes read-only.
-    pub(crate) fn writable_bytes(&self) -> u64 {
+    pub fn writable_bytes(&self) -> u64 {
         self.space().usage.free_bytes.saturating_sub(self.free_bytes_min)
     }
 
     /// Whether the log may grow for a replica that is far behind. The margin gives the cleaner time to free it again.
-    pub(crate) fn has_room_for_receivers(&self) -> bool {
+    pub fn has_room_for_receivers(&self) -> bool {
         self.writable_bytes() > self.free_bytes_min.max(self.space().usage.total_bytes / 20)
     }
 
     /// The free bytes at this moment.
-    pub(crate) fn free_bytes_now(&self) -> io::Result<u64> {
+    pub fn free_bytes_now(&self) -> io::Result<u64> {
         Ok(self.disk.usage(&self.data_dir)?.free_bytes)
     }
 

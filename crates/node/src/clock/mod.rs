@@ -12,7 +12,7 @@ use duolog_types::{NodeId, TimestampMs};
 use parking_lot::Mutex;
 
 use self::agreement::{Agreement, Bounds, Reading, Verdict};
-use crate::types::injected_bugs::InjectedBugs;
+use crate::InjectedBugs;
 
 /// Times are limited to this, so that their differences cannot overflow.
 const TIME_US_MAX: i64 = i64::MAX / 8;
@@ -41,10 +41,12 @@ pub struct TimeEstimate {
 /// What a node tells others about its clocks, in microseconds since 1970.
 #[derive(Debug, Clone, Copy)]
 pub struct ClockReport {
-    pub(crate) wall_us: i64,
+    /// The wall clock.
+    pub wall_us: i64,
     /// `None` while the cluster time is an estimate.
-    pub(crate) cluster_us: Option<i64>,
-    pub(crate) is_confirmed: bool,
+    pub cluster_us: Option<i64>,
+    /// Whether a quorum confirms the cluster time.
+    pub is_confirmed: bool,
 }
 
 impl ClusterClock {

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde::{Deserialize, Serialize};
 
-use crate::util::files;
+use crate::files;
 
 /// Marker file that records an I/O error when `guard.json` cannot be written.
 const IO_ERROR_MARKER: &str = "guard.io-error";
@@ -105,7 +105,7 @@ impl PowerLossGuard {
     }
 
     /// The starts at which acknowledged entries may have been missing. A release does not change it.
-    pub(crate) fn power_losses(&self) -> u64 {
+    pub fn power_losses(&self) -> u64 {
         self.file.lock().power_losses
     }
 

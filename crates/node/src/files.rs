@@ -53,7 +53,7 @@ pub fn create_dir_all(dir: &Path) -> io::Result<()> {
 }
 
 /// The size of the files below a directory. Files that are deleted meanwhile do not count.
-pub(crate) fn dir_bytes(dir: &Path) -> io::Result<u64> {
+pub fn dir_bytes(dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;

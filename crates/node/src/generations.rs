@@ -18,9 +18,9 @@ const RUNS_MAX: usize = 16;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Generation {
     /// The random id of the run that reached it.
-    pub(crate) run: u64,
+    pub run: u64,
     /// Ascends across runs.
-    pub(crate) number: u64,
+    pub number: u64,
 }
 
 impl Generation {
@@ -63,7 +63,7 @@ impl History {
     }
 
     /// Whether the directory has passed through a generation. One that may belong to a forgotten run counts.
-    pub(crate) fn contains(&self, generation: Generation) -> bool {
+    pub fn contains(&self, generation: Generation) -> bool {
         match self.0.iter().position(|last| last.number >= generation.number) {
             None => false,
             Some(0) if self.0.len() == RUNS_MAX => true,
