@@ -86,7 +86,6 @@ pub mod messages {
     //! request for a partition with another leader returns [`crate::BrokerError::NotLeader`]; the front end forwards it.
 
     pub use crate::deferred::end_transaction::Resolution;
-    pub use crate::deferred::send::{Delivery, SendMessage, Sent};
     pub use crate::deferred::transaction_check::TransactionCheck;
     pub use crate::delivery::DeliveredMessage;
     pub use crate::delivery::pop::handover::Puller;
@@ -100,6 +99,7 @@ pub mod messages {
     pub use crate::metadata::consumers::Consumer;
     pub use crate::metadata::image::TopicHead;
     pub use crate::partition::read::pull::{Pull, Pulled};
+    pub use crate::send::{Delivery, SendMessage, Sent};
     pub use duolog_leader::pop::ConnectionId;
     pub use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, TAG_HEADER};
     pub use duolog_types::DeliveryId;

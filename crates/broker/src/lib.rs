@@ -28,6 +28,7 @@ mod node;
 mod partition;
 mod quota;
 mod replica;
+mod send;
 mod tiering;
 mod transaction;
 

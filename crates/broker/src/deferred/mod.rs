@@ -15,11 +15,9 @@ mod decide;
 mod delivery;
 mod describe;
 pub(crate) mod end_transaction;
-pub(crate) mod light_admission;
 mod publication;
 mod resume;
 mod search;
-pub(crate) mod send;
 pub(crate) mod transaction_check;
 
 use std::sync::Arc;

@@ -146,7 +146,7 @@ impl Broker {
         &self.0.controller
     }
 
-    /// Produce, fetch and offset lookups.
+    /// Produce, RocketMQ's sends, fetch and offset lookups.
     #[must_use]
     pub fn partitions(&self) -> &PartitionService {
         &self.0.partitions
@@ -164,7 +164,7 @@ impl Broker {
         &self.0.transactions
     }
 
-    /// RocketMQ sends, including half and delayed messages.
+    /// Half and delayed messages, once they are stored.
     #[must_use]
     pub fn deferred(&self) -> &DeferredService {
         &self.0.deferred

@@ -171,7 +171,7 @@ fn a_delayed_message_supersedes_and_is_superseded_at_its_offset() {
         delivery: Delivery::At(TimestampMs(due)),
         has_light_queues: false,
     };
-    let _ = node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
+    let _ = node.runtime.block_on(node.broker.partitions().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
     until_offsets(&node, 0, &[1]);
     let delivered = node.receive(1, HOUR_MS);
     assert_eq!(values(&delivered), ["delayed"]);
@@ -240,7 +240,7 @@ fn light_pull_that_waits_during_a_compaction_returns_the_new_value() {
     let batch = builder.build().unwrap().into_bytes();
     let message = SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::Now, has_light_queues: true };
     let send = || {
-        let sent = node.runtime.block_on(node.broker.deferred().send_messages(vec![message.clone()], TIMEOUT));
+        let sent = node.runtime.block_on(node.broker.partitions().send_messages(vec![message.clone()], TIMEOUT));
         assert!(sent[0].is_ok(), "{sent:?}");
     };
     send();

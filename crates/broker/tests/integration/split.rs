@@ -117,7 +117,7 @@ fn half_message_never_looks_absent_during_a_split() {
     node.produce("t", 0, batch("first"));
     let delivery = Delivery::OnCommit { check_at: TimestampMs(node.clock().now().0 + 60_000) };
     let message = SendMessage { topic: topic(), partition: 0, batch: batch("half"), delivery, has_light_queues: false };
-    let sent = node.run(node.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
+    let sent = node.run(node.partitions().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
     let sent = node.partitions().confirm(sent).unwrap();
     let is_absent = || matches!(node.deferred().transaction(sent.handle.unwrap()), Ok(None));
     until("the message is applied", || !is_absent());
@@ -185,7 +185,7 @@ fn first_light_message_stops_a_split_that_was_measured_before_it() {
     let planned = version();
     node.run(node.broker.split(DATA_GROUP, true)).unwrap();
 
-    let sent = node.run(node.deferred().send_messages(vec![light_message(); 3], TIMEOUT));
+    let sent = node.run(node.partitions().send_messages(vec![light_message(); 3], TIMEOUT));
     let offsets = sent.into_iter().map(|sent| node.partitions().confirm(sent.unwrap()).unwrap().offset.unwrap().0);
     assert_eq!(Vec::from_iter(offsets), [0, 1, 2]);
     assert_eq!(version(), planned + 1, "only the first message needs the catalog");
@@ -203,7 +203,7 @@ fn first_light_message_raises_the_version_itself_after_a_conflict() {
     wait_for_rest(std::slice::from_ref(&node));
     node.disk.timing.slow_down(Duration::from_millis(20));
     let version = node.replication().topology().version;
-    let send = |partition| node.deferred().send_messages(vec![SendMessage { partition, ..light_message() }], TIMEOUT);
+    let send = |partition| node.partitions().send_messages(vec![SendMessage { partition, ..light_message() }], TIMEOUT);
     let (first, second) = node.run(async { join(send(0), send(1)).await });
     assert!(first[0].is_ok() && second[0].is_ok(), "{first:?} {second:?}");
     assert_eq!(node.replication().topology().version, version + 2, "one per broker group");
@@ -218,7 +218,7 @@ fn split_finds_a_light_message_in_the_backlog_of_any_topic() {
     let light = SendMessage { topic: TopicRef::Id(node.topic_id("t").max(node.topic_id("u"))), ..light_message() };
     let mut messages = vec![SendMessage { batch: batch([0; 10_000]), has_light_queues: false, ..light.clone() }; 60];
     messages.push(light);
-    let send = async { node.deferred().send_messages(messages, TIMEOUT).await };
+    let send = async { node.partitions().send_messages(messages, TIMEOUT).await };
     let (sent, split) = node.run(join(send, node.broker.split(DATA_GROUP, true)));
     assert!(sent.iter().all(Result::is_ok), "{sent:?}");
     assert!(split.unwrap_err().to_string().contains("light message queues"));
@@ -234,7 +234,7 @@ fn first_light_message_waits_for_a_decided_split() {
     wait_for_rest(&nodes);
     let moved = vec![TopicPartition { topic: leader.topic_id("t"), partition: 1 }];
     let send = async {
-        let sent = leader.deferred().send_messages(vec![light_message()], TIMEOUT).await.remove(0);
+        let sent = leader.partitions().send_messages(vec![light_message()], TIMEOUT).await.remove(0);
         assert!(sent.is_ok(), "{sent:?}");
         assert!(leader.replication().topology().splits.intent.is_none(), "the queue precedes the split");
     };
@@ -261,7 +261,7 @@ fn first_light_message_keeps_its_position_in_a_request() {
     let plain = SendMessage { batch: batch("plain"), has_light_queues: false, ..light_message() };
     let by_id = SendMessage { topic: TopicRef::Id(node.topic_id("t")), ..plain.clone() };
     let messages = vec![plain, light_message(), by_id, light_message()];
-    let sent = node.run(node.deferred().send_messages(messages, TIMEOUT));
+    let sent = node.run(node.partitions().send_messages(messages, TIMEOUT));
     let offsets = sent.into_iter().map(|sent| node.partitions().confirm(sent.unwrap()).unwrap().offset.unwrap().0);
     assert_eq!(Vec::from_iter(offsets), [0, 1, 2, 3]);
 }
@@ -275,7 +275,7 @@ fn message_of_another_topic_does_not_follow_a_light_message() {
     let light = SendMessage { batch: Bytes::new(), ..light_message() };
     let plain =
         SendMessage { topic: topic_ref("u"), batch: batch("plain"), has_light_queues: false, ..light_message() };
-    let sent = node.run(node.deferred().send_messages(vec![light, plain], TIMEOUT));
+    let sent = node.run(node.partitions().send_messages(vec![light, plain], TIMEOUT));
     assert!(matches!(sent[..], [Err(_), Ok(_)]), "{sent:?}");
     assert_eq!(node.replication().topology().version, version);
 }

@@ -259,7 +259,7 @@ fn pending_messages_return_with_their_times_and_await_their_verdicts() {
     node.produce("t", 0, keyed(&[("k", Some("prepared"))], (PREPARE_HEADER, 7)));
     let delivery = Delivery::OnCommit { check_at: node.clock().now() + Duration::from_secs(3_600) };
     let half = SendMessage { topic: topic(), partition: 0, batch: batch("half"), delivery, has_light_queues: false };
-    let _ = node.run(node.deferred().send_messages(vec![half], TIMEOUT)).remove(0).unwrap();
+    let _ = node.run(node.partitions().send_messages(vec![half], TIMEOUT)).remove(0).unwrap();
     let backup = node.run(back_up(&node));
     node.run(node.controller().delete_topics(vec![topic()], TIMEOUT)).remove(0).unwrap();
     pass(Duration::from_secs(20));

@@ -27,7 +27,7 @@ fn write_in_every_way(target: &Cluster) -> Vec<Option<String>> {
             delivery,
             has_light_queues: false,
         };
-        let sent = target.run(target.deferred().send_messages(vec![message], TIMEOUT)).remove(0);
+        let sent = target.run(target.partitions().send_messages(vec![message], TIMEOUT)).remove(0);
         errors.push(sent.err().map(|error| error.to_string()));
     }
     errors

@@ -33,7 +33,7 @@ fn partition(cluster: &Cluster) -> TopicPartition {
 fn send(cluster: &Cluster, delivery: Delivery) {
     let batch = batch(BatchBuilder::new(), "w").into_bytes();
     let message = SendMessage { topic: topic_ref("t"), partition: 0, batch, delivery, has_light_queues: false };
-    let _ = cluster.run(cluster.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
+    let _ = cluster.run(cluster.partitions().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
 }
 
 fn receive(cluster: &Cluster) -> Vec<DeliveredMessage> {

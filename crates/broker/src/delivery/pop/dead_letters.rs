@@ -9,7 +9,6 @@ use duolog_types::{BrokerGroupId, TimestampMs, limits};
 
 use super::ack::{LedQueue, acknowledge_partition, led};
 use crate::controller::internal_topics::ensure_queue;
-use crate::deferred::send::{Delivery, SendMessage, send_copy};
 use crate::delivery::pop::trace::TraceKind;
 use crate::delivery::{PopService, bad_receipt};
 use crate::error::{BrokerError, ItemResult};
@@ -20,6 +19,7 @@ use crate::message::{BORN_TIME_HEADER, ReceiptHandle, dead_letter_topic};
 use crate::metadata::consumers::{self, Consumer};
 use crate::metadata::image::{MetadataImage, TopicRef};
 use crate::partition::read::reader::PartitionReader;
+use crate::send::{Delivery, SendMessage, send_copy};
 
 /// Maximum dead-letter topics, and maximum retry topics. Every node keeps them in memory, and any reader of a topic can
 /// invent new groups.

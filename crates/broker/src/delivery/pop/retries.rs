@@ -13,7 +13,6 @@ use super::dead_letters;
 use crate::clock::deadline;
 use crate::controller::hosting::wait_hosted;
 use crate::controller::internal_topics::{TIMEOUT, ensure_queue};
-use crate::deferred::send::{Delivery, SendMessage, Sent, send_copy};
 use crate::delivery::PopService;
 use crate::error::{BrokerError, ItemResult};
 use crate::message::properties::{
@@ -23,6 +22,7 @@ use crate::message::properties::{
 use crate::message::{DELIVER_AT_HEADER, STORE_TIME_HEADER, retry_topic};
 use crate::metadata::image::TopicRef;
 use crate::monitoring::activity::Volume;
+use crate::send::{Delivery, SendMessage, Sent, send_copy};
 
 /// RocketMQ's `retryMaxTimes`.
 const RETRIES_MAX_DEFAULT: u32 = 16;
@@ -150,7 +150,7 @@ impl PopService {
     /// the lock of that retry queue, because an orderly consumer resends only after its last retry. This node must lead that queue.
     ///
     /// # Errors
-    /// As [`crate::DeferredService::send_messages`].
+    /// As [`crate::PartitionService::send_messages`].
     pub async fn resend(&self, request: Resend) -> ItemResult<Sent> {
         let Resend { group, broker_group, batch, retries, retries_max, deliver_at } = request;
         let is_dead = retries > limit(self, &group, retries_max) || is_orderly(self, &group, broker_group)?;

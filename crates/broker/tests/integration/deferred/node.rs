@@ -76,7 +76,7 @@ impl Node {
             delivery,
             has_light_queues: false,
         };
-        let sent = self.broker.deferred().send_messages(messages.into_iter().map(message).collect(), TIMEOUT);
+        let sent = self.broker.partitions().send_messages(messages.into_iter().map(message).collect(), TIMEOUT);
         self.runtime
             .block_on(sent)
             .into_iter()
@@ -87,7 +87,7 @@ impl Node {
     pub fn send_batch(&self, batch: Bytes, delivery: Delivery) -> ItemResult<Sent> {
         let message = SendMessage { topic: topic(), partition: 0, batch, delivery, has_light_queues: false };
         self.runtime
-            .block_on(self.broker.deferred().send_messages(vec![message], TIMEOUT))
+            .block_on(self.broker.partitions().send_messages(vec![message], TIMEOUT))
             .swap_remove(0)
             .and_then(|result| self.broker.partitions().confirm(result))
     }

@@ -18,7 +18,7 @@ fn with_backlog(count: usize, delivery: fn() -> Delivery) -> Node {
     node.create_topic_of("busy", 1, &[]);
     let delivery = delivery();
     let message = SendMessage { topic: busy(), partition: 0, batch: batch(b"x"), delivery, has_light_queues: false };
-    let sent = node.runtime.block_on(node.broker.deferred().send_messages(vec![message; count], TIMEOUT));
+    let sent = node.runtime.block_on(node.broker.partitions().send_messages(vec![message; count], TIMEOUT));
     assert!(sent.iter().all(Result::is_ok));
     node.hide("quiet", delivery);
     node

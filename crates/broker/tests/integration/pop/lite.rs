@@ -181,7 +181,7 @@ fn changing_the_binding_loses_no_message() {
 fn dispatch(node: &Node, value: &str, queues: &str, delivery: Delivery) -> Sent {
     let batch = batch(LIGHT_QUEUES_HEADER, [(value, queues)]);
     let message = SendMessage { topic: topic(), partition: 0, batch, delivery, has_light_queues: true };
-    let sent = node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0);
+    let sent = node.runtime.block_on(node.broker.partitions().send_messages(vec![message], TIMEOUT)).remove(0);
     node.broker.partitions().confirm(sent.unwrap()).unwrap()
 }
 
@@ -328,6 +328,6 @@ fn lite_cursors_and_light_message_queues_are_pending_state_for_a_link() {
     let node = Node::with_topic(&[]);
     let batch = batch(LIGHT_QUEUES_HEADER, [("a", "%LMQ%a,%LMQ%b")]);
     let message = SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::Now, has_light_queues: true };
-    let _ = node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
+    let _ = node.runtime.block_on(node.broker.partitions().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
     assert_pending(&node, None);
 }

@@ -71,7 +71,7 @@ impl Node {
         let batch = builder.build().unwrap().into_bytes();
         let message =
             SendMessage { topic: topic(), partition, batch, delivery: Delivery::Now, has_light_queues: false };
-        let sent = self.runtime.block_on(self.broker.deferred().send_messages(vec![message], TIMEOUT));
+        let sent = self.runtime.block_on(self.broker.partitions().send_messages(vec![message], TIMEOUT));
         assert!(sent[0].is_ok(), "{sent:?}");
     }
 

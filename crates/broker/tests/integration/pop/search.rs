@@ -49,7 +49,7 @@ fn search_finds_the_newest_matches_within_its_limits() {
             SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::Now, has_light_queues: false };
             1_100
         ];
-    assert!(node.runtime.block_on(node.broker.deferred().send_messages(others, TIMEOUT)).iter().all(Result::is_ok));
+    assert!(node.runtime.block_on(node.broker.partitions().send_messages(others, TIMEOUT)).iter().all(Result::is_ok));
     // The timestamps contradict the order of arrival.
     let [since, _, too_new] = [(0, 40, "b"), (1, 30, "c"), (0, 20, "d")].map(|(partition, born_ms, value)| {
         let before = node.next_millisecond();

@@ -193,7 +193,7 @@ async fn store(server: &ServerState, messages: Vec<Ready>, deadline: Instant) ->
         delivery: ready.delivery,
         has_light_queues: ready.message.user_properties.contains_key(LIGHT_QUEUES_HEADER),
     });
-    let sent = server.broker.deferred().send_messages(messages.collect(), left).await;
+    let sent = server.broker.partitions().send_messages(messages.collect(), left).await;
     server.metrics.sent_messages.inc_by(sent.iter().filter(|result| result.is_ok()).count() as u64);
     debug_assert_eq!(sent.len(), count, "the broker returns a result per message");
     sent.into_iter().map(|result| result.map(Stored::Local).map_err(RequestError::from)).collect()

@@ -59,7 +59,7 @@ pub fn orphan(broker: &TestNode, topic: &str, headers: &[RecordHeader]) -> Defer
     builder.push_with_headers(now, None, Some(&b"half"[..]), headers).unwrap();
     let (batch, delivery) = (builder.build().unwrap().into_bytes(), Delivery::OnCommit { check_at: now });
     let message = SendMessage { topic: topic_ref(topic), partition: 0, batch, delivery, has_light_queues: false };
-    let sent = broker.run(broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
+    let sent = broker.run(broker.partitions().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
     broker.partitions().confirm(sent).unwrap().handle.unwrap()
 }
 

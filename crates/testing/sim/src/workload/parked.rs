@@ -76,7 +76,7 @@ async fn send(broker: Broker, value: Value) -> Result<DeferredHandle, BrokerErro
     let delivery = Delivery::OnCommit { check_at: broker.clock().now() };
     let topic = TopicRef::Name(TOPIC.to_owned());
     let message = SendMessage { topic, partition: 0, batch: batch(value), delivery, has_light_queues: false };
-    let sent = broker.deferred().send_messages(vec![message], SEND_TIMEOUT).await.swap_remove(0)?;
+    let sent = broker.partitions().send_messages(vec![message], SEND_TIMEOUT).await.swap_remove(0)?;
     Ok(broker.partitions().confirm(sent)?.handle.expect("a half message has a handle"))
 }
 

@@ -10,12 +10,12 @@ use tokio::time::{Instant, sleep};
 
 use super::halves::{Load, Loads};
 use crate::clock::deadline;
-use crate::deferred::light_admission;
 use crate::error::ItemResult;
 use crate::metadata::image::MetadataImage;
 use crate::partition::leader_query::{self, Leader, LeaderQuery};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::{Replica, disk_read};
+use crate::send::light_admission;
 
 const SAMPLE_TIME: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(8);

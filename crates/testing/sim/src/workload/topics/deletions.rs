@@ -44,7 +44,7 @@ pub async fn delay(clients: Clients, mut random: Random) {
             has_light_queues: false,
         };
         let sent = clients.cluster.attempt(node, |broker| async move {
-            broker.deferred().send_messages(vec![message], TIMEOUT).await.remove(0).map(drop)
+            broker.partitions().send_messages(vec![message], TIMEOUT).await.remove(0).map(drop)
         });
         if sent.await.is_err() {
             node = clients.cluster.after(node);

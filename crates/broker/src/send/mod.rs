@@ -1,4 +1,6 @@
-//! The send path for messages, immediate or deferred.
+//! The send path of RocketMQ's messages, immediate or deferred.
+
+pub(crate) mod light_admission;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +18,6 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::controller::internal_topics::TIMEOUT;
-use crate::deferred::{DeferredService, light_admission};
 use crate::error::{BrokerError, ItemResult};
 use crate::message::DeferredHandle;
 use crate::metadata::image::{TopicRef, Writer};
@@ -43,7 +44,7 @@ pub struct SendMessage {
     pub batch: Bytes,
     /// When consumers may see it.
     pub delivery: Delivery,
-    /// Whether to add it to the light message queues in its [`super::lite::LIGHT_QUEUES_HEADER`].
+    /// Whether to add it to the light message queues in its [`crate::api::lite::LIGHT_QUEUES_HEADER`].
     pub has_light_queues: bool,
 }
 
@@ -72,7 +73,7 @@ pub struct Sent {
     pub handle: Option<DeferredHandle>,
 }
 
-impl DeferredService {
+impl PartitionService {
     /// Stores messages; each is acknowledged at its topic's ack point. Results in order. The messages of one partition are
     /// stored together or not at all.
     pub async fn send_messages(
@@ -81,9 +82,9 @@ impl DeferredService {
         timeout: Duration,
     ) -> Vec<ItemResult<Unconfirmed<Sent>>> {
         match <[SendMessage; 1]>::try_from(messages) {
-            Ok([message]) => vec![send_one(&self.partitions, message, Writer::RocketMq, timeout).await],
+            Ok([message]) => vec![send_one(self, message, Writer::RocketMq, timeout).await],
             // Boxed, so that this large future is not part of every send.
-            Err(messages) => Box::pin(send_by_partition(&self.partitions, messages, timeout)).await,
+            Err(messages) => Box::pin(send_by_partition(self, messages, timeout)).await,
         }
     }
 }
