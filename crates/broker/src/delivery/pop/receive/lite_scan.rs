@@ -4,7 +4,9 @@ use duolog_record::light::LightQueue;
 use duolog_state::reader;
 use duolog_types::{Offset, TimestampMs};
 
-use super::{COUNT_MAX, PopResult, QueueScan};
+use super::COUNT_MAX;
+use super::result::PopResult;
+use super::scan::QueueScan;
 use crate::delivery::lite::{self, Candidate, LiteSubscriptions, Subscriber};
 use crate::error::ItemResult;
 use crate::partition::read::records;
