@@ -48,10 +48,10 @@ pub use duolog_types::ProducerIdentity;
 pub mod bucket {
     //! Backups, their jobs, and the status of the bucket.
 
-    pub use crate::backup::adoption::Adoption;
-    pub use crate::backup::service::{Collection, Job, JobOutput, JobRequest, RestoreTopic};
-    pub use crate::backup::status::BucketStatus;
     pub use crate::bucket::BackupError;
+    pub use crate::operations::backup::adoption::Adoption;
+    pub use crate::operations::backup::service::{Collection, Job, JobOutput, JobRequest, RestoreTopic};
+    pub use crate::operations::backup::status::BucketStatus;
 }
 
 pub mod lite {
@@ -68,11 +68,11 @@ pub mod lite {
 pub mod loss {
     //! Loss reports, and the records that nodes have saved.
 
-    pub use crate::loss::LossReports;
-    pub use crate::loss::records::{LossCursor, LostKind, LostPage, LostRecord};
-    pub use crate::loss::replay::ReplayCounts;
-    pub use crate::loss::report::{LossReport, PartitionLoss, TopicLoss};
-    pub use crate::loss::witness::{DiscardedBatch, DiscardedPage};
+    pub use crate::operations::loss::LossReports;
+    pub use crate::operations::loss::records::{LossCursor, LostKind, LostPage, LostRecord};
+    pub use crate::operations::loss::replay::ReplayCounts;
+    pub use crate::operations::loss::report::{LossReport, PartitionLoss, TopicLoss};
+    pub use crate::operations::loss::witness::{DiscardedBatch, DiscardedPage};
     pub use duolog_state::rows::{Discarded, GapCause};
 }
 
@@ -109,8 +109,8 @@ pub mod progress {
     //! The progress of consumer groups of every kind.
 
     pub use crate::group::stored_progress::{Commit, CommitSource, StoredProgress, TopicUse};
-    pub use crate::node::reports::progress::backlog::{Backlog, Detail, MessageStatus, PartitionProgress};
-    pub use crate::node::reports::progress::query::{GroupProgress, KnownGroup};
+    pub use crate::operations::reports::progress::backlog::{Backlog, Detail, MessageStatus, PartitionProgress};
+    pub use crate::operations::reports::progress::query::{GroupProgress, KnownGroup};
 }
 
 pub mod queues {

@@ -264,7 +264,8 @@ impl BrokerError {
     }
 
     /// Whether the leader or the coordinator is missing, not ready or another node. A call is then retried.
-    pub(crate) fn is_transient(&self) -> bool {
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::NotLeader { .. }
             | Self::LeaderNotAvailable

@@ -335,7 +335,7 @@ async fn challenge(node: &NodeHandles, connection: &Connection, headers: &Header
 
 /// Adds what the cluster lacks to an error.
 async fn explain(node: &NodeHandles, mut error: ApiError) -> ApiError {
-    let health = health::evaluate(&survey(&node.broker).await.1);
+    let health = health::evaluate(&survey(node.broker.operations()).await.1);
     let worst = health.problems.into_iter().filter(|problem| problem.status == health.status);
     for problem in worst.take(if health.status == HealthStatus::Unavailable { 3 } else { 1 }) {
         error.message = format!("{}; {}", error.message, problem.message);

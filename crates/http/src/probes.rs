@@ -55,7 +55,7 @@ async fn live() -> &'static str {
 /// This node's metrics, for Prometheus.
 #[utoipa::path(get, path = "/metrics", responses((status = 200, body = String)))]
 async fn metrics(parts: NodeHandles, request: HeaderMap) -> ApiResult<Response> {
-    parts.broker.prepare_metrics().await;
+    parts.broker.operations().prepare_metrics().await;
     // Disk I/O and compression must not block client tasks.
     Ok(tokio::task::spawn_blocking(move || metrics_response(prometheus::encode(&parts.registry), &request)).await?)
 }

@@ -123,6 +123,6 @@ impl CallService for Links {
     type Error = LinkError;
 
     fn is_transient(error: &LinkError) -> bool {
-        matches!(error, LinkError::Broker(error) if Broker::is_transient(error))
+        matches!(error, LinkError::Broker(error) if error.is_transient())
     }
 }

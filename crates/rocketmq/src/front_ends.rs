@@ -36,7 +36,7 @@ impl FrontEnds {
         let grpc = grpc.map(|config| RocketmqServer::new(broker.clone(), config));
         let remoting = remoting.map(|config| RemotingServer::new(broker.clone(), config));
         let registries = grpc.iter().map(RocketmqServer::clients).chain(remoting.iter().map(RemotingServer::clients));
-        clients::register_calls(&broker, registries.collect());
+        clients::register_calls(broker.operations(), registries.collect());
         Self { broker, grpc, remoting }
     }
 

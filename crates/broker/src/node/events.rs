@@ -45,7 +45,7 @@ impl Broker {
     /// This node's history.
     #[must_use]
     pub fn event_history(&self) -> &EventHistory {
-        &self.0.replicas.events
+        &self.replicas.events
     }
 
     /// Records a shutdown or a fatal error, and flushes the history. Blocks.

@@ -6,15 +6,17 @@ use crate::controller::{reconciler, split};
 use crate::delivery::pop::offset_sync;
 use crate::delivery::queue::proposer;
 use crate::delivery::{self, locks, share};
-use crate::node::Services;
-use crate::node::reports::progress::unread::UnreadObserver;
+use crate::operations::Operations;
+use crate::operations::loss;
 use crate::partition::{producer_expiry, retention};
 use crate::replica::term::{LeaderTerm, Receivers};
+use crate::services::Services;
 use crate::tiering::upload::{self, local_retention};
-use crate::{deferred, group, loss, transaction};
+use crate::{deferred, group, transaction};
 
 /// Starts the tasks on the current runtime.
-pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Receivers) {
+pub(super) fn start(operations: &Operations, term: &Arc<LeaderTerm>, receivers: Receivers) {
+    let services: &Services = operations;
     let Services { settings, replicas, metadata, controller, groups, transactions, deferred, pop, .. } = services;
     if term.replica.id().is_system() {
         return term.spawn("catalog-bootstrap", |term| reconciler::initialize_catalog(controller.clone(), term));
@@ -45,7 +47,7 @@ pub(super) fn start(services: &Services, term: &Arc<LeaderTerm>, receivers: Rece
     term.spawn_optional("deferred-cleanup", |term| deferred::clean_up(replicas.clone(), term));
 
     let interval = settings.retention_check_interval;
-    let observer = UnreadObserver::new(replicas.clone(), metadata.clone(), services.unread_deletions.clone());
+    let observer = operations.unread_observer();
     term.spawn_optional("retention", |term| retention::run(replicas.clone(), term, interval, observer));
     term.every("light-retention", interval, pop, delivery::trim_light_queues);
     term.spawn_optional("uploader", |term| upload::run(replicas.clone(), term, interval));

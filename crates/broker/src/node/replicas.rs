@@ -57,9 +57,9 @@ impl OpenReplica {
     /// Makes the replica available to requests, and starts its tasks on the current runtime.
     pub(super) fn start(self, broker: &Broker) {
         let Self { replica, sequencer_events } = self;
-        broker.0.replicas.add(&replica);
-        let elections = events::watch_leadership(broker.0.replicas.clone(), replica.clone());
-        let settings = Settings::clone(&broker.0.settings);
+        broker.replicas.add(&replica);
+        let elections = events::watch_leadership(broker.replicas.clone(), replica.clone());
+        let settings = Settings::clone(&broker.settings);
         let broker = broker.clone();
         let runtime = tokio::runtime::Handle::current();
         let start_tasks: StartTasks = Box::new(move |term, receivers| {

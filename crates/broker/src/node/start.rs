@@ -5,12 +5,10 @@ use std::sync::Arc;
 
 use duolog_cluster::{Cluster, ClusterOptions, PrepareReplica, StartError};
 use duolog_events::EventHistory;
-use duolog_node::ThreadSafe;
 use duolog_resources::Resources;
 use duolog_state_store::StoreBudget;
 use tokio::sync::mpsc;
 
-use crate::backup::BucketService;
 use crate::clock::wall_time;
 use crate::config::Settings;
 use crate::controller::Controller;
@@ -22,19 +20,14 @@ use crate::delivery::pop::trace::{self, Traces};
 use crate::delivery::share::progress::{DescribeShares, ResetShares};
 use crate::delivery::{FindLightCommits, FindStarts, LiteSubscriptions, PopService};
 use crate::group::GroupCoordinator;
-use crate::loss::{self, LossService};
 use crate::metadata::authorizer::Authorizer;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::route_refresh::GetRouteAges;
 use crate::metadata::{liveness, loader};
 use crate::mirror::{CountPending, FindFencedEnds, MirrorService};
-use crate::node::admin::split::automatic;
-use crate::node::admin::split::measure::MeasurePartitions;
+use crate::node::Broker;
 use crate::node::replicas::{OpenReplica, prepare};
-use crate::node::reports::group_overview::{DescribeGroup, ListGroups};
-use crate::node::reports::ranges::ListRanges;
-use crate::node::reports::watermark_sampler;
-use crate::node::{Broker, Services};
+use crate::operations::Operations;
 use crate::partition::append::AppendBatch;
 use crate::partition::codecs::Codecs;
 use crate::partition::read::boundary::FindBoundary;
@@ -42,6 +35,7 @@ use crate::partition::{PartitionService, compaction, leader_query};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::store::{RocksStore, StateStore};
 use crate::send::SendCopy;
+use crate::services::Services;
 use crate::tiering::cache::{self, TieredCache};
 use crate::transaction::admin::FindTransaction;
 use crate::transaction::writes::ProduceOrder;
@@ -86,7 +80,7 @@ impl Broker {
         let cluster = Cluster::start(options, prepare)?;
         let broker = Self::assemble(settings, parts, cluster, handle);
         let _runtime = handle.enter();
-        broker.start_sampler();
+        broker.0.start_sampler();
         Ok(broker)
     }
 
@@ -97,7 +91,7 @@ impl Broker {
     #[cfg(feature = "test-util")]
     pub async fn start_here(settings: Settings, options: ClusterOptions, hooks: Hooks) -> Result<Self, StartError> {
         let store = RocksStore(StoreBudget::new(settings.write_buffer_bytes, settings.block_cache_bytes));
-        Self::join_here(settings, options, store, hooks).await.inspect(Self::start_sampler)
+        Self::join_here(settings, options, store, hooks).await.inspect(|broker| broker.0.start_sampler())
     }
 
     /// Like [`Broker::start`], but on the caller's runtime and with a custom store. For the simulation, which allows no
@@ -166,17 +160,7 @@ impl Broker {
             settings: settings.clone(),
         };
         let locks = LockService { partitions: partitions.clone() };
-        let bucket = BucketService {
-            settings: settings.clone(),
-            replicas: replicas.clone(),
-            metadata: metadata.clone(),
-            controller: controller.clone(),
-            partitions: partitions.clone(),
-            groups: groups.clone(),
-            local: Arc::default(),
-        };
         let services = Services {
-            losses: LossService { controller: controller.clone(), partitions: partitions.clone() },
             mirrors: MirrorService::new(&controller, &partitions, &groups),
             authorizer: Authorizer { settings: settings.clone(), metadata: metadata.clone() },
             settings,
@@ -186,21 +170,14 @@ impl Broker {
             controller,
             partitions,
             groups,
-            stored_figures: Arc::default(),
             transactions,
             deferred,
             pop,
             locks,
-            bucket,
-            lag_sources: Default::default(),
-            unread_deletions: Arc::default(),
-            history: Arc::default(),
-            dependency_problems: parking_lot::Mutex::default(),
-            started_at: tokio::time::Instant::now(),
         };
-        let broker = Self(Arc::new(ThreadSafe::new(services)));
+        let broker = Self(Operations::new(services));
         recovered.into_iter().for_each(|open| open.start(&broker));
-        let Services { settings, replicas, metadata, controller, pop, .. } = &**broker.0;
+        let Services { settings, replicas, metadata, controller, pop, .. } = &*broker;
         let tasks = replicas.cluster.tasks();
         tasks.spawn("metadata-loader", None, loader::load_metadata(metadata.clone()));
         tasks.spawn("subscription-expiry", None, pop.clone().expire_subscriptions());
@@ -208,8 +185,6 @@ impl Broker {
         tasks.spawn("liveness", None, liveness::watch(metadata.clone()));
         tasks.spawn("run-loader", None, cache::loader::run(tiered_cache, replicas.clone()));
         tasks.spawn_optional("trace-writer", None, trace::run(pop.clone(), trace_events));
-        tasks.spawn_optional("automatic-splits", None, automatic::run(broker.clone()));
-        tasks.spawn_optional("watermark-sampler", None, watermark_sampler::run(replicas.clone()));
         compaction::start(replicas, settings);
         if let Some(user) = settings.bootstrap_user.clone() {
             tasks.spawn("bootstrap-user", None, create_bootstrap_user(controller.clone(), user));
@@ -222,29 +197,21 @@ impl Broker {
                 open.start(&starter);
             }
         });
-        broker.bucket().start();
+        broker.operations().start();
         broker.serve_calls();
         broker
     }
 
     fn serve_calls(&self) {
         let calls = self.calls();
-        let broker = Arc::new(self.clone());
-        calls.register::<ListRanges>(&broker);
-        calls.register::<crate::node::reports::progress::sources::ListStored>(&broker);
-        calls.register::<ListGroups>(&broker);
-        calls.register::<crate::node::admin::expiry::FindOverdue>(&broker);
-        calls.register::<DescribeGroup>(&broker);
-        calls.register::<GetRouteAges>(&self.0.metadata);
+        calls.register::<GetRouteAges>(&self.metadata);
         let partitions = Arc::new(self.partitions().clone());
         calls.register::<AppendBatch>(&partitions);
         calls.register::<FindBoundary>(&partitions);
         calls.register::<SendCopy>(&partitions);
         leader_query::register::<CountPending>(&partitions);
         leader_query::register::<FindFencedEnds>(&partitions);
-        leader_query::register::<MeasurePartitions>(&partitions);
         leader_query::register::<FindStarts>(&partitions);
-        leader_query::register::<crate::node::reports::progress::query::ReadProgress>(&partitions);
         leader_query::register::<DescribeShares>(&partitions);
         leader_query::register::<ResetShares>(&partitions);
         leader_query::register::<FindLightCommits>(&partitions);
@@ -253,8 +220,6 @@ impl Broker {
         leader_query::register::<transaction::rebuilds::FindLastAbort>(&partitions);
         calls.register::<WaitReconciled>(&Arc::new(self.controller().clone()));
         self.groups().register_calls(&partitions);
-        loss::register_calls(&partitions);
-        super::admin::register_calls(self);
         self.replication().serve_calls();
     }
 }

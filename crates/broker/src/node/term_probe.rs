@@ -28,19 +28,19 @@ impl Broker {
     /// The term that this node serves in a broker group.
     #[must_use]
     pub fn probe_term(&self, group: BrokerGroupId) -> Option<TermProbe> {
-        Some(TermProbe(Arc::downgrade(&self.0.replicas.local(group)?.term()?)))
+        Some(TermProbe(Arc::downgrade(&self.replicas.local(group)?.term()?)))
     }
 
     /// The rows that were read from the state of a broker group since it was opened.
     #[must_use]
     pub fn state_rows_read(&self, group: BrokerGroupId) -> Option<u64> {
-        Some(self.0.replicas.local(group)?.tables().rows_read())
+        Some(self.replicas.local(group)?.tables().rows_read())
     }
 
     /// The names of the tasks that this node runs for a broker group.
     #[must_use]
     pub fn running_tasks(&self, group: BrokerGroupId) -> Vec<&'static str> {
-        let Some(replica) = self.0.replicas.local(group) else { return Vec::new() };
+        let Some(replica) = self.replicas.local(group) else { return Vec::new() };
         let mut names = replica.group().tasks().running();
         names.extend(replica.subscribe_term().borrow().iter().flat_map(|term| term.running_tasks()));
         names

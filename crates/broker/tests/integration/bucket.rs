@@ -132,23 +132,23 @@ fn start_with_interval(store: &Arc<MemoryStore>, collect_interval: Duration) -> 
 }
 
 fn back_up(node: &TestNode) -> BackupSummary {
-    node.run(node.bucket().run_job(BACKUP)).unwrap().backup
+    node.run(node.operations().bucket().run_job(BACKUP)).unwrap().backup
 }
 
 fn verify(node: &TestNode, backup: &BackupSummary) {
-    node.run(node.bucket().run_job(JobRequest::Verify { backup_id: backup.id.clone() })).unwrap();
+    node.run(node.operations().bucket().run_job(JobRequest::Verify { backup_id: backup.id.clone() })).unwrap();
 }
 
 fn delete(node: &TestNode, backup: &BackupSummary) -> Result<(), BackupError> {
-    node.run(node.bucket().delete_backup(&backup.id))
+    node.run(node.operations().bucket().delete_backup(&backup.id))
 }
 
 fn published(node: &TestNode) -> Vec<BackupSummary> {
-    node.run(node.bucket().list_backups()).unwrap()
+    node.run(node.operations().bucket().list_backups()).unwrap()
 }
 
 fn collect(node: &TestNode) -> Result<Collection, BackupError> {
-    node.run(node.bucket().collect_garbage())
+    node.run(node.operations().bucket().collect_garbage())
 }
 
 fn collect_twice(node: &TestNode) -> Collection {
@@ -156,7 +156,7 @@ fn collect_twice(node: &TestNode) -> Collection {
 }
 
 fn marker_key(node: &TestNode) -> String {
-    node.replication().objects().unwrap().key(node.bucket().state().unwrap().marker.unwrap().id)
+    node.replication().objects().unwrap().key(node.operations().bucket().state().unwrap().marker.unwrap().id)
 }
 
 fn prefix(node: &TestNode) -> String {
@@ -182,7 +182,10 @@ fn a_tiered_object_stays_while_its_group_or_a_backup_names_it() {
     node.create_topic("tiered", 1, &configs);
     node.produce("tiered", 0, batch("cold"));
     until("the record is uploaded", || {
-        node.render_metrics().lines().any(|line| line.starts_with("duolog_tiered_bytes{") && !line.ends_with(" 0"))
+        node.operations()
+            .render_metrics()
+            .lines()
+            .any(|line| line.starts_with("duolog_tiered_bytes{") && !line.ends_with(" 0"))
     });
     collect_twice(&node);
     let uploaded = store.keys();
@@ -196,7 +199,7 @@ fn a_tiered_object_stays_while_its_group_or_a_backup_names_it() {
 
     store.contents().lock().retain(|key, _| !uploaded.contains(key) || *key == marker_key(&node));
     assert_eq!(collect(&node).unwrap().missing_objects, 1);
-    assert!(node.bucket().problems()[0].contains("missing"));
+    assert!(node.operations().bucket().problems()[0].contains("missing"));
     assert!(published(&node)[0].damage().is_some());
 
     delete(&node, &backup).unwrap();
@@ -211,7 +214,7 @@ fn an_incomplete_listing_loses_no_object() {
     let backup = back_up(&node);
     *store.unlisted.lock() = Some("/data/");
     assert_eq!(collect(&node).unwrap().missing_objects, 0);
-    assert!(node.run(node.bucket().adopt_bucket()).unwrap().forgotten.is_empty());
+    assert!(node.run(node.operations().bucket().adopt_bucket()).unwrap().forgotten.is_empty());
     assert_eq!(published(&node), [backup]);
 }
 
@@ -224,7 +227,10 @@ fn flip(store: &MemoryStore, node: &TestNode, id: ObjectId) {
 }
 
 fn fail_verification(node: &TestNode, backup: &BackupSummary) {
-    assert_fails(node.run(node.bucket().run_job(JobRequest::Verify { backup_id: backup.id.clone() })), "is corrupt");
+    assert_fails(
+        node.run(node.operations().bucket().run_job(JobRequest::Verify { backup_id: backup.id.clone() })),
+        "is corrupt",
+    );
 }
 
 #[scenario]
@@ -242,10 +248,10 @@ fn a_failed_verification_marks_each_backup_with_the_object_on_all_nodes_and_the_
 
     let damaged = || Vec::from_iter(published(&second).iter().map(|backup| backup.damage().is_some()));
     assert_eq!(damaged(), [true, true]);
-    assert_eq!(second.run(second.bucket().status()).unwrap().problems.len(), 2);
-    assert!(!first.render_metrics().contains("\nduolog_backup_age_seconds "));
+    assert_eq!(second.run(second.operations().bucket().status()).unwrap().problems.len(), 2);
+    assert!(!first.operations().render_metrics().contains("\nduolog_backup_age_seconds "));
     verify(&second, &back_up(&second));
-    assert!(first.render_metrics().contains("\nduolog_backup_age_seconds "));
+    assert!(first.operations().render_metrics().contains("\nduolog_backup_age_seconds "));
 
     flip(&store, &first, pack);
     verify(&second, &backups[1]);
@@ -305,21 +311,23 @@ fn a_deposed_collector_deletes_nothing_and_late_deletions_hit_only_garbage() {
     let store = Arc::default();
     let node = start(&store);
     delete(&node, &back_up(&node)).unwrap();
-    let (objects, epoch) = (node.replication().objects().unwrap(), node.bucket().state().unwrap().epoch);
+    let (objects, epoch) = (node.replication().objects().unwrap(), node.operations().bucket().state().unwrap().epoch);
     let unnamed = node.run(objects.upload(epoch, vec!["unnamed".into()])).unwrap();
     collect(&node).unwrap();
     assert!(store.keys().contains(&objects.key(unnamed.id)), "the object is not fenced yet");
 
     let garbage = store.keys();
-    let raise_epoch = || drop(node.run(node.bucket().adopt_bucket()).unwrap());
+    let raise_epoch = || drop(node.run(node.operations().bucket().adopt_bucket()).unwrap());
     assert_fails(
-        store.interrupt(request(&node, "put", "epochs"), node.bucket().collect_garbage(), raise_epoch),
+        store.interrupt(request(&node, "put", "epochs"), node.operations().bucket().collect_garbage(), raise_epoch),
         "has taken over",
     );
     assert!(store.keys().is_superset(&garbage));
 
     store
-        .interrupt(request(&node, "delete", "data"), node.bucket().collect_garbage(), || drop(back_up(&node)))
+        .interrupt(request(&node, "delete", "data"), node.operations().bucket().collect_garbage(), || {
+            drop(back_up(&node))
+        })
         .unwrap();
     assert!(store.keys().is_disjoint(&garbage));
     verify(&node, &published(&node)[0]);
@@ -334,7 +342,10 @@ fn a_backup_reuses_the_uploads_of_an_interrupted_one_after_collections() {
     collect(&node).unwrap();
     // A backup lists the objects again after its last state file.
     let refuse = || *store.refused.lock() = Some(list);
-    assert_fails(store.interrupt(request(&node, "put", "data"), node.bucket().run_job(BACKUP), refuse), "refused");
+    assert_fails(
+        store.interrupt(request(&node, "put", "data"), node.operations().bucket().run_job(BACKUP), refuse),
+        "refused",
+    );
     *store.refused.lock() = None;
     let uploaded = store.keys();
     collect_twice(&node);
@@ -359,18 +370,18 @@ fn a_running_backup_saves_its_draft_and_a_corrupt_draft_is_collected() {
     let (put, list) = (request(&node, "put", "data"), request(&node, "list", "data"));
     collect(&node).unwrap();
     *store.held.lock() = Some((put, false));
-    let job = node.run(node.bucket().start_job(BACKUP)).unwrap();
+    let job = node.run(node.operations().bucket().start_job(BACKUP)).unwrap();
     until("the uploads begin", || *store.held.lock() == Some((put, true)));
     *store.held.lock() = Some((list, false));
     pass(Duration::from_secs(11));
-    let draft = node.bucket().state().unwrap().draft.unwrap();
+    let draft = node.operations().bucket().state().unwrap().draft.unwrap();
 
     (*store.refused.lock(), *store.held.lock()) = (Some(list), None);
-    until("the backup fails", || node.run(node.bucket().job(&job.id)).unwrap().result.is_some());
+    until("the backup fails", || node.run(node.operations().bucket().job(&job.id)).unwrap().result.is_some());
     *store.refused.lock() = None;
     store.contents().lock().insert(node.replication().objects().unwrap().key(draft.object.id), "torn".into());
     collect_twice(&node);
-    assert_eq!(node.bucket().state().unwrap().draft, None);
+    assert_eq!(node.operations().bucket().state().unwrap().draft, None);
     assert_eq!(store.keys(), [marker_key(&node)].into());
 }
 
@@ -379,7 +390,7 @@ fn two_clusters_in_one_bucket_delete_only_their_own_objects() {
     let store = Arc::default();
     let (first, second) = (start(&store), start(&store));
     let uncommitted = |node: &TestNode| {
-        node.run(node.bucket().run_job(JobRequest::Backup { with_uncommitted: true })).unwrap().backup
+        node.run(node.operations().bucket().run_job(JobRequest::Backup { with_uncommitted: true })).unwrap().backup
     };
     let foreign = back_up(&first);
     uncommitted(&first);
@@ -403,9 +414,9 @@ fn nothing_is_uploaded_until_all_nodes_share_the_bucket_and_a_fenced_backup_does
     let stores: [Arc<MemoryStore>; 3] = Default::default();
     let nodes = TestNode::cluster::<3>(&|_, options| options.bucket = stores[options.node_id.0 as usize].bucket());
     let node = &nodes[1];
-    assert_fails(node.run(node.bucket().run_job(BACKUP)), "must be shared");
+    assert_fails(node.run(node.operations().bucket().run_job(BACKUP)), "must be shared");
     let policy = BackupPolicy { interval_ms: Some(1_000), ..BackupPolicy::default() };
-    assert_fails(node.run(node.bucket().set_policy(policy)), "must be shared");
+    assert_fails(node.run(node.operations().bucket().set_policy(policy)), "must be shared");
     assert!(stores.iter().all(|store| store.keys().is_empty()));
 
     let shared = Contents::default();
@@ -414,10 +425,10 @@ fn nothing_is_uploaded_until_all_nodes_share_the_bucket_and_a_fenced_backup_does
     verify(&nodes[2], &backup);
 
     // Node 0 leads the system group, so it writes the manifest.
-    let raise_epoch = || drop(node.run(node.bucket().adopt_bucket()).unwrap());
-    assert_fails(stores[0].interrupt("put", node.bucket().run_job(BACKUP), raise_epoch), "has taken over");
+    let raise_epoch = || drop(node.run(node.operations().bucket().adopt_bucket()).unwrap());
+    assert_fails(stores[0].interrupt("put", node.operations().bucket().run_job(BACKUP), raise_epoch), "has taken over");
     assert_eq!(published(node), [backup]);
-    assert_eq!(nodes[0].bucket().state().unwrap().backups, published(node));
+    assert_eq!(nodes[0].operations().bucket().state().unwrap().backups, published(node));
 }
 
 #[scenario]
@@ -426,13 +437,13 @@ fn an_emptied_bucket_is_reported_and_unused_until_it_is_adopted() {
     let node = start_with_interval(&store, Duration::from_millis(100));
     let lost = back_up(&node);
     store.contents().lock().clear();
-    until("the check fails", || node.render_metrics().contains("duolog_bucket_failing{work=\"check\"} 1"));
-    assert!(node.run(node.bucket().status()).unwrap().problems[0].contains("adopt-bucket"));
-    assert_fails(node.run(node.bucket().run_job(BACKUP)), "adopt-bucket");
+    until("the check fails", || node.operations().render_metrics().contains("duolog_bucket_failing{work=\"check\"} 1"));
+    assert!(node.run(node.operations().bucket().status()).unwrap().problems[0].contains("adopt-bucket"));
+    assert_fails(node.run(node.operations().bucket().run_job(BACKUP)), "adopt-bucket");
 
-    assert_eq!(node.run(node.bucket().adopt_bucket()).unwrap().forgotten, [lost.id]);
+    assert_eq!(node.run(node.operations().bucket().adopt_bucket()).unwrap().forgotten, [lost.id]);
     verify(&node, &back_up(&node));
-    until("the problems end", || node.bucket().problems().is_empty());
+    until("the problems end", || node.operations().bucket().problems().is_empty());
 }
 
 #[scenario]
@@ -440,24 +451,31 @@ fn a_backup_expires_only_after_a_newer_one_is_published() {
     let store = Arc::default();
     let node = start_with_interval(&store, Duration::from_millis(100));
     let set_interval = |interval_ms| {
-        node.run(node.bucket().set_policy(BackupPolicy { interval_ms, keep_count: Some(1), keep_ms: None })).unwrap();
+        node.run(node.operations().bucket().set_policy(BackupPolicy {
+            interval_ms,
+            keep_count: Some(1),
+            keep_ms: None,
+        }))
+        .unwrap();
     };
     set_interval(Some(3_600_000));
     until("the first scheduled backup is published", || !published(&node).is_empty());
     let first = published(&node);
 
     *store.refused.lock() = Some("put backups/");
-    assert_fails(node.run(node.bucket().run_job(BACKUP)), "refused by the test");
-    until("the schedule fails", || node.render_metrics().contains("duolog_bucket_failing{work=\"schedule\"} 1"));
+    assert_fails(node.run(node.operations().bucket().run_job(BACKUP)), "refused by the test");
+    until("the schedule fails", || {
+        node.operations().render_metrics().contains("duolog_bucket_failing{work=\"schedule\"} 1")
+    });
     assert_eq!(published(&node), first);
 
     // The collector completes an expiry whose deletion has failed.
     *store.refused.lock() = Some("delete backups/");
-    until("the first backup expires", || !node.bucket().state().unwrap().backups.contains(&first[0]));
+    until("the first backup expires", || !node.operations().bucket().state().unwrap().backups.contains(&first[0]));
     assert_fails(collect(&node), "refused by the test");
     verify(&node, &first[0]);
     *store.refused.lock() = None;
-    let second = node.bucket().state().unwrap().backups;
+    let second = node.operations().bucket().state().unwrap().backups;
     until("only the second backup is published", || published(&node) == second);
 
     set_interval(Some(1));
@@ -466,13 +484,13 @@ fn a_backup_expires_only_after_a_newer_one_is_published() {
 
 /// Takes the catalog's row back in time.
 fn roll_back(node: &TestNode, older: BucketState) {
-    let state = BucketState { version: node.bucket().state().unwrap().version + 1, ..older };
+    let state = BucketState { version: node.operations().bucket().state().unwrap().version + 1, ..older };
     let command = Command::Catalog(CatalogCommand::PutBucketState(Box::new(state))).encode(FeatureLevel::LATEST);
     node.run(node.replication().system().propose_command(command, FlushPolicy::Now)).unwrap();
 }
 
 fn has_other_writer(node: &TestNode) -> bool {
-    node.render_metrics().contains("\nduolog_bucket_other_writer 1")
+    node.operations().render_metrics().contains("\nduolog_bucket_other_writer 1")
 }
 
 #[scenario]
@@ -481,7 +499,7 @@ fn a_catalog_that_went_back_deletes_nothing_and_an_adoption_keeps_the_newer_back
     for begun_epochs in [0, 1] {
         let store = Arc::default();
         let node = start(&store);
-        let (first, older) = (back_up(&node), node.bucket().state().unwrap());
+        let (first, older) = (back_up(&node), node.operations().bucket().state().unwrap());
         node.produce("t", 0, batch("later"));
         let newer = back_up(&node);
         roll_back(&node, BucketState { epoch: older.epoch + begun_epochs, ..older });
@@ -489,16 +507,22 @@ fn a_catalog_that_went_back_deletes_nothing_and_an_adoption_keeps_the_newer_back
 
         // Backups go on, and their epochs do not end the alarm.
         let [_, last] = [back_up(&node), back_up(&node)];
-        node.run(node.bucket().set_policy(BackupPolicy { keep_count: Some(1), ..BackupPolicy::default() })).unwrap();
-        until("the expiry fails", || node.render_metrics().contains("duolog_bucket_failing{work=\"schedule\"} 1"));
+        node.run(
+            node.operations().bucket().set_policy(BackupPolicy { keep_count: Some(1), ..BackupPolicy::default() }),
+        )
+        .unwrap();
+        until("the expiry fails", || {
+            node.operations().render_metrics().contains("duolog_bucket_failing{work=\"schedule\"} 1")
+        });
         assert_fails(collect(&node), "went back in time");
         assert_fails(delete(&node, &first), "went back in time");
         assert_fails(delete(&node, &newer), "went back in time");
         assert!(has_other_writer(&node) && store.keys().is_superset(&objects));
 
-        assert_eq!(node.run(node.bucket().adopt_bucket()).unwrap().adopted, [newer.id.as_str()]);
-        assert!(!has_other_writer(&node) && node.bucket().problems().is_empty());
-        node.run(node.bucket().set_policy(BackupPolicy { keep_ms: Some(1), ..BackupPolicy::default() })).unwrap();
+        assert_eq!(node.run(node.operations().bucket().adopt_bucket()).unwrap().adopted, [newer.id.as_str()]);
+        assert!(!has_other_writer(&node) && node.operations().bucket().problems().is_empty());
+        node.run(node.operations().bucket().set_policy(BackupPolicy { keep_ms: Some(1), ..BackupPolicy::default() }))
+            .unwrap();
         let expected = [BackupSummary { is_adopted: true, ..newer }, last];
         until("the other backups expire", || published(&node) == expected);
         collect_twice(&node);
@@ -525,11 +549,11 @@ fn a_writer_that_begins_the_same_epoch_stops_a_collection_but_late_requests_do_n
     repeat_puts();
     let garbage = store.keys();
     let stamp_too = || {
-        let id = ObjectId { epoch: node.bucket().state().unwrap().epoch, random: 1 };
+        let id = ObjectId { epoch: node.operations().bucket().state().unwrap().epoch, random: 1 };
         store.contents().lock().insert(format!("{}/epochs/{id}", prefix(&node)), Bytes::new());
     };
     assert_fails(
-        store.interrupt(request(&node, "put", "epochs"), node.bucket().collect_garbage(), stamp_too),
+        store.interrupt(request(&node, "put", "epochs"), node.operations().bucket().collect_garbage(), stamp_too),
         "a copy of it",
     );
     assert_eq!(store.keys(), garbage);
@@ -547,7 +571,7 @@ fn a_node_that_cannot_read_its_tiered_records_leads_only_if_no_other_can() {
     nodes[0].create_topic("t", 1, &[("retention.ms", "-1")]);
     nodes[0].produce("t", 0, batch("cold"));
     nodes[0].run(tier(&nodes[0], "t", 0, 1));
-    let outages = || nodes[2].run(nodes[2].bucket().status()).unwrap().outages.len();
+    let outages = || nodes[2].run(nodes[2].operations().bucket().status()).unwrap().outages.len();
     let all_are_fit = || nodes.iter().all(|node| node.replication().fitness().is_fit());
 
     *stores[0].refused.lock() = Some("");
@@ -565,7 +589,7 @@ fn no_backup_and_no_collection_spans_a_split() {
     let node = start(&store).with_topic("wide", 3);
     collect(&node).unwrap();
     let split = |partition| {
-        let result = node.run(node.broker.split(DATA_GROUP, false));
+        let result = node.run(node.broker.operations().split(DATA_GROUP, false));
         let Err(AdminError::Busy(reason)) = result else { panic!("{result:?}") };
         assert!(reason.contains("a backup or a garbage collection is in progress"), "{reason}");
         // A node that cannot reach this one does not know whose turn it is.
@@ -574,8 +598,14 @@ fn no_backup_and_no_collection_spans_a_split() {
         until("the split has ended", || node.replication().topology().running_split().is_none());
     };
     let listing = request(&node, "list", "data");
-    assert_fails(store.interrupt(listing, node.bucket().collect_garbage(), || split(0)), "the split of a broker group");
-    assert_fails(store.interrupt(listing, node.bucket().run_job(BACKUP), || split(1)), "the split of a broker group");
+    assert_fails(
+        store.interrupt(listing, node.operations().bucket().collect_garbage(), || split(0)),
+        "the split of a broker group",
+    );
+    assert_fails(
+        store.interrupt(listing, node.operations().bucket().run_job(BACKUP), || split(1)),
+        "the split of a broker group",
+    );
     verify(&node, &back_up(&node));
 }
 
@@ -585,17 +615,17 @@ fn a_repeated_split_goes_before_the_next_backup() {
     let node = start(&store).with_topic("wide", 3);
     collect(&node).unwrap();
     let rejected = || {
-        node.run(node.broker.split(DATA_GROUP, true)).expect("a dry run needs no turn");
+        node.run(node.broker.operations().split(DATA_GROUP, true)).expect("a dry run needs no turn");
         assert_rejected(&node, DATA_GROUP, "in progress");
     };
-    store.interrupt(request(&node, "list", "data"), node.bucket().run_job(BACKUP), rejected).unwrap();
+    store.interrupt(request(&node, "list", "data"), node.operations().bucket().run_job(BACKUP), rejected).unwrap();
     let backup = async {
-        node.bucket().run_job(BACKUP).await.unwrap();
+        node.operations().bucket().run_job(BACKUP).await.unwrap();
         node.replication().topology().splits.children.len()
     };
     let split = async {
         tokio::time::sleep(Duration::from_secs(2)).await;
-        node.broker.split(DATA_GROUP, false).await.unwrap();
+        node.broker.operations().split(DATA_GROUP, false).await.unwrap();
     };
     assert_eq!(node.run(futures_util::future::join(backup, split)).0, 1, "the backup did not wait for the split");
 }

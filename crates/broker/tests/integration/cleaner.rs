@@ -117,7 +117,7 @@ impl Counted {
 
     fn back_up(&self) {
         let request = JobRequest::Backup { with_uncommitted: false };
-        self.node.runtime.block_on(self.node.broker.bucket().run_job(request)).unwrap();
+        self.node.runtime.block_on(self.node.broker.operations().bucket().run_job(request)).unwrap();
     }
 
     fn live_bytes(&self) -> u64 {

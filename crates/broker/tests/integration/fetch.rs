@@ -90,7 +90,7 @@ fn packs_give_the_same_responses_as_segments() {
         fetched_records += 2 * before.iter().flatten().count() as u64 + 10;
     }
     until("each fetched record is counted", || {
-        let consumed = node.broker.statistic(DATA_GROUP, &Subject::Consumed);
+        let consumed = node.broker.operations().statistic(DATA_GROUP, &Subject::Consumed);
         consumed.is_some_and(|consumed| consumed.within(Window::Hour).records == fetched_records)
     });
 }

@@ -137,7 +137,7 @@ fn check_rebuild(system: [u64; 3], cut: u32, others: [u32; 2]) {
     drop((first, second));
     let (node, rebuild) = (&survivors[1], Rebuild { lost: [NodeId(0), NodeId(1)].into(), accept_loss: true });
     duolog_simulator::pass(std::time::Duration::from_secs(3));
-    node.run(node.recover(rebuild)).unwrap();
+    node.run(node.operations().recover(rebuild)).unwrap();
     until_served(&survivors);
 
     // A fork that the catalog lacks keeps its id.

@@ -185,7 +185,7 @@ fn compaction_deletes_all_empty_batches_but_the_last() {
 fn a_restored_mirror_is_an_ordinary_topic_with_the_same_offsets() {
     let (node, partition) = start(&[("retention.ms", "-1")]);
     fill(&node, partition);
-    let run = |job| node.runtime.block_on(node.broker.bucket().run_job(job)).unwrap();
+    let run = |job| node.runtime.block_on(node.broker.operations().bucket().run_job(job)).unwrap();
     let backup_id = run(JobRequest::Backup { with_uncommitted: false }).backup.id;
     let (topic, new_name) = ("t".to_owned(), "new".to_owned());
     run(JobRequest::RestoreTopic(RestoreTopic { backup_id, topic, new_name, accept_loss: false, with_commits: false }));

@@ -144,7 +144,7 @@ impl Node {
 
     /// The labels and the value of each lag.
     fn lags(&self) -> Vec<String> {
-        let metrics = self.broker.render_metrics();
+        let metrics = self.broker.operations().render_metrics();
         assert!(metrics.contains("\nduolog_consumer_group_lag_cut 0\n"), "{metrics}");
         let lags = metrics.lines().filter_map(|line| line.strip_prefix("duolog_consumer_group_lag{"));
         let mut lags: Vec<String> = lags.map(str::to_owned).collect();
@@ -154,13 +154,13 @@ impl Node {
 
     /// The lag in time of group "g" in topic "t", in whole minutes.
     fn lag_minutes(&self) -> u64 {
-        let metrics = self.broker.render_metrics();
+        let metrics = self.broker.operations().render_metrics();
         let name = "duolog_consumer_group_lag_seconds{group=\"g\",topic=\"t\"} ";
         metrics.lines().find_map(|line| line.strip_prefix(name)).unwrap().parse::<u64>().unwrap() / 60
     }
 
     fn truncated_offsets(&self) -> u64 {
-        let metrics = self.broker.render_metrics();
+        let metrics = self.broker.operations().render_metrics();
         let lines = metrics.lines().filter(|line| line.starts_with("duolog_group_offsets_pulled_back_total{"));
         lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
     }
@@ -334,7 +334,7 @@ fn lag_is_reported_until_group_is_deleted() {
 
     assert_eq!(node.commit_offsets("h", None, &[("t", 1, 0)]), [Ok(())]);
     let mut registry = prometheus_client::registry::Registry::default();
-    node.broker.register_metrics(&mut registry, false);
+    node.broker.operations().register_metrics(&mut registry, false);
     let per_topic = duolog_broker::prometheus::encode(&registry);
     assert!(per_topic.contains("\nduolog_consumer_group_lag{group=\"h\",topic=\"t\"} 5\n"), "{per_topic}");
     assert!(!per_topic.contains("partition=\""), "{per_topic}");
@@ -356,7 +356,8 @@ fn assigned_partition_has_a_lag_before_its_first_commit() {
         assert_eq!(node.lags(), [(0, records), (1, 0)].map(line));
         assert_eq!(node.lag_minutes(), minutes);
     };
-    let has_commit_time = || node.broker.render_metrics().contains("_last_commit_timestamp_seconds{group=\"g\"");
+    let has_commit_time =
+        || node.broker.operations().render_metrics().contains("_last_commit_timestamp_seconds{group=\"g\"");
     check(5, 2);
     assert!(node.committed_offsets("g", None).is_empty() && !has_commit_time());
 
@@ -392,7 +393,7 @@ fn lag_report_is_bounded_and_reports_omissions() {
     for number in 0..300 {
         assert_eq!(node.commit_offsets(&format!("{name}{number}"), None, &[("t", 0, 0)]), [Ok(())]);
     }
-    let metrics = node.broker.render_metrics();
+    let metrics = node.broker.operations().render_metrics();
     assert!(metrics.contains("\nduolog_consumer_group_lag_cut 1\n"));
     assert!(metrics.len() < 8_500_000, "{} bytes", metrics.len());
 }

@@ -14,7 +14,7 @@ fn data_groups(node: &TestNode) -> usize {
 
 /// Splits the first data group, and waits until the child serves.
 pub fn split(node: &TestNode) {
-    let child = node.run(node.broker.split(DATA_GROUP, false)).unwrap().child;
+    let child = node.run(node.broker.operations().split(DATA_GROUP, false)).unwrap().child;
     until("the split has ended", || {
         node.replication().topology().running_split().is_none()
             && node.metadata().data_groups().is_ok_and(|groups| groups.contains(&child))
@@ -23,7 +23,7 @@ pub fn split(node: &TestNode) {
 
 #[track_caller]
 pub fn assert_rejected(node: &TestNode, group: BrokerGroupId, text: &str) {
-    let reason = node.run(node.broker.split(group, false)).unwrap_err().to_string();
+    let reason = node.run(node.broker.operations().split(group, false)).unwrap_err().to_string();
     assert!(reason.contains(text), "{reason}");
 }
 
@@ -31,7 +31,7 @@ pub fn assert_rejected(node: &TestNode, group: BrokerGroupId, text: &str) {
 fn a_requested_split_has_a_dry_run_and_needs_partitions_and_room() {
     let node = TestNode::start().with_topic("t", 3);
     node.produce("t", 2, batch(vec![0_u8; 100_000]));
-    let plan = node.run(node.broker.split(DATA_GROUP, true)).unwrap();
+    let plan = node.run(node.broker.operations().split(DATA_GROUP, true)).unwrap();
     assert_eq!((plan.kept.partitions, plan.moved.partitions, plan.moved.bytes), (1, 2, 0));
     assert_eq!((data_groups(&node), node.replication().topology().running_split()), (1, None));
 

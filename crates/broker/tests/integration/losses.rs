@@ -33,14 +33,14 @@ fn successor(nodes: &[TestNode]) -> &TestNode {
 }
 
 fn reports(node: &TestNode) -> Vec<LossReport> {
-    let listed = node.run(node.losses().list());
+    let listed = node.run(node.operations().losses().list());
     assert_eq!(listed.unknown, []);
     listed.reports
 }
 
 fn wait_for_report(node: &TestNode, condition: impl Fn(&LossReport) -> bool) -> LossReport {
     until("the report is as expected", || reports(node).last().is_some_and(&condition));
-    node.run(node.losses().describe(reports(node).last().unwrap().id)).unwrap().unwrap()
+    node.run(node.operations().losses().describe(reports(node).last().unwrap().id)).unwrap().unwrap()
 }
 
 /// Loses two records of "clicks", and reuses the offset of the first.
@@ -55,7 +55,7 @@ fn assert_saved(node: &TestNode) -> LossReport {
     let report = wait_for_report(node, |report| report.status == LossStatus::Discarded);
     let [topic] = &report.topics[..] else { panic!("{report:?}") };
     assert_eq!((&*topic.name, topic.is_complete, topic.records, topic.partitions.len()), ("clicks", true, 2, 1));
-    let page = node.run(node.losses().read(&report, LogIndex(0))).unwrap();
+    let page = node.run(node.operations().losses().read(&report, LogIndex(0))).unwrap();
     let saved =
         page.batches.iter().map(|batch| (batch.base_offset.0, batch.bytes.windows(5).any(|part| part == b"lost-")));
     assert_eq!(Vec::from_iter(saved), [(1, true), (2, true)]);
@@ -73,7 +73,7 @@ fn returning_leader_gives_back_what_the_fail_over_lost() {
     let first_offsets = Vec::from_iter(report.topics[0].partitions.iter().map(|partition| partition.first_offset));
     assert_eq!((report.status, first_offsets), (LossStatus::Possible, vec![Offset(1), Offset(0)]));
     assert!(report.from <= before && Some(before) < report.until, "{report:?}");
-    assert_eq!(node.run(node.losses().dismiss(report.id)), Ok(true));
+    assert_eq!(node.run(node.operations().losses().dismiss(report.id)), Ok(true));
     assert!(reports(node)[0].is_dismissed);
 
     isolate(&nodes, false);
@@ -87,14 +87,14 @@ fn report_keeps_a_replay_without_its_node_and_refuses_a_second_one() {
     isolate(&nodes, false);
     let report = assert_saved(&nodes[1]);
     let replay = |node: &TestNode, may_repeat| {
-        node.run(node.losses().replay(&report, report.topics[0].id, may_repeat, &mut Default::default()))
+        node.run(node.operations().losses().replay(&report, report.topics[0].id, may_repeat, &mut Default::default()))
     };
     replay(&nodes[2], false).unwrap();
     let [first, second, third] = nodes;
     drop(third);
     pass(Duration::from_secs(10));
     let replays = || {
-        let report = second.run(second.losses().describe(report.id)).unwrap().unwrap();
+        let report = second.run(second.operations().losses().describe(report.id)).unwrap().unwrap();
         Vec::from_iter(report.topics[0].replays.iter().flatten().map(|replay| (replay.is_original, replay.records)))
     };
     assert!(replay(&first, false).unwrap_err().to_string().contains("--again"));

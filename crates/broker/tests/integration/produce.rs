@@ -46,10 +46,11 @@ fn list_offset(node: &Node, topic: &str, query: OffsetQuery) -> i64 {
 #[scenario]
 fn samples_show_traffic_and_latency_in_the_mode_of_the_topic() {
     let node = Node::with_topic(&[("duolog.flush", "async")]);
-    let produced = || node.broker.activity_history(None).into_iter().find(|sample| sample.rates.records_in > 0.0);
+    let produced =
+        || node.broker.operations().activity_history(None).into_iter().find(|sample| sample.rates.records_in > 0.0);
     // The first sample is the baseline of an idle node.
-    until("there is a sample", || !node.broker.activity_history(None).is_empty());
-    assert_eq!(node.broker.activity_history(None)[0].produce_latency, None);
+    until("there is a sample", || !node.broker.operations().activity_history(None).is_empty());
+    assert_eq!(node.broker.operations().activity_history(None)[0].produce_latency, None);
     produce(&node, "t", batch(BatchBuilder::new(), &[1, 2, 3], 1_000), ALL).unwrap();
     until("a sample has the batch", || produced().is_some());
 
@@ -57,8 +58,8 @@ fn samples_show_traffic_and_latency_in_the_mode_of_the_topic() {
     assert!((1_000.0..1_100.0).contains(&(sample.rates.bytes_in / sample.rates.records_in)), "{sample:?}");
     let measured = sample.produce_latency_by_mode.iter().filter(|(_, latency)| latency.is_some());
     assert_eq!(measured.map(|(mode, _)| mode.to_string()).collect::<Vec<_>>(), ["sync/async"]);
-    assert!(node.broker.activity_history(Some(sample.time)).iter().all(|later| later.time > sample.time));
-    let topics = node.broker.topic_activity().unwrap();
+    assert!(node.broker.operations().activity_history(Some(sample.time)).iter().all(|later| later.time > sample.time));
+    let topics = node.broker.operations().topic_activity().unwrap();
     let topic = topics[&node.broker.metadata().topic(&TopicRef::Name("t".to_owned())).unwrap().id];
     assert!(topic.rates.records_in > 0.0 && topic.produce_latency.is_some_and(|latency| latency.count == 1));
 }

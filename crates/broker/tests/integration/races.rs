@@ -557,6 +557,6 @@ fn read_and_group_request_wait_briefly_for_an_expired_lease() {
         assert_eq!(started_at.elapsed() > Duration::from_millis(400), waits);
     }
     let is_counted = |line: &str| line.contains("cause=\"no_lease\"") && !line.ends_with(" 0");
-    assert!(leader.render_metrics().lines().any(is_counted));
+    assert!(leader.operations().render_metrics().lines().any(is_counted));
     follower.resume();
 }

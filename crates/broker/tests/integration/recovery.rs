@@ -58,11 +58,11 @@ fn lose_two<const N: usize>(nodes: [TestNode; N]) -> Vec<TestNode> {
 }
 
 fn recover(node: &TestNode) -> Result<Recovery, AdminError> {
-    node.run(node.recover(Rebuild { lost: [NodeId(0), NodeId(1)].into(), accept_loss: true }))
+    node.run(node.operations().recover(Rebuild { lost: [NodeId(0), NodeId(1)].into(), accept_loss: true }))
 }
 
 fn release(node: &TestNode) {
-    node.run(node.set_expiry_paused(false)).unwrap();
+    node.run(node.operations().set_expiry_paused(false)).unwrap();
     pass(SETTLE);
 }
 
@@ -119,7 +119,9 @@ fn limits_that_return_apply_only_after_the_release() {
         (0..4).for_each(|_| node.produce("t", 0, batch([0; 1_000])));
         pass(SETTLE);
         assert!(has_first_record(&survivors, "t", 0), "{limit:?}");
-        assert!(node.run(node.overdue()).unwrap().counts.contains_key(&(OverdueKind::Records, "t".to_owned())));
+        assert!(
+            node.run(node.operations().overdue()).unwrap().counts.contains_key(&(OverdueKind::Records, "t".to_owned()))
+        );
         release(node);
         until("the limit applies", || !has_first_record(&survivors, "t", 0));
     }
@@ -134,10 +136,10 @@ fn upload_that_the_survivor_has_missed_is_listed_and_kept() {
     let survivors = lose_two(nodes);
     let node = &survivors[1];
     recover(node).unwrap();
-    let ((kind, key), _) = node.run(node.overdue()).unwrap().counts.pop_last().unwrap();
+    let ((kind, key), _) = node.run(node.operations().overdue()).unwrap().counts.pop_last().unwrap();
     assert_eq!(kind, OverdueKind::Object);
     let survives_collections = || {
-        (0..3).for_each(|_| drop(node.run(node.bucket().collect_garbage())));
+        (0..3).for_each(|_| drop(node.run(node.operations().bucket().collect_garbage())));
         node.bucket_dir().join(&key).exists()
     };
     assert!(survives_collections());

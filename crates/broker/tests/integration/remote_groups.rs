@@ -207,11 +207,11 @@ fn node_without_data_groups_administers_topics() {
     assert!(matches!(create(4), Err(BrokerError::InvalidReplicationFactor(_))));
     assert_eq!(create(1), Ok(3));
     nodes[0].produce("t", 0, batch("a"));
-    assert_eq!(node.run(node.ranges(None, true)).get("t", 0).map(|range| range.end), Some(1));
+    assert_eq!(node.run(node.operations().ranges(None, true)).get("t", 0).map(|range| range.end), Some(1));
     let lease = Some(AckLease { broker_group: DATA_GROUP, term: node.replication().route(DATA_GROUP).term });
     let produced = Unconfirmed::new((), lease);
     assert!(matches!(node.partitions().confirm(produced), Err(BrokerError::RequestTimedOut(_))), "an unknown outcome");
-    assert_eq!(node.topic_durability(Some("t"))[0].replicas, 3);
+    assert_eq!(node.operations().topic_durability(Some("t"))[0].replicas, 3);
     assert!(matches!(node.run(node.pop().receive(request())), Err(BrokerError::NotLeader { leader: Some(_), .. })));
     node.run(node.controller().delete_topics(vec![topic()], TIMEOUT)).remove(0).unwrap();
     assert!(nodes[0].metadata().topic_names().is_empty());

@@ -183,7 +183,7 @@ fn first_light_message_stops_a_split_that_was_measured_before_it() {
     wait_for_rest(std::slice::from_ref(&node));
     let version = || node.replication().topology().version;
     let planned = version();
-    node.run(node.broker.split(DATA_GROUP, true)).unwrap();
+    node.run(node.broker.operations().split(DATA_GROUP, true)).unwrap();
 
     let sent = node.run(node.partitions().send_messages(vec![light_message(); 3], TIMEOUT));
     let offsets = sent.into_iter().map(|sent| node.partitions().confirm(sent.unwrap()).unwrap().offset.unwrap().0);
@@ -193,7 +193,7 @@ fn first_light_message_stops_a_split_that_was_measured_before_it() {
     let moved = vec![TopicPartition { topic: node.topic_id("t"), partition: 0 }];
     let begun = node.run(node.replication().begin_split(DATA_GROUP, moved, SplitReason::Manual, Some(planned)));
     assert!(matches!(begun, Err(AdminError::Busy(_))), "{begun:?}");
-    let error = node.run(node.broker.split(DATA_GROUP, false)).unwrap_err();
+    let error = node.run(node.broker.operations().split(DATA_GROUP, false)).unwrap_err();
     assert!(error.to_string().contains("light message queues"), "{error}");
 }
 
@@ -219,7 +219,7 @@ fn split_finds_a_light_message_in_the_backlog_of_any_topic() {
     let mut messages = vec![SendMessage { batch: batch([0; 10_000]), has_light_queues: false, ..light.clone() }; 60];
     messages.push(light);
     let send = async { node.partitions().send_messages(messages, TIMEOUT).await };
-    let (sent, split) = node.run(join(send, node.broker.split(DATA_GROUP, true)));
+    let (sent, split) = node.run(join(send, node.broker.operations().split(DATA_GROUP, true)));
     assert!(sent.iter().all(Result::is_ok), "{sent:?}");
     assert!(split.unwrap_err().to_string().contains("light message queues"));
 }

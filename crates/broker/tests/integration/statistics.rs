@@ -27,7 +27,7 @@ fn traffic_counts_for_its_broker_group_topic_and_consumer_group() {
         node.runtime.block_on(node.broker.partitions().pull(pull)).unwrap();
     }
     let pulled = Subject::ConsumedBy(topic, puller);
-    assert!(node.broker.statistic(first, &pulled).is_some(), "a group is known before the next sample");
+    assert!(node.broker.operations().statistic(first, &pulled).is_some(), "a group is known before the next sample");
 
     for (subject, expected) in [
         (Subject::EmptyReads, [Some((1, 0)), None]),
@@ -39,11 +39,11 @@ fn traffic_counts_for_its_broker_group_topic_and_consumer_group() {
         (Subject::SentBackBy(topic, group()), [Some((1, 1)), None]),
     ] {
         let counts = |broker_group| {
-            let tally = node.broker.statistic(broker_group, &subject)?.within(Window::Hour);
+            let tally = node.broker.operations().statistic(broker_group, &subject)?.within(Window::Hour);
             Some((tally.requests, tally.records))
         };
         until(&format!("{subject:?} is {expected:?}"), || [counts(first), counts(second)] == expected);
     }
-    let status = node.runtime.block_on(node.broker.log_status(first)).unwrap();
+    let status = node.runtime.block_on(node.broker.operations().log_status(first)).unwrap();
     assert!(status.oldest >= Some(status.started_at) && status.first_index + 3 <= status.end_index, "{status:?}");
 }

@@ -76,7 +76,7 @@ fn first_partition(node: &Node) -> TopicPartition {
 }
 
 fn metric(node: &Node, name: &str) -> usize {
-    let (metrics, prefix) = (node.broker.render_metrics(), format!("duolog_tiered_{name} "));
+    let (metrics, prefix) = (node.broker.operations().render_metrics(), format!("duolog_tiered_{name} "));
     metrics.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap().parse::<f64>().unwrap() as usize
 }
 
@@ -297,9 +297,12 @@ fn corrupt_or_missing_object_is_named_and_skips_no_record() {
     assert_all_fail("nothing else deletes");
     until("the operator is told", || {
         assert_all_fail("nothing else deletes");
-        node.broker.render_metrics().contains("\nduolog_partitions_unreadable 1")
+        node.broker.operations().render_metrics().contains("\nduolog_partitions_unreadable 1")
     });
-    assert!(node.runtime.block_on(node.broker.bucket().status()).unwrap().outages[0].contains(&objects.key(id)));
+    assert!(
+        node.runtime.block_on(node.broker.operations().bucket().status()).unwrap().outages[0]
+            .contains(&objects.key(id))
+    );
     std::fs::write(&path, intact).unwrap();
     until("the object is read again", || node.runtime.block_on(fetch(&node, 0)).is_ok());
     assert_eq!(values(&receive(&node, 2)), [&value, "local"]);

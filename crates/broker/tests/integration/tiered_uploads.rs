@@ -46,7 +46,7 @@ fn range_when(
 ) -> PartitionRange {
     let mut found = None;
     until("the partition has the expected range", || {
-        found = node.run(node.ranges(None, true)).get(topic, partition);
+        found = node.run(node.operations().ranges(None, true)).get(topic, partition);
         found.is_some_and(&condition)
     });
     found.unwrap()
@@ -98,7 +98,8 @@ fn records_stay_local_while_the_bucket_fails() {
     let dir = tempfile::tempdir().unwrap();
     fs::rename(node.bucket_dir(), dir.path().join("away")).unwrap();
     node.produce("t", 0, batch("second"));
-    let has_no_lag = || node.render_metrics().contains("duolog_tiered_upload_lag_seconds{broker_group=\"1\"} 0\n");
+    let has_no_lag =
+        || node.operations().render_metrics().contains("duolog_tiered_upload_lag_seconds{broker_group=\"1\"} 0\n");
     until("the upload lags", || !has_no_lag());
     assert_eq!(range_when(&node, "t", 0, |range| range.end == 2).local_start, 1);
     fs::rename(dir.path().join("away"), node.bucket_dir()).unwrap();
@@ -182,8 +183,10 @@ fn local_retention_uploads_the_local_part_of_a_missing_object_again() {
 fn a_collection_starts_the_repair_and_a_corrupt_object_is_repaired_too() {
     let node = start();
     fs::remove_file(upload_partly_local_run(&node)).unwrap();
-    assert_eq!(node.run(node.bucket().collect_garbage()).unwrap().missing_objects, 1);
-    until("the object is repaired", || node.render_metrics().contains("repaired_objects_total{broker_group=\"1\"} 1"));
+    assert_eq!(node.run(node.operations().bucket().collect_garbage()).unwrap().missing_objects, 1);
+    until("the object is repaired", || {
+        node.operations().render_metrics().contains("repaired_objects_total{broker_group=\"1\"} 1")
+    });
 
     let path = only_object(&node);
     let mut corrupt = fs::read(&path).unwrap();
@@ -198,9 +201,11 @@ fn uploaded_records_stay_local_until_an_emptied_bucket_has_them_again() {
     let node = start();
     fs::remove_dir_all(upload_partly_local_run(&node).parent().unwrap()).unwrap();
     alter(&node, &[NOTHING_LOCAL], false).unwrap();
-    until("local retention fails", || node.render_metrics().contains("failing{work=\"local_retention\"} 1"));
+    until("local retention fails", || {
+        node.operations().render_metrics().contains("failing{work=\"local_retention\"} 1")
+    });
     assert_eq!(range_when(&node, "t", 0, |_| true).local_start, 1);
-    node.run(node.bucket().adopt_bucket()).unwrap();
+    node.run(node.operations().bucket().adopt_bucket()).unwrap();
     range_when(&node, "t", 0, |range| range.local_start == 3);
     until("the local records have survived", || (1..3).all(|offset| is_readable(&node, offset)));
 }
@@ -223,7 +228,7 @@ fn uploads_local_retention_and_collections_read_no_old_object() {
         node.produce("t", 0, batch(VALUE));
         pass(Duration::from_secs(1));
         let rows_between = rows();
-        node.run(node.bucket().collect_garbage()).unwrap();
+        node.run(node.operations().bucket().collect_garbage()).unwrap();
         // The new object is verified after its upload, and before its batch leaves the disk.
         assert_eq!((downloaded_bytes() - bytes_before) / VALUE.len() as u64, 2);
         (rows_between - rows_before, rows() - rows_between)

@@ -30,7 +30,7 @@ use crate::growth::split;
 use crate::transactions::Producer;
 
 async fn back_up(broker: &Broker) -> BackupSummary {
-    broker.bucket().run_job(JobRequest::Backup { with_uncommitted: false }).await.unwrap().backup
+    broker.operations().bucket().run_job(JobRequest::Backup { with_uncommitted: false }).await.unwrap().backup
 }
 
 fn request(backup: &BackupSummary, topic: &str, new_name: &str) -> JobRequest {
@@ -45,7 +45,7 @@ fn request(backup: &BackupSummary, topic: &str, new_name: &str) -> JobRequest {
 
 /// Returns the notes.
 async fn back_up_and_restore(broker: &Broker) -> Vec<String> {
-    broker.bucket().run_job(request(&back_up(broker).await, "t", "new")).await.unwrap().notes
+    broker.operations().bucket().run_job(request(&back_up(broker).await, "t", "new")).await.unwrap().notes
 }
 
 fn check_notes(notes: &[String], starts: &[&str]) {
@@ -165,7 +165,8 @@ fn an_accepted_loss_restores_every_record_that_has_a_copy_and_lists_the_others()
     ] {
         let intact = std::fs::read(&lost).unwrap();
         std::fs::remove_file(&lost).unwrap();
-        let error = node.run(node.bucket().run_job(request(&backup, "t", "rejected"))).unwrap_err().to_string();
+        let error =
+            node.run(node.operations().bucket().run_job(request(&backup, "t", "rejected"))).unwrap_err().to_string();
         assert!(error.contains("--accept-loss"), "{error}");
         std::fs::write(&lost, vec![0; intact.len()]).unwrap();
         let (backup_id, topic, new_name) = (backup.id.clone(), "t".to_owned(), name.to_owned());
@@ -176,7 +177,7 @@ fn an_accepted_loss_restores_every_record_that_has_a_copy_and_lists_the_others()
             accept_loss: true,
             with_commits: false,
         });
-        check_notes(&node.run(node.bucket().run_job(accepting)).unwrap().notes, &[note, "the first loss"]);
+        check_notes(&node.run(node.operations().bucket().run_job(accepting)).unwrap().notes, &[note, "the first loss"]);
         assert_eq!(values(&node.run(read(&node, name, 0)).unwrap()).concat().replace("value ", ""), expected);
         std::fs::write(&lost, intact).unwrap();
     }
@@ -264,7 +265,7 @@ fn pending_messages_return_with_their_times_and_await_their_verdicts() {
     node.run(node.controller().delete_topics(vec![topic()], TIMEOUT)).remove(0).unwrap();
     pass(Duration::from_secs(20));
 
-    let notes = node.run(node.bucket().run_job(request(&backup, "t", "t"))).unwrap().notes;
+    let notes = node.run(node.operations().bucket().run_job(request(&backup, "t", "t"))).unwrap().notes;
     check_notes(&notes, &["pending half and delayed messages, copied: 4"]);
     let assert_after = |seconds, expected: &str| {
         pass(Duration::from_secs(seconds));
@@ -292,7 +293,7 @@ fn a_repeated_restore_stores_each_pending_message_once() {
     let state = manifest.group(DATA_GROUP).unwrap().state.iter().flat_map(|file| &file.parts).next().unwrap();
     let state = node.replication().objects().unwrap().key(state.object.id);
     let [get_pack, get_state] = [key_of_pack(&node, &backup), state].map(|key| &*format!("get {key}").leak());
-    let restore = || node.bucket().run_job(request(&backup, "t", "new"));
+    let restore = || node.operations().bucket().run_job(request(&backup, "t", "new"));
 
     // The state is read again for the commits, after the last message. The journal is then set back.
     let mut first_version = None;
@@ -319,10 +320,10 @@ fn a_passing_fault_of_the_store_is_no_loss() {
     node.produce("t", 0, batch("v"));
     let backup = node.run(back_up(&node));
     for (name, kind, seconds) in [("a", ErrorKind::NotFound, 2), ("b", ErrorKind::Unavailable, 20)] {
-        let job = node.run(node.bucket().start_job(request(&backup, "t", name))).unwrap();
+        let job = node.run(node.operations().bucket().start_job(request(&backup, "t", name))).unwrap();
         (*store.refused.lock(), *store.refusal.lock()) = (Some(&*format!("get {}", backup.prefix).leak()), Some(kind));
         pass(Duration::from_secs(seconds));
-        let result = || node.run(node.bucket().job(&job.id)).unwrap().result;
+        let result = || node.run(node.operations().bucket().job(&job.id)).unwrap().result;
         assert_eq!(result(), None);
         *store.refused.lock() = None;
         until("the job has ended", || result().is_some());
@@ -343,7 +344,7 @@ fn groups_get_the_commits_of_the_backup_in_the_new_topic() {
     let backup = node.run(back_up(&node));
     commit(3);
 
-    let notes = node.run(node.bucket().run_job(request(&backup, "t", "new"))).unwrap().notes;
+    let notes = node.run(node.operations().bucket().run_job(request(&backup, "t", "new"))).unwrap().notes;
     check_notes(&notes, &["consumer groups whose committed offsets were restored: 1"]);
     let partitions = vec![(topic(), 1), (topic_ref("new"), 0), (topic_ref("new"), 1)];
     let found = node.run(node.groups().fetch_offsets(group.clone(), Some(partitions))).unwrap();
@@ -357,7 +358,8 @@ fn a_failed_restore_leaves_no_topic() {
     node.create_topic("t", 1, &[("duolog.deletion.protection", "true")]);
     node.produce("t", 0, batch("v"));
     let backup = node.run(back_up(&node));
-    let error = |topic, new_name| node.run(node.bucket().run_job(request(&backup, topic, new_name))).unwrap_err();
+    let error =
+        |topic, new_name| node.run(node.operations().bucket().run_job(request(&backup, topic, new_name))).unwrap_err();
     assert_eq!(error("t", "t"), BackupError::Broker(BrokerError::TopicExists("t".to_owned())));
     assert!(error("other", "new").to_string().contains("has no topic other"));
 
@@ -382,7 +384,8 @@ fn a_batch_whose_leader_dies_before_the_response_is_restored_once_in_another_clu
     let [leader, followers @ ..] = TestNode::cluster::<3>(&|_, options| options.bucket = store.bucket());
     let log_end =
         |node: &TestNode| node.replication().group(DATA_GROUP).unwrap().log().last().map(|(_, index)| index.0);
-    let start = || followers[0].run(followers[0].bucket().start_job(request(&backup, "t", "new"))).unwrap();
+    let start =
+        || followers[0].run(followers[0].operations().bucket().start_job(request(&backup, "t", "new"))).unwrap();
     let mut before = None;
     let job = store.interrupt(pack_request, async { start() }, || {
         until("the incomplete topic rejects clients", || {
@@ -409,7 +412,7 @@ fn a_batch_whose_leader_dies_before_the_response_is_restored_once_in_another_clu
     drop(leader);
     followers.iter().for_each(|node| node.disk.release_flushes());
 
-    let result = || followers[1].run(followers[1].bucket().job(&job.id)).ok()?.result;
+    let result = || followers[1].run(followers[1].operations().bucket().job(&job.id)).ok()?.result;
     until("the job has ended", || result().is_some());
     check_notes(&result().unwrap().unwrap().notes, &["records copied to topic new: 3"]);
     until("the new leader has each record once", || {
@@ -435,7 +438,7 @@ fn an_interrupted_restore_continues_also_from_an_older_position() {
     let manifest = node.run(backup::read_manifest(node.replication().bucket().unwrap(), &backup)).unwrap();
     let run = node.replication().objects().unwrap().key(manifest.group(DATA_GROUP).unwrap().tiered[0].id);
     let [get_run, get_pack] = [run, key_of_pack(&node, &backup)].map(|key| &*format!("get {key}").leak());
-    let restore = |topic, name| node.bucket().run_job(request(&backup, topic, name));
+    let restore = |topic, name| node.operations().bucket().run_job(request(&backup, topic, name));
 
     for (name, is_older) in [("a", false), ("b", true)] {
         *store.refused.lock() = Some(get_pack);
@@ -474,14 +477,14 @@ fn backups_from_before_and_after_a_split_restore_a_topic_and_a_cluster() {
     produce("after");
     let after = node.run(back_up(&node));
     for _ in 0..2 {
-        assert_eq!(node.run(node.bucket().collect_garbage()).unwrap().missing_objects, 0);
+        assert_eq!(node.run(node.operations().bucket().collect_garbage()).unwrap().missing_objects, 0);
     }
 
     let (bucket, all) = (store.bucket().unwrap(), ["tiered", "before", "after"]);
     let nodes = duolog_test_broker::cluster_options(node.bucket_dir()).nodes;
     let target = backup::RestoreOptions { nodes, replication_factor: 3, accept_loss: false };
     for (summary, name, splits) in [(before, "old", 0_usize), (after, "new", 1)] {
-        node.run(node.bucket().run_job(request(&summary, "t", name))).unwrap();
+        node.run(node.operations().bucket().run_job(request(&summary, "t", name))).unwrap();
         let plan = node.run(backup::plan_restore(&bucket, &summary, &target, &Default::default())).unwrap();
         let restored = TestNode::start_with(&|_, options| {
             (options.restore, options.bucket) = (Some(plan.cluster_id.clone()), store.bucket());

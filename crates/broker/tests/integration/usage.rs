@@ -35,7 +35,7 @@ fn each_order_finds_its_heaviest_client_on_any_node() {
             reader.count_sent(20);
             caller.count_request(10);
         };
-        let measurement = MeasureUsage { order, limit: 1 }.on_all_nodes(&nodes[0].broker);
+        let measurement = MeasureUsage { order, limit: 1 }.on_all_nodes(nodes[0].broker.operations());
         let ((usage, warnings), ()) = nodes[0].run(futures_util::future::join(measurement, traffic));
         let clients: Vec<_> = usage.clients.iter().map(|(key, load)| (key.user.as_str(), load)).collect();
         assert_eq!(clients, [(user, &load)]);
@@ -48,7 +48,8 @@ fn each_order_finds_its_heaviest_client_on_any_node() {
 fn a_silent_node_is_named_in_a_warning() {
     let [first, _second, third]: [TestNode; 3] = TestNode::cluster(&|_, _| {});
     drop(third);
-    let (usage, warnings) = first.run(MeasureUsage { order: Order::Memory, limit: 1 }.on_all_nodes(&first.broker));
+    let (usage, warnings) =
+        first.run(MeasureUsage { order: Order::Memory, limit: 1 }.on_all_nodes(first.broker.operations()));
     assert_eq!(warnings, ["node 2 did not respond"]);
     assert_eq!((usage.pools.len(), usage.is_truncated), (2 * PoolKind::ALL.len(), false));
 }

@@ -35,7 +35,7 @@ pub(super) fn add(routes: &mut Routes) {
 /// This cluster's backups, their schedule, the jobs and the problems. It needs neither a quorum nor a working bucket.
 #[utoipa::path(get, path = "/bucket", responses((status = 200, body = BucketStatus)))]
 async fn status(node: NodeHandles, caller: Caller) -> ApiResult<Json<BucketStatus>> {
-    let mut status = node.broker.bucket().status().await?;
+    let mut status = node.broker.operations().bucket().status().await?;
     status.jobs.retain(|job| may_see(&caller, job));
     Ok(Json(BucketStatus {
         url: status.url,
@@ -52,7 +52,7 @@ async fn status(node: NodeHandles, caller: Caller) -> ApiResult<Json<BucketStatu
 #[utoipa::path(post, path = "/bucket/adoption", responses((status = 200, body = Outcome)))]
 async fn adopt(node: NodeHandles, caller: Caller) -> ApiResult<Json<Outcome>> {
     let _open = caller.keep_open();
-    let Adoption { forgotten, adopted } = node.broker.bucket().adopt_bucket().await?;
+    let Adoption { forgotten, adopted } = node.broker.operations().bucket().adopt_bucket().await?;
     let mut lines = vec!["adopted the bucket".to_owned()];
     lines.extend(forgotten.iter().map(|id| format!("forgot backup {id}, which the bucket lacks")));
     lines.extend(adopted.iter().map(|id| format!("adopted backup {id}, which stays until you delete it")));
@@ -63,7 +63,7 @@ async fn adopt(node: NodeHandles, caller: Caller) -> ApiResult<Json<Outcome>> {
 /// The backups in the bucket, including those of other clusters.
 #[utoipa::path(get, path = "/backups", responses((status = 200, body = BackupList)))]
 async fn list(node: NodeHandles) -> ApiResult<Json<BackupList>> {
-    let backups = node.broker.bucket().list_backups().await?;
+    let backups = node.broker.operations().bucket().list_backups().await?;
     Ok(Json(BackupList { backups: backups.iter().map(describe_backup).collect() }))
 }
 
@@ -74,7 +74,7 @@ async fn create(
     caller: Caller,
     Json(CreateBackup { with_uncommitted }): Json<CreateBackup>,
 ) -> ApiResult<Json<BackupJob>> {
-    let job = node.broker.bucket().start_job(JobRequest::Backup { with_uncommitted }).await?;
+    let job = node.broker.operations().bucket().start_job(JobRequest::Backup { with_uncommitted }).await?;
     caller.changed(if with_uncommitted { "started a backup with uncommitted entries" } else { "started a backup" });
     Ok(Json(describe_job(job)))
 }
@@ -83,7 +83,7 @@ async fn create(
 #[utoipa::path(delete, path = "/backups/{id}", responses((status = 204)))]
 async fn delete(node: NodeHandles, caller: Caller, Path(id): Path<String>) -> ApiResult<StatusCode> {
     let _open = caller.keep_open();
-    node.broker.bucket().delete_backup(&id).await?;
+    node.broker.operations().bucket().delete_backup(&id).await?;
     caller.changed(format_args!("deleted backup {id}"));
     Ok(StatusCode::NO_CONTENT)
 }
@@ -91,7 +91,7 @@ async fn delete(node: NodeHandles, caller: Caller, Path(id): Path<String>) -> Ap
 /// Starts to read all objects of a backup, and to check them.
 #[utoipa::path(post, path = "/backups/{id}/verify", responses((status = 200, body = BackupJob)))]
 async fn verify(node: NodeHandles, Path(backup_id): Path<String>) -> ApiResult<Json<BackupJob>> {
-    Ok(Json(describe_job(node.broker.bucket().start_job(JobRequest::Verify { backup_id }).await?)))
+    Ok(Json(describe_job(node.broker.operations().bucket().start_job(JobRequest::Verify { backup_id }).await?)))
 }
 
 /// Starts to copy the committed records of one topic of a backup into a new topic.
@@ -105,7 +105,7 @@ async fn restore_topic(
     let event = format!("started to restore topic {topic:?} of backup {backup_id:?} as {new_name:?}");
     let request =
         JobRequest::RestoreTopic(bucket::RestoreTopic { backup_id, topic, new_name, accept_loss, with_commits });
-    let job = node.broker.bucket().start_job(request).await?;
+    let job = node.broker.operations().bucket().start_job(request).await?;
     caller.changed(event);
     Ok(Json(describe_job(job)))
 }
@@ -113,7 +113,7 @@ async fn restore_topic(
 /// The progress or the outcome of a job. That of a topic restore needs ALTER on the cluster.
 #[utoipa::path(get, path = "/backup-jobs/{id}", responses((status = 200, body = BackupJob)))]
 async fn job(node: NodeHandles, caller: Caller, Path(id): Path<String>) -> ApiResult<Json<BackupJob>> {
-    let job = node.broker.bucket().job(&id).await?;
+    let job = node.broker.operations().bucket().job(&id).await?;
     // `authorize` alone would write an audit event for each poll.
     if !may_see(&caller, &job) {
         caller.authorize(Action::on_cluster(Alter))?;
@@ -143,13 +143,13 @@ async fn alter_schedule(
             "expected at least {INTERVAL_MS_MIN} ms between backups, found {found}"
         )));
     }
-    let old = node.broker.bucket().current_policy().await?;
+    let old = node.broker.operations().bucket().current_policy().await?;
     let new = BackupPolicy {
         interval_ms: body.interval_ms.or(old.interval_ms).filter(|ms| *ms > 0),
         keep_count: body.keep_count.or(old.keep_count).filter(|count| *count > 0),
         keep_ms: body.keep_ms.or(old.keep_ms).filter(|ms| *ms > 0),
     };
-    node.broker.bucket().set_policy(new).await?;
+    node.broker.operations().bucket().set_policy(new).await?;
     let schedule = describe_schedule(new);
     caller.changed(format_args!("set the backup schedule: {}", json!(schedule)));
     Ok(Json(schedule))

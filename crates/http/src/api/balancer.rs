@@ -95,7 +95,7 @@ async fn split_group(
     Json(SplitBrokerGroup { dry_run }): Json<SplitBrokerGroup>,
 ) -> ApiResult<Json<SplitPlan>> {
     caller.set_preview(dry_run);
-    let plan = node.broker.split(BrokerGroupId(parent), dry_run).await?;
+    let plan = node.broker.operations().split(BrokerGroupId(parent), dry_run).await?;
     if !dry_run {
         caller.changed(format!("started to split broker group {} off broker group {parent}", plan.child));
     }

@@ -53,7 +53,7 @@ fn address(member: &Member, protocol: Protocol, caller: &Caller) -> Option<Strin
 #[utoipa::path(get, path = "/cluster", responses((status = 200, body = Cluster)))]
 async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
     let (ClusterHealth { reports, groups, health }, link_warnings) =
-        join(survey::cluster_health(&node.broker), super::links::warnings(&node)).await;
+        join(survey::cluster_health(node.broker.operations()), super::links::warnings(&node)).await;
     let problems =
         health.problems.into_iter().map(|problem| Problem { status: status(problem.status), message: problem.message });
     let cut_off = node.broker.metadata().is_cut_off().then(|| Problem {
@@ -67,7 +67,7 @@ async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
     let problems = problems.chain(cut_off).chain(link_warnings).collect();
     let health = Health { status: status(health.status), problems };
     let known = node.broker.replication().members();
-    let partitions = node.broker.partition_counts();
+    let partitions = node.broker.operations().partition_counts();
     let topology = node.broker.replication().topology();
     // Every member has a replica of the system group.
     let mut replicas: BTreeMap<u64, Vec<&ReplicaStatus>> = BTreeMap::new();
@@ -156,7 +156,7 @@ impl Call for History {
 
     async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         let mut samples: Vec<Sample> =
-            node.broker.activity_history(self.since_ms.map(TimestampMs)).iter().map(sample).collect();
+            node.broker.operations().activity_history(self.since_ms.map(TimestampMs)).iter().map(sample).collect();
         // The client knows only the rounded times.
         samples.retain(|sample| self.since_ms.is_none_or(|since| sample.time_ms > since));
         samples.dedup_by_key(|sample| sample.time_ms);

@@ -50,8 +50,8 @@ impl Call for Diagnose {
     }
 
     async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
-        let view = local_view(&node.broker, node.broker.replication().group_ids());
-        let (broker_groups, ()) = tokio::join!(view, node.broker.prepare_metrics());
+        let view = local_view(node.broker.operations(), node.broker.replication().group_ids());
+        let (broker_groups, ()) = tokio::join!(view, node.broker.operations().prepare_metrics());
         let node = node.clone();
         // Disk I/O must not block client tasks.
         tokio::task::spawn_blocking(move || collect(&node, &broker_groups)).await?

@@ -56,10 +56,11 @@ impl Call for Measure {
 
     async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         let node = node.clone();
-        let activities = node.broker.topic_activity();
+        let activities = node.broker.operations().topic_activity();
         let exposure = |duolog_broker::Exposure { records, bytes, age_ms }| Exposure { records, bytes, age_ms };
         // The first look at a partition in a term reads the state.
-        let led = tokio::task::spawn_blocking(move || node.broker.led_exposures(self.topic.as_deref())).await?;
+        let led =
+            tokio::task::spawn_blocking(move || node.broker.operations().led_exposures(self.topic.as_deref())).await?;
         let parts = led.into_iter().map(|(id, name, led)| {
             let activity = activities.as_ref().map(|all| all.get(&id).copied().unwrap_or_default());
             let part = Part {
@@ -85,7 +86,7 @@ async fn report(
     caller: Caller,
     Query(TopicFilter { topic }): Query<TopicFilter>,
 ) -> ApiResult<Json<DurabilityReport>> {
-    let mut known = node.broker.topic_durability(topic.as_deref());
+    let mut known = node.broker.operations().topic_durability(topic.as_deref());
     if let Some(topic) = &topic {
         caller.authorize(Action::on_topic(Describe, topic))?;
         if known.is_empty() {

@@ -20,7 +20,7 @@ pub(super) fn add(routes: &mut Routes) {
 /// Whether expiry is paused, and what is overdue in the topics and groups that the user may describe.
 #[utoipa::path(get, path = "/cluster/expiry", responses((status = 200, body = Expiry)))]
 async fn describe_expiry(node: NodeHandles, caller: Caller) -> ApiResult<Json<Expiry>> {
-    let Overdue { mut counts, mut warnings } = node.broker.overdue().await?;
+    let Overdue { mut counts, mut warnings } = node.broker.operations().overdue().await?;
     let total = counts.len();
     counts.retain(|(kind, name), _| match kind {
         OverdueKind::Offsets => caller.may(Action::on_group(Describe, name)),
@@ -40,13 +40,13 @@ async fn describe_expiry(node: NodeHandles, caller: Caller) -> ApiResult<Json<Ex
         };
         api::Overdue { kind, name, count }
     });
-    Ok(Json(Expiry { paused: node.broker.is_expiry_paused(), overdue: overdue.collect(), warnings }))
+    Ok(Json(Expiry { paused: node.broker.operations().is_expiry_paused(), overdue: overdue.collect(), warnings }))
 }
 
 /// Pauses or resumes all expiry by time. It is idempotent.
 #[utoipa::path(patch, path = "/cluster/expiry", request_body = AlterExpiry, responses((status = 204)))]
 async fn alter_expiry(node: NodeHandles, caller: Caller, Json(body): Json<AlterExpiry>) -> ApiResult<StatusCode> {
-    node.broker.set_expiry_paused(body.paused).await?;
+    node.broker.operations().set_expiry_paused(body.paused).await?;
     caller.changed(format!("{} expiry", if body.paused { "paused" } else { "resumed" }));
     Ok(StatusCode::NO_CONTENT)
 }

@@ -23,7 +23,7 @@ pub(super) fn add(routes: &mut Routes) {
 /// Lists the loss reports.
 #[utoipa::path(get, path = "/losses", responses((status = 200, body = LossList)))]
 async fn list_losses(node: NodeHandles, caller: Caller) -> Json<LossList> {
-    let listed = node.broker.losses().list().await;
+    let listed = node.broker.operations().losses().list().await;
     Json(LossList {
         reports: listed.reports.iter().map(|report| describe(&caller, report)).collect(),
         unknown_broker_groups: listed.unknown.iter().map(|group| group.0).collect(),
@@ -41,7 +41,7 @@ async fn describe_loss(node: NodeHandles, caller: Caller, Path(Name(id)): Path<N
 #[utoipa::path(post, path = "/losses/{id}/dismiss", responses((status = 204)))]
 async fn dismiss_loss(node: NodeHandles, caller: Caller, Path(Name(id)): Path<Name>) -> ApiResult<StatusCode> {
     let id = id.parse::<LossId>().map_err(ApiError::invalid)?;
-    if !node.broker.losses().dismiss(id).await? {
+    if !node.broker.operations().losses().dismiss(id).await? {
         return Err(unknown(id));
     }
     caller.changed(format!("dismissed loss report {id}"));
@@ -50,7 +50,7 @@ async fn dismiss_loss(node: NodeHandles, caller: Caller, Path(Name(id)): Path<Na
 
 pub(super) async fn find(node: &NodeHandles, id: &str) -> ApiResult<loss::LossReport> {
     let id = id.parse::<LossId>().map_err(ApiError::invalid)?;
-    node.broker.losses().describe(id).await?.ok_or_else(|| unknown(id))
+    node.broker.operations().losses().describe(id).await?.ok_or_else(|| unknown(id))
 }
 
 fn unknown(id: LossId) -> ApiError {

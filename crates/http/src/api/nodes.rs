@@ -161,8 +161,9 @@ impl Call for HashStates {
 
     async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         let node = node.clone();
-        let hashes =
-            tokio::task::spawn_blocking(move || node.broker.state_hashes()).await?.map_err(ApiError::internal)?;
+        let hashes = tokio::task::spawn_blocking(move || node.broker.operations().state_hashes())
+            .await?
+            .map_err(ApiError::internal)?;
         let row = |(group, applied, hash): (BrokerGroupId, u64, u64)| StateHash {
             broker_group: group.0,
             applied_index: Some(applied).filter(|index| *index > 0),
@@ -200,7 +201,7 @@ async fn state_hashes(
 
 async fn check_node(node: &NodeHandles, node_id: u64) -> StopCheck {
     let stop_check::StopCheck { can_stop, reasons, warnings, route_refresh_wait } =
-        stop_check::check(&node.broker, node_id, node.config.route_refresh_interval).await;
+        stop_check::check(node.broker.operations(), node_id, node.config.route_refresh_interval).await;
     StopCheck {
         node_id,
         can_stop,

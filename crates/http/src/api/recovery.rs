@@ -26,7 +26,7 @@ async fn recover_cluster(
 ) -> ApiResult<Json<Recovery>> {
     caller.set_preview(!body.accept_loss);
     let request = Rebuild { lost: body.lost_nodes.into_iter().map(NodeId).collect(), accept_loss: body.accept_loss };
-    let recovery::Recovery { plan, mut topics } = node.broker.recover(request).await?;
+    let recovery::Recovery { plan, mut topics } = node.broker.operations().recover(request).await?;
     if body.accept_loss && plan.is_needed {
         caller.changed(format!(
             "fenced nodes {}, and rebuilt broker groups {}",

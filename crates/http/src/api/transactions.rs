@@ -151,7 +151,9 @@ async fn describe_kafka(
 ) -> ApiResult<Json<KafkaTransaction>> {
     caller.authorize(describing(&id))?;
     let id = TransactionalId(id);
-    let mut row = kafka_row(transactions::describe(&node.broker, &id).await.map_err(|error| kafka_error(&id, error))?);
+    let mut row = kafka_row(
+        transactions::describe(node.broker.operations(), &id).await.map_err(|error| kafka_error(&id, error))?,
+    );
     hide_names(&caller, &mut row);
     Ok(Json(row))
 }
@@ -160,7 +162,7 @@ async fn describe_kafka(
 #[utoipa::path(post, path = "/transactions/kafka/{id}/abort", responses((status = 204)))]
 async fn abort_kafka(node: NodeHandles, caller: Caller, Path(Name(id)): Path<Name>) -> ApiResult<NoContent> {
     let id = TransactionalId(id);
-    transactions::abort(&node.broker, &id).await.map_err(|error| kafka_error(&id, error))?;
+    transactions::abort(node.broker.operations(), &id).await.map_err(|error| kafka_error(&id, error))?;
     caller.changed(format_args!("aborted the transaction of transactional id {}", id.0));
     Ok(NoContent)
 }
@@ -206,7 +208,7 @@ async fn describe_half(
     caller: Caller,
     Path(Name(id)): Path<Name>,
 ) -> ApiResult<Json<HalfMessageDetails>> {
-    let found = deferred::describe_half(&node.broker, handle(&id)?).await?;
+    let found = deferred::describe_half(node.broker.operations(), handle(&id)?).await?;
     let found = found.ok_or_else(|| {
         ApiError::not_found(format!("transaction {id} not found: it is committed, has expired or never existed"))
     })?;
@@ -226,7 +228,7 @@ async fn describe_half(
 
 async fn end(node: &NodeHandles, caller: &Caller, id: &str, commits: bool) -> ApiResult<NoContent> {
     let resolution = if commits { Resolution::Commit } else { Resolution::Rollback };
-    deferred::end_half(&node.broker, handle(id)?, resolution).await?;
+    deferred::end_half(node.broker.operations(), handle(id)?, resolution).await?;
     caller.changed(format_args!("{} transaction {id}", if commits { "committed" } else { "rolled back" }));
     Ok(NoContent)
 }
@@ -246,7 +248,7 @@ async fn roll_back(node: NodeHandles, caller: Caller, Path(Name(id)): Path<Name>
 /// Starts the checks of a parked half message again, so that its producer decides it. An open one does not change.
 #[utoipa::path(post, path = "/transactions/half/{id}/resume", responses((status = 204)))]
 async fn resume(node: NodeHandles, caller: Caller, Path(Name(id)): Path<Name>) -> ApiResult<NoContent> {
-    deferred::resume_half(&node.broker, handle(&id)?).await?;
+    deferred::resume_half(node.broker.operations(), handle(&id)?).await?;
     caller.changed(format_args!("resumed the checks of transaction {id}"));
     Ok(NoContent)
 }

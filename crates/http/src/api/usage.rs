@@ -31,7 +31,7 @@ async fn list_clients(node: NodeHandles, Query(query): Query<ClientQuery>) -> Ap
         ClientOrder::Requests => Order::Requests,
         ClientOrder::Connections => Order::Connections,
     };
-    let (usage, warnings) = MeasureUsage { order, limit: limit as usize }.on_all_nodes(&node.broker).await;
+    let (usage, warnings) = MeasureUsage { order, limit: limit as usize }.on_all_nodes(node.broker.operations()).await;
     let clients = usage.clients.into_iter().map(|(key, load)| client(key, load)).collect();
     let pools = usage.pools.into_iter().map(pool).collect();
     Ok(Json(ClientList { sort, clients, truncated: usage.is_truncated, pools, warnings }))

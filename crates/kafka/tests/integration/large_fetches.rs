@@ -105,6 +105,6 @@ async fn deletion_under_slow_readers_is_no_read_failure() {
         client.stream.read_to_end(&mut received).await.unwrap();
         assert!(received.len() < announced_bytes, "the files were deleted first");
     }
-    assert!(node.render_metrics().contains("\nduolog_partitions_unreadable 0\n"));
+    assert!(node.operations().render_metrics().contains("\nduolog_partitions_unreadable 0\n"));
     assert!(server.metrics.render().contains("_connections_broken_total 0\n"), "{}", server.metrics.render());
 }

@@ -317,7 +317,7 @@ impl Assessor<'_> {
         if needed_mib == 0 {
             return;
         }
-        let (nodes, _) = duolog_broker::admin::survey::survey(self.broker).await;
+        let (nodes, _) = duolog_broker::admin::survey::survey(self.broker.operations()).await;
         let free_mib: u64 = nodes.values().map(|node| node.free_bytes >> 20).sum();
         if needed_mib > free_mib {
             let message = format!(

@@ -11,7 +11,7 @@ use duolog_types::loss::LossStatus;
 use crate::fixture::{LINK, Pair, settle};
 
 fn count_reports(pair: &Pair) -> usize {
-    pair.target.run(pair.target.losses().list()).reports.len()
+    pair.target.run(pair.target.operations().losses().list()).reports.len()
 }
 
 #[scenario]
@@ -29,14 +29,19 @@ fn a_fail_over_has_one_report_that_outlasts_its_link() {
     let request = DeleteLink { accept_loss: Some(true), ..DeleteLink::default() };
     pair.target.run(pair.links[0].delete(LINK.to_owned(), request)).unwrap();
 
-    let (target, losses) = (&pair.target, pair.target.losses());
+    let (target, losses) = (&pair.target, pair.target.operations().losses());
     let [listed] = &target.run(losses.list()).reports[..] else { panic!("expected one report") };
     let report = target.run(losses.describe(listed.id)).unwrap().unwrap();
     assert_eq!((report.cause, report.status), (GapCause::Promotion, LossStatus::Possible));
     assert_eq!((report.topics[0].name.as_str(), report.topics[0].partitions[0].first_offset), ("t", Offset(2)));
     assert!(report.from <= written_at && Some(written_at) <= report.until, "{report:?}");
-    let is_open =
-        || target.render_metrics().lines().any(|line| line.contains("open_loss_reports{") && line.ends_with(" 1"));
+    let is_open = || {
+        target
+            .operations()
+            .render_metrics()
+            .lines()
+            .any(|line| line.contains("open_loss_reports{") && line.ends_with(" 1"))
+    };
     assert!(is_open());
     assert_eq!(target.run(losses.dismiss(report.id)), Ok(true));
     assert!(!is_open());

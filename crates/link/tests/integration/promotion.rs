@@ -159,7 +159,10 @@ fn a_fail_over_needs_no_source_and_reports_the_last_lag() {
     pair.until_state("t", MirrorState::Failing);
     let promoted = pair.fail_over("t");
     assert_eq!((promoted.error, promoted.lag), (None, Some(2)));
-    assert!(pair.target.is_expiry_paused(), "the records may have passed their retention during the outage");
+    assert!(
+        pair.target.operations().is_expiry_paused(),
+        "the records may have passed their retention during the outage"
+    );
     pair.target.write("t", 0, "b");
     assert_eq!(pair.target.read("t", 0), "0:a 1:b");
 }

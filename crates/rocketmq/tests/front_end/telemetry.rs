@@ -118,9 +118,13 @@ async fn client_of_another_node_is_listed_and_gets_a_direct_delivery() {
     settings(sender.exchange(producer(&["t"])).await);
 
     let broker = &nodes[0].broker.broker;
-    let [producer] = &clients::list(broker, Selection::Producers).await.0[..] else { panic!("one producer") };
+    let [producer] = &clients::list(broker.operations(), Selection::Producers).await.0[..] else {
+        panic!("one producer")
+    };
     assert_eq!((producer.client_id.as_str(), producer.topics.contains_key("t")), ("p", true));
-    let [member] = &clients::list(broker, Selection::Consumers(None)).await.0[..] else { panic!("one consumer") };
+    let [member] = &clients::list(broker.operations(), Selection::Consumers(None)).await.0[..] else {
+        panic!("one consumer")
+    };
     assert_eq!((member.group.as_deref(), member.role), (Some("g"), Role::PushConsumer));
     assert_eq!([&member.language, &member.version, &member.topics["t"].text], ["GO", "5.1.2", "*"]);
 
@@ -138,7 +142,8 @@ async fn client_of_another_node_is_listed_and_gets_a_direct_delivery() {
             let command = Some(Command::VerifyMessageResult(VerifyMessageResult { nonce: verify.nonce }));
             listener.to_node.send(TelemetryCommand { status, command }).await.unwrap();
         };
-        let (result, ()) = tokio::join!(clients::deliver(broker, member.clone(), message.clone()), respond);
+        let (result, ()) =
+            tokio::join!(clients::deliver(broker.operations(), member.clone(), message.clone()), respond);
         assert_eq!(result.unwrap().is_success(), code == Code::Ok);
     }
 }

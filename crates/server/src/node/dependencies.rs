@@ -100,7 +100,7 @@ impl Dependencies {
                     known.insert(dependency, problem);
                 }
             }
-            broker.set_dependency_problems(known.values().cloned().collect());
+            broker.operations().set_dependency_problems(known.values().cloned().collect());
             mark_gaps(&mut reported_drops);
             tokio::time::sleep(CHECK_INTERVAL).await;
         }

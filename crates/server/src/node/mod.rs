@@ -217,7 +217,7 @@ async fn serve(
     );
     registry.register_collector(Box::new(ports.certificates));
     registry.register_collector(Box::new(ports.dependencies));
-    broker.register_metrics(&mut registry, config.metrics.per_partition);
+    broker.operations().register_metrics(&mut registry, config.metrics.per_partition);
     kafka.metrics().register(&mut registry);
     rocketmq.register_metrics(&mut registry);
     links.register_metrics(&mut registry);

@@ -167,7 +167,7 @@ impl Operator {
             return Ok(());
         }
         let group = BrokerGroupId(1 + self.random.below(topology.data_groups().count() as u64) as u32);
-        self.send_request(|broker| async move { broker.split(group, false).await }).await?;
+        self.send_request(|broker| async move { broker.operations().split(group, false).await }).await?;
         Err(format!("the split of broker group {group} has begun"))
     }
 

@@ -153,13 +153,13 @@ fn record_in_doubt_is_checked_then_parked_and_can_still_be_decided() {
 fn overdue_record_is_checked_and_not_parked_while_expiry_is_paused() {
     let node = start("100");
     node.create_topic_of("checks", 1, &[]);
-    node.runtime.block_on(node.broker.set_expiry_paused(true)).unwrap();
+    node.runtime.block_on(node.broker.operations().set_expiry_paused(true)).unwrap();
     set(&node, "duolog.check.park.ms", "0");
     send(&node, &[(PREPARE, "a")]);
     until("the check is repeated", || counts(&node).checks >= 2);
-    let overdue = node.runtime.block_on(node.broker.overdue()).unwrap().counts;
+    let overdue = node.runtime.block_on(node.broker.operations().overdue()).unwrap().counts;
     assert_eq!(overdue, [((OverdueKind::HalfMessages, TOPIC.to_owned()), 1)].into());
-    node.runtime.block_on(node.broker.set_expiry_paused(false)).unwrap();
+    node.runtime.block_on(node.broker.operations().set_expiry_paused(false)).unwrap();
     until("it is parked", || counts(&node).parked == 1);
 
     set(&node, "duolog.check.park.ms", "600000");

@@ -38,11 +38,11 @@ fn committed_message_carries_transaction_check_count() {
 #[scenario]
 fn old_half_message_is_still_checked_while_expiry_is_paused() {
     let node = Node::start_with_topic(&[]);
-    node.runtime.block_on(node.broker.set_expiry_paused(true)).unwrap();
+    node.runtime.block_on(node.broker.operations().set_expiry_paused(true)).unwrap();
     let batch = batch_with(b"a", &[RecordHeader::text(STORE_TIME_HEADER, "1")]);
     let handle = node.send_batch(batch, Delivery::OnCommit { check_at: after(0) }).unwrap().handle.unwrap();
     until("it is checked", || !node.due_checks().is_empty());
-    let overdue = node.runtime.block_on(node.broker.overdue()).unwrap().counts;
+    let overdue = node.runtime.block_on(node.broker.operations().overdue()).unwrap().counts;
     assert_eq!(Vec::from_iter(overdue.into_keys().map(|(kind, _)| kind)), [OverdueKind::HalfMessages]);
     node.end(handle, Resolution::Commit).unwrap();
 }

@@ -26,9 +26,9 @@ fn at(node: &Node, topic: &str, partition: u32) -> TopicPartition {
 }
 
 fn backlogs(node: &Node, detail: Detail) -> Vec<Backlog> {
-    let stored = node.runtime.block_on(node.broker.group_overview(&group())).unwrap().unwrap().progress;
+    let stored = node.runtime.block_on(node.broker.operations().group_overview(&group())).unwrap().unwrap().progress;
     let known = [KnownGroup { id: &group(), stored: &stored, clients: &[] }];
-    let (mut groups, warnings) = node.runtime.block_on(node.broker.progress(&known, &|_| true, detail));
+    let (mut groups, warnings) = node.runtime.block_on(node.broker.operations().progress(&known, &|_| true, detail));
     assert_eq!(warnings, [""; 0]);
     groups.remove(0).into_values().map(|progress| progress.unwrap().backlog.unwrap()).collect()
 }
@@ -41,9 +41,9 @@ fn lags(node: &Node) -> Vec<u64> {
 }
 
 fn metric(node: &Node, name: &str) -> Vec<u64> {
-    node.runtime.block_on(node.broker.prepare_metrics());
+    node.runtime.block_on(node.broker.operations().prepare_metrics());
     let prefix = format!("duolog_consumer_group_{name}{{group=\"g\"");
-    let metrics = node.broker.render_metrics();
+    let metrics = node.broker.operations().render_metrics();
     let lines = metrics.lines().filter(|line| line.starts_with(&prefix));
     lines.map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect()
 }

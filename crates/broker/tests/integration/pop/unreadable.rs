@@ -51,7 +51,7 @@ fn pop_skips_undecompressable_batch() {
         }
         node.send("c", Some("another"), &[]);
         assert_eq!(values(&node.receive(1, HOUR_MS)), ["c"], "{message_type}");
-        let metrics = node.broker.render_metrics();
+        let metrics = node.broker.operations().render_metrics();
         let is_counted =
             |line: &str| line.starts_with("duolog_broker_group_oversized_records_total{") && !line.ends_with(" 0");
         assert!(metrics.lines().any(is_counted), "{metrics}");

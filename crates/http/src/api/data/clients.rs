@@ -18,7 +18,7 @@ use crate::error::{ApiError, ApiResult};
 /// The consumers of one group or of all, by group and client id.
 pub(super) async fn consumers(context: &Context, group: Option<&str>) -> Vec<ConnectedClient> {
     let selection = Selection::Consumers(group.map(|group| GroupId(group.to_owned())));
-    clients::list(&context.node.broker, selection).await.0
+    clients::list(context.node.broker.operations(), selection).await.0
 }
 
 /// The consumers of all groups, by group and client id.
@@ -55,7 +55,7 @@ pub(super) async fn listener(
 }
 
 pub(super) async fn producers(context: &Context) -> ProducerList {
-    let (found, warnings) = clients::list(&context.node.broker, Selection::Producers).await;
+    let (found, warnings) = clients::list(context.node.broker.operations(), Selection::Producers).await;
     let is_visible = |topic: &String| context.caller.may(Action::on_topic(AclOperation::Describe, topic));
     let producers = found.into_iter().map(|producer| Producer {
         client: client(&producer),

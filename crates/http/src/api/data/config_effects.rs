@@ -87,7 +87,7 @@ async fn of_topic(context: &Context, name: &str, changes: &Changes<'_>, count: b
 
 /// What a lower retention deletes at once; `None` for another effect, or if a leader is missing.
 async fn amount_due(context: &Context, view: &TopicView, effect: Effect) -> Option<String> {
-    let ranges = context.node.broker.ranges_of(std::slice::from_ref(view), false).await;
+    let ranges = context.node.broker.operations().ranges_of(std::slice::from_ref(view), false).await;
     let partitions: BTreeSet<u32> = view.partitions.iter().map(|partition| partition.partition).collect();
     let ranges: Vec<_> =
         partitions.iter().map(|partition| ranges.get(&view.name, *partition)).collect::<Option<_>>()?;
@@ -136,7 +136,8 @@ async fn of_group(context: &Context, name: &str, changes: &Changes<'_>) -> ApiRe
     if before.altered(changes.iter().copied()).map_err(invalid)?.mode() == before.mode() {
         return Ok(Vec::new());
     }
-    let has_offsets = broker.group_overview(&group).await?.is_some_and(|found| !found.progress.commits.is_empty());
+    let has_offsets =
+        broker.operations().group_overview(&group).await?.is_some_and(|found| !found.progress.commits.is_empty());
     let may_have_offsets = has_offsets || before.mode() == ConsumptionMode::Broadcasting;
     let effect = format!(
         "consumer group {name}: its consumers do not continue from their committed offsets in the other mode, so they skip or repeat records"

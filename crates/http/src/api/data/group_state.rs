@@ -87,7 +87,7 @@ pub(super) async fn load_progress(
         .iter()
         .map(|state| KnownGroup { id: &state.id, stored: &state.stored, clients: &state.clients })
         .collect();
-    let (found, warnings) = broker.progress(&known, is_selected, detail).await;
+    let (found, warnings) = broker.operations().progress(&known, is_selected, detail).await;
     for (state, progress) in states.iter_mut().zip(found) {
         state.progress = progress;
     }

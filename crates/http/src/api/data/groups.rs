@@ -27,7 +27,7 @@ pub(super) async fn visible(context: &Context) -> (Vec<(NodeId, GroupState)>, Ve
 
 async fn gather(context: &Context) -> (Vec<(NodeId, GroupState)>, Vec<String>) {
     let ((groups, warnings), members) =
-        join(context.node.broker.group_overviews(), clients::consumers_by_group(context)).await;
+        join(context.node.broker.operations().group_overviews(), clients::consumers_by_group(context)).await;
     let mut states: BTreeMap<_, _> =
         groups.into_iter().map(|group| (group.id.0.clone(), (group.coordinator, GroupState::from(group)))).collect();
     for (id, members) in members {
@@ -110,7 +110,7 @@ pub(super) async fn describe(context: &Context, id: &str, page: &Page) -> ApiRes
     let node = coordinator(context, id)?;
     let group = GroupId(id.to_owned());
     let (state, members) =
-        join(context.node.broker.group_overview(&group), clients::consumers(context, Some(id))).await;
+        join(context.node.broker.operations().group_overview(&group), clients::consumers(context, Some(id))).await;
     let state = state?.map(GroupState::from);
     let config = context.node.broker.metadata().group_config(&group);
     if state.is_none() && members.is_empty() && config.is_empty() {
@@ -145,7 +145,7 @@ async fn count_letters(context: &Context, group: &GroupId, warnings: &mut Vec<St
         warnings.push(format!("dead letters are not shown: they need DESCRIBE on topic {}", view.name));
         return None;
     }
-    let ranges = context.node.broker.ranges(Some(vec![view.name.clone()]), false).await;
+    let ranges = context.node.broker.operations().ranges(Some(vec![view.name.clone()]), false).await;
     let records = ranges.offsets(&view);
     if records.is_none() && warnings.is_empty() {
         *warnings = ranges.warnings;

@@ -23,7 +23,7 @@ pub(super) async fn list(context: &Context, name: &str, query: LiteTopicQuery) -
     let limit = at_most("limit", query.limit.unwrap_or(LIMIT_DEFAULT), LIMIT_MAX)? as usize;
     let from = query.from.unwrap_or_default();
     let group = query.group.map(GroupId);
-    let page = lite_topics::list(&context.node.broker, &view, from, limit, group).await;
+    let page = lite_topics::list(context.node.broker.operations(), &view, from, limit, group).await;
     let rows = page.lite_topics.into_iter().map(|row| LiteTopic {
         name: row.name,
         partition: row.partition,

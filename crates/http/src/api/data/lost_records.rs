@@ -38,7 +38,7 @@ async fn read_lost_records(
     let report = readable(&context, &id, query.topic.as_deref()).await?;
     throttle(&context, QuotaKind::Consume, 0).await?;
     let memory = shares::reserve_scan(&context.client).await?;
-    let page = context.node.broker.losses().read_records(&report, from).await?;
+    let page = context.node.broker.operations().losses().read_records(&report, from).await?;
     charge(&context, page.size_bytes);
     let names: BTreeMap<TopicId, String> = report.topics.into_iter().map(|lost| (lost.id, lost.name)).collect();
     let records: LostRecords = describe_lost_page(page, &|id| names.get(&id).cloned());
@@ -71,7 +71,7 @@ async fn replay_loss(
     let size_bytes: u64 = source.partitions.iter().filter_map(|lost| Some(lost.discarded?.size_bytes)).sum();
     throttle(&context, QuotaKind::Produce, size_bytes as usize).await?;
     let _memory = shares::reserve_scan(&context.client).await?;
-    let losses = context.node.broker.losses();
+    let losses = context.node.broker.operations().losses();
     // Records that cannot be read must leave no empty topic.
     losses.read(&report, LogIndex(0)).await?;
     let target = if body.original { source.id } else { create(&context, source, &to).await? };

@@ -101,7 +101,7 @@ async fn record_at(context: &Context, view: &TopicView, partition: u32, offset: 
     if found.has_failed {
         return Err(ApiError::unavailable(found.warnings.join("; ")));
     }
-    let ranges = context.node.broker.ranges_of(std::slice::from_ref(view), true).await;
+    let ranges = context.node.broker.operations().ranges_of(std::slice::from_ref(view), true).await;
     let range = ranges.get(&view.name, partition).ok_or_else(|| no_leader(&view.name, partition))?;
     let reason = why_missing(&view.name, range, offset);
     Err(ApiError::new(ErrorCode::NotFound, found.warnings.pop().unwrap_or(reason)))
@@ -200,7 +200,7 @@ pub(super) async fn deliver(
         topic: origin.to_owned(),
         store_host: (Ipv4Addr::UNSPECIFIED, 0).into(),
     };
-    let result = duolog_broker::clients::deliver(&context.node.broker, consumer, message).await?;
+    let result = duolog_broker::clients::deliver(context.node.broker.operations(), consumer, message).await?;
     let remark = result.remark.as_ref().filter(|remark| !remark.is_empty()).map(|remark| format!(": {remark:.500}"));
     let failure = format!("{:.80}{}", result.consume_result, remark.unwrap_or_default());
     Ok(Delivered { client_id, failure: (!result.is_success()).then_some(failure) })

@@ -45,7 +45,7 @@ pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) ->
         return Err(ApiError::invalid(format!("offset {offset}: expected 0 or more")));
     }
     let group = GroupId(id.to_owned());
-    let stored = context.node.broker.group_overview(&group).await?.map(GroupState::from);
+    let stored = context.node.broker.operations().group_overview(&group).await?.map(GroupState::from);
     let is_stored = stored.is_some();
     let mut state = stored.unwrap_or_else(|| GroupState::empty(group.clone()));
     state.add_rocketmq(clients::consumers(context, Some(id)).await);
@@ -66,7 +66,7 @@ pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) ->
         return Err(ApiError::invalid(format!("consumer group {id:?} has no committed offsets: specify a topic")));
     }
     let is_rocketmq = views.iter().any(|view| is_of_rocketmq(&state, view));
-    let ranges = context.node.broker.ranges_of(&views, true).await;
+    let ranges = context.node.broker.operations().ranges_of(&views, true).await;
     let mut offsets = Vec::new();
     let mut commits = Vec::new();
     for view in &views {

@@ -15,13 +15,13 @@ use crate::error::{ApiError, ApiResult};
 pub(super) async fn list(context: &Context) -> TopicList {
     let mut views = context.node.broker.metadata().topics().await;
     views.retain(|view| context.caller.may(Action::on_topic(AclOperation::Describe, &view.name)));
-    let ranges = context.node.broker.ranges(None, false).await;
+    let ranges = context.node.broker.operations().ranges(None, false).await;
     TopicList { topics: views.iter().map(|view| summary(view, &ranges)).collect(), warnings: ranges.warnings }
 }
 
 pub(super) async fn describe(context: &Context, name: &str, page: &Page) -> ApiResult<TopicDetails> {
     let view = topic(context, AclOperation::Describe, name)?;
-    let ranges = context.node.broker.ranges_of(std::slice::from_ref(&view), false).await;
+    let ranges = context.node.broker.operations().ranges_of(std::slice::from_ref(&view), false).await;
     let partition = |partition: &PartitionView| {
         let range = ranges.get(name, partition.partition);
         Partition {

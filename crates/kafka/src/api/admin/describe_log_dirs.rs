@@ -60,8 +60,11 @@ impl Handler for DescribeLogDirsRequest {
         let lagging = partitions.iter().filter(|partition| partition.lagging_end.is_some());
         let mut lagging: Vec<String> = lagging.map(|partition| partition.topic.clone()).collect();
         lagging.dedup();
-        let ranges =
-            if lagging.is_empty() { Ranges::default() } else { server.broker.ranges(Some(lagging), false).await };
+        let ranges = if lagging.is_empty() {
+            Ranges::default()
+        } else {
+            server.broker.operations().ranges(Some(lagging), false).await
+        };
         let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
         for partition in partitions {
             topics.entry(partition.topic.clone()).or_default().push(described(partition, &ranges));

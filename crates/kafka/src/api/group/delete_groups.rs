@@ -29,7 +29,7 @@ impl Handler for DeleteGroupsRequest {
 
 async fn delete(server: &ServerState, context: &RequestContext, group: GroupId) -> DeletableGroupResult {
     let deleted = match server.authorize(context, Action::on_group(AclOperation::Delete, &group)) {
-        Ok(()) => server.broker.delete_unused_group(group_id(&group.0)).await,
+        Ok(()) => server.broker.operations().delete_unused_group(group_id(&group.0)).await,
         Err(error) => Err(error),
     };
     let code = deleted.map_or_else(|error| server.failure(&error).code, |()| 0);

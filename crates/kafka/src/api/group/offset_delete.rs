@@ -44,7 +44,8 @@ impl Handler for OffsetDeleteRequest {
         let partitions = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|p| (TopicRef::Name(topic.name.to_string()), p.partition_index))
         });
-        let deleted = server.broker.delete_unused_offsets(group_id(&request.group_id), partitions.collect()).await;
+        let deleted =
+            server.broker.operations().delete_unused_offsets(group_id(&request.group_id), partitions.collect()).await;
         let results = match deleted {
             Ok(results) => results,
             Err(error) => return OffsetDeleteResponse::default().with_error_code(server.failure(&error).code),

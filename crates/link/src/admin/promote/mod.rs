@@ -136,9 +136,9 @@ impl Job<'_> {
             topic.config.retention_ms().is_some() && !follows
         });
         if may_be_overdue {
-            self.links.broker.set_expiry_paused(true).await?;
+            self.links.broker.operations().set_expiry_paused(true).await?;
         }
-        if self.links.broker.is_expiry_paused() {
+        if self.links.broker.operations().is_expiry_paused() {
             self.findings.notes.push(EXPIRY_PAUSED.to_owned());
         }
         let lag_ms = statuses.iter().flatten().try_fold(0, |max, status| Some(status.lag_ms?.max(max)));

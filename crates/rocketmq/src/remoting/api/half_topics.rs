@@ -68,7 +68,7 @@ impl HalfQuery<'_> {
 pub(super) async fn view(server: &Server, queue: &Queue, index: LogIndex, store_host: SocketAddr) -> Result<Command> {
     let deferred = server.broker.deferred();
     let half = match deferred.half_messages_in(queue.partition, index)?[..] {
-        [handle] => describe_half(&server.broker, handle).await?,
+        [handle] => describe_half(server.broker.operations(), handle).await?,
         _ => None,
     };
     let remark = "the offset id names no single half message without an outcome: query by the message's unique key";

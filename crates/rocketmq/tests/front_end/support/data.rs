@@ -39,7 +39,7 @@ pub fn configure_group(broker: &TestNode, configs: &[(&str, &str)]) {
 
 /// The committed offset of group `g`. It follows the acknowledgements with a delay.
 pub fn committed(broker: &TestNode, topic: &str, partition: u32) -> Option<i64> {
-    let stored = broker.run(broker.group_overview(&GroupId("g".to_owned()))).ok()??.progress;
+    let stored = broker.run(broker.operations().group_overview(&GroupId("g".to_owned()))).ok()??.progress;
     let at = duolog_types::TopicPartition { topic: broker.topic_id(topic), partition };
     Some(stored.commits.get(&at)?.offset.0)
 }

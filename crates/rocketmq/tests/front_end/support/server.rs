@@ -111,7 +111,7 @@ impl Node {
         let ports: Vec<u16> = bound.iter().map(|port| endpoint(port).port).collect();
         let own_address = endpoint(&bound[0]).address();
         let server = RocketmqServer::new(broker.broker.clone(), RocketmqConfig { own_address, ..config });
-        duolog_broker::clients::register_calls(&broker.broker, vec![server.clients()]);
+        duolog_broker::clients::register_calls(broker.broker.operations(), vec![server.clients()]);
         let (metrics, producers) = (server.metrics(), server.producers());
         let checker = check_transactions(broker.broker.clone(), Some(server.producers()), None);
         let (stop, stopped) = oneshot::channel::<()>();

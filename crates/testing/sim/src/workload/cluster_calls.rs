@@ -77,7 +77,7 @@ impl Client {
         let start_ms = self.clients.recorder.now_ms();
         let read = |broker: Broker, _| async move {
             let views = [broker.metadata().topic(&TopicRef::Name(topic.name))?];
-            let range = broker.ranges_of(&views, true).await.get(&views[0].name, partition);
+            let range = broker.operations().ranges_of(&views, true).await.get(&views[0].name, partition);
             Ok((views[0].id, range.ok_or(BrokerError::LeaderNotAvailable)?.end))
         };
         let (topic, offset) = self.attempt(read).await?;
@@ -102,7 +102,7 @@ impl Client {
 
     async fn check_listed(&mut self, expected: bool) -> Option<()> {
         let is_listed = |broker: Broker, group: GroupId| async move {
-            let (overviews, warnings) = broker.group_overviews().await;
+            let (overviews, warnings) = broker.operations().group_overviews().await;
             let is_listed = overviews.iter().any(|overview| overview.id == group);
             if is_listed || warnings.is_empty() { Ok(is_listed) } else { Err(BrokerError::CoordinatorNotAvailable) }
         };

@@ -164,9 +164,9 @@ async fn compare(clients: &Clients, kind: Kind) -> Option<(u64, BTreeSet<(u32, O
 
 async fn lag(broker: Broker, kind: Kind) -> ItemResult<u64> {
     let id = group(kind);
-    let stored = broker.group_overview(&id).await?.ok_or(BrokerError::CoordinatorLoading)?.progress;
+    let stored = broker.operations().group_overview(&id).await?.ok_or(BrokerError::CoordinatorLoading)?.progress;
     let known = [KnownGroup { id: &id, stored: &stored, clients: &[] }];
-    let (mut groups, warnings) = broker.progress(&known, &|_| true, Detail::Time).await;
+    let (mut groups, warnings) = broker.operations().progress(&known, &|_| true, Detail::Time).await;
     let lags = groups.remove(0).into_values().map(|progress| Some(progress?.backlog?.lag));
     lags.sum::<Option<u64>>().filter(|_| warnings.is_empty()).ok_or(BrokerError::LeaderNotAvailable)
 }

@@ -85,7 +85,7 @@ async fn race(clients: &Clients, handle: DeferredHandle, random: &mut Random) ->
     let cluster = &clients.cluster;
     let mut node = cluster.some_node(random);
     let is_parked = move |broker: Broker| async move {
-        let half = describe_half(&broker, handle).await?;
+        let half = describe_half(broker.operations(), handle).await?;
         Ok(half.is_some_and(|half| matches!(half.state, TransactionState::Parked { .. })))
     };
     let parked = async {
@@ -106,7 +106,8 @@ async fn race(clients: &Clients, handle: DeferredHandle, random: &mut Random) ->
     let delay = random.ms(0..10);
     let resume = async {
         sleep(delay).await;
-        let _ = cluster.attempt(node, move |broker| async move { resume_half(&broker, handle).await }).await;
+        let _ =
+            cluster.attempt(node, move |broker| async move { resume_half(broker.operations(), handle).await }).await;
     };
     let (first, second, ()) = tokio::join!(first, second, resume);
     first.into_iter().chain(second).collect()
@@ -114,7 +115,7 @@ async fn race(clients: &Clients, handle: DeferredHandle, random: &mut Random) ->
 
 /// Whether the end is accepted; `None` if the outcome is unknown.
 async fn end(clients: &Clients, node: &mut usize, handle: DeferredHandle, resolution: Resolution) -> Option<bool> {
-    let call = move |broker: Broker| async move { end_half(&broker, handle, resolution).await };
+    let call = move |broker: Broker| async move { end_half(broker.operations(), handle, resolution).await };
     match clients.cluster.retry(node, call).await {
         Ok(()) => Some(true),
         Err(Failure::Final(BrokerError::InvalidReceipt(_))) => Some(false),

@@ -8,7 +8,7 @@ use super::imports::Modules;
 const ORDER: &[(&str, &str)] = &[
     (
         "broker",
-        "error monitoring quota message config clock replica log_start bucket tiering metadata controller partition send group transaction deferred delivery mirror loss backup node api",
+        "error monitoring quota message config clock replica log_start bucket tiering metadata controller partition send group transaction deferred delivery mirror services operations node api",
     ),
     ("raft", "types transport storage group maintenance lifecycle"),
     ("cluster", "options replica_list control admin backup node testing"),

@@ -53,7 +53,7 @@ pub(in crate::remoting) async fn consumers(server: &Server, request: &Request) -
 
 /// The classic and the gRPC consumers of a group.
 async fn all_members(server: &Server, group: &GroupId) -> Vec<Member> {
-    let all = clients::list(&server.broker, Selection::Consumers(Some(group.clone())));
+    let all = clients::list(server.broker.operations(), Selection::Consumers(Some(group.clone())));
     let (mut members, (all, _)) = tokio::join!(members::list(server, group), all);
     members.extend(all.iter().filter(|client| client.protocol == Protocol::Rocketmq).map(grpc_member));
     members
@@ -76,7 +76,7 @@ pub(in crate::remoting) async fn consumer_status(server: &Server, request: &Requ
     let topic = request.command.text("topic")?;
     access::require_group(server, request, AclOperation::Describe, &group)?;
     access::require_topic(server, request, AclOperation::Describe, topic)?;
-    let (mut members, _) = clients::list(&server.broker, Selection::Consumers(Some(group.clone()))).await;
+    let (mut members, _) = clients::list(server.broker.operations(), Selection::Consumers(Some(group.clone()))).await;
     members.retain(|member| member.protocol == Protocol::Remoting);
     if members.is_empty() {
         return Err(RemotingError::new(codes::SYSTEM_ERROR, format!("consumer group {group} has no classic members")));
@@ -257,7 +257,7 @@ pub(in crate::remoting) async fn consume_directly(server: &Server, request: &Req
     let store_host = request.origin.store_host;
     let message = DirectMessage { partition: queue.partition, offset, topic, store_host };
     let client = consumer.find(server).await?;
-    let result = clients::deliver(&server.broker, client, message).await?;
+    let result = clients::deliver(server.broker.operations(), client, message).await?;
     Ok(Command::success().with_json(&result))
 }
 
@@ -270,7 +270,8 @@ pub(in crate::remoting) struct Consumer {
 
 impl Consumer {
     async fn find(&self, server: &Server) -> Result<ConnectedClient> {
-        let (members, _) = clients::list(&server.broker, Selection::Consumers(Some(self.group.clone()))).await;
+        let (members, _) =
+            clients::list(server.broker.operations(), Selection::Consumers(Some(self.group.clone()))).await;
         members.into_iter().find(|member| member.client_id == self.client_id).ok_or_else(|| self.offline())
     }
 

@@ -340,7 +340,7 @@ async fn find(
     is_selected: impl Fn(&GroupOverview) -> bool,
 ) -> BTreeSet<GroupId> {
     let connected = call_reachable(server, FindGroups { topic }).await.into_values().flatten();
-    let (mut groups, _) = server.broker.group_overviews().await;
+    let (mut groups, _) = server.broker.operations().group_overviews().await;
     groups.retain(is_selected);
     groups.into_iter().map(|group| group.id).chain(connected).collect()
 }

@@ -113,7 +113,7 @@ async fn group_table(
 }
 
 async fn stored_progress(server: &Server, group: &GroupId) -> Result<StoredProgress> {
-    Ok(server.broker.group_overview(group).await?.map(|found| found.progress).unwrap_or_default())
+    Ok(server.broker.operations().group_overview(group).await?.map(|found| found.progress).unwrap_or_default())
 }
 
 type Backlogs = BTreeMap<TopicPartition, Backlog>;
@@ -126,7 +126,7 @@ async fn backlogs(
 ) -> Result<Vec<Backlogs>> {
     let known: Vec<_> = groups.iter().map(|(id, stored)| KnownGroup { id, stored, clients: &[] }).collect();
     let is_on_broker = |at| server.broker.metadata().queue_of(at).is_some_and(|queue| queue.broker == broker_group);
-    let (found, _) = server.broker.progress(&known, &is_on_broker, Detail::None).await;
+    let (found, _) = server.broker.operations().progress(&known, &is_on_broker, Detail::None).await;
     if found.iter().flat_map(BTreeMap::values).any(Option::is_none) {
         let remark = format!("a queue of {} has no reachable leader", broker_name(broker_group));
         return Err(RemotingError::new(codes::SERVICE_NOT_AVAILABLE, remark));
@@ -197,7 +197,7 @@ pub(in crate::remoting) async fn broker_consume_stats(server: &Server, request: 
 }
 
 async fn broker_table(server: &Server, request: &Request, broker_group: BrokerGroupId) -> Result<Command> {
-    let (mut groups, warnings) = server.broker.group_overviews().await;
+    let (mut groups, warnings) = server.broker.operations().group_overviews().await;
     if !warnings.is_empty() {
         return Err(RemotingError::new(codes::SERVICE_NOT_AVAILABLE, warnings.join("; ")));
     }

@@ -123,10 +123,12 @@ impl Call for ReadStatistics {
     async fn serve(self, server: &Server) -> CallResult<Self> {
         let hosts = server.broker.metadata().hosts_of(self.broker_group);
         let total = |subject: &Subject| {
-            hosts.iter().filter_map(|host| server.broker.statistic(*host, subject)).reduce(|mut sum, part| {
-                sum += part;
-                sum
-            })
+            hosts.iter().filter_map(|host| server.broker.operations().statistic(*host, subject)).reduce(
+                |mut sum, part| {
+                    sum += part;
+                    sum
+                },
+            )
         };
         Ok(self.subjects.iter().map(total).collect())
     }

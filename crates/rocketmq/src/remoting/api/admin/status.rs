@@ -60,7 +60,7 @@ pub(in crate::remoting) async fn runtime_info(server: &Server, request: &Request
 }
 
 async fn status(server: &Server, group: BrokerGroupId) -> Result<Command> {
-    let log = server.broker.log_status(group).await?;
+    let log = server.broker.operations().log_status(group).await?;
     let found = statistics::read(server, group, vec![Subject::Produced, Subject::Consumed, Subject::EmptyReads]).await;
     let [produced, consumed, empty_reads] = [found[0], found[1], found[2]].map(Option::unwrap_or_default);
     let mut table = BTreeMap::from([

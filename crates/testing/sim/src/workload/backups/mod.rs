@@ -94,7 +94,7 @@ async fn send(Clients { cluster, .. }: Clients, draw: u64, request: Request) -> 
 }
 
 async fn serve(broker: Broker, request: Request) -> Result<(), BackupError> {
-    let service = broker.bucket();
+    let service = broker.operations().bucket();
     match request {
         Request::SetPolicy(policy) => service.set_policy(policy).await,
         Request::BackUp => service.run_job(JobRequest::Backup { with_uncommitted: false }).await.map(drop),

@@ -166,8 +166,8 @@ pub async fn check(clients: &Clients, before: &Before, mut workers: Vec<Worker>)
     }
     // A rebuilt catalog takes the lost nodes for another writer.
     if cluster.has_bucket() {
-        let adopted =
-            cluster.nodes[cluster.after(0)].call(|broker| async move { broker.bucket().adopt_bucket().await });
+        let adopted = cluster.nodes[cluster.after(0)]
+            .call(|broker| async move { broker.operations().bucket().adopt_bucket().await });
         adopted.await.ok_or("a node is down")?.map_err(|error| error.to_string())?;
     }
     let end = Instant::now() + RECOVERY;
@@ -187,7 +187,7 @@ pub async fn check(clients: &Clients, before: &Before, mut workers: Vec<Worker>)
     if let Some(object) = before.objects.difference(&stored).next() {
         return Err(format!("the tiered object {object} was deleted, although no operator has released it"));
     }
-    let release = |broker: Broker| async move { broker.set_expiry_paused(false).await };
+    let release = |broker: Broker| async move { broker.operations().set_expiry_paused(false).await };
     cluster
         .retry(&mut cluster.after(0), release)
         .await

@@ -101,7 +101,7 @@ async fn record_states(clients: &Clients) {
 async fn states(cluster: &SimCluster) -> (Vec<(u32, u32, u64, u64)>, Vec<u32>) {
     let (mut states, mut unreachable) = (Vec::new(), Vec::new());
     for node in cluster.nodes.iter().filter(|node| node.membership() == MembershipStatus::Present) {
-        let hashes = node.call(|broker| async move { broker.state_hashes() }).await;
+        let hashes = node.call(|broker| async move { broker.operations().state_hashes() }).await;
         let Some(Ok(hashes)) = hashes else {
             unreachable.push(node.id);
             continue;

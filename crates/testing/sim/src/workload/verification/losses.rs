@@ -84,14 +84,14 @@ async fn read_once(clients: &Clients) -> Result<Vec<Report>, String> {
 }
 
 async fn describe_all(broker: Broker) -> ItemResult<Vec<LossReport>> {
-    let listed = broker.losses().list().await;
+    let listed = broker.operations().losses().list().await;
     if !listed.unknown.is_empty() {
         return Err(BrokerError::LeaderNotAvailable);
     }
     let mut reports = Vec::new();
     for report in listed.reports {
         if !report.topics.is_empty() {
-            reports.extend(broker.losses().describe(report.id).await?);
+            reports.extend(broker.operations().losses().describe(report.id).await?);
         }
     }
     Ok(reports)
@@ -123,7 +123,7 @@ async fn read_saved(broker: Broker, report: LossReport, topic: TopicId) -> ItemR
     let mut values = BTreeSet::new();
     let mut next = Some(LogIndex(0));
     while let Some(from) = next {
-        let page = broker.losses().read(&report, from).await?;
+        let page = broker.operations().losses().read(&report, from).await?;
         next = page.next;
         for saved in page.batches.into_iter().filter(|saved| saved.partition.topic == topic) {
             let batch = RecordBatch::parse(saved.bytes).expect("a batch that was stored");

@@ -315,7 +315,8 @@ impl World {
         let (node, request) =
             (self.node(node).clone(), Rebuild { lost: lost.iter().copied().map(node_id).collect(), accept_loss });
         self.spawn_client(async move {
-            node.call(|broker| async move { broker.recover(request).await.map(|recovery| recovery.plan) }).await
+            node.call(|broker| async move { broker.operations().recover(request).await.map(|recovery| recovery.plan) })
+                .await
         })
     }
 
