@@ -181,7 +181,7 @@ pub async fn send_snapshot(from: &Cluster, group: BrokerGroupId, to: NodeId) -> 
         target: view.replica,
         target_incarnation: view.member.incarnation.clone(),
         source: replica.cell.clone(),
-        sources: replica.sources.clone(),
+        sources: replica.maintenance.sources.clone(),
         disk_monitor: shared.disk_monitor.clone(),
         pacer: None,
     };

@@ -70,7 +70,7 @@ pub(crate) fn read_all(replica: &Replica, batches: &[BatchRef]) -> impl Iterator
     batches.iter().zip(reads).map(|(batch, read)| {
         // The scrubber checks a report before it repairs anything. A batch that was deleted since its row was read is not corrupt.
         let stored = verify(replica, &batch.stored, read)
-            .inspect_err(|_| replica.group().suspect(batch.stored.location.index))?;
+            .inspect_err(|_| replica.group().maintenance.suspect(batch.stored.location.index))?;
         Ok(match batch.delivered_as {
             Some((base_offset, leader_epoch)) => with_offset(&stored, base_offset, leader_epoch),
             None => stored.into_bytes(),

@@ -26,7 +26,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Verifies all tables, pass after pass, until the replica stops.
 pub(crate) async fn verify(replica: Arc<Replica>) {
     let group = replica.group();
-    let Some(mut pass) = group.scrub_schedule().resume(ScrubTarget::State, group.log().clone()).await else { return };
+    let Some(mut pass) = group.maintenance.scrub_schedule().resume(ScrubTarget::State, group.log().clone()).await
+    else {
+        return;
+    };
     loop {
         match verify_tables(&replica, &mut pass).await {
             Ok(()) => pass.finish().await,

@@ -121,7 +121,7 @@ impl Counted {
     }
 
     fn live_bytes(&self) -> u64 {
-        self.group().cleaner_status().borrow().live_bytes
+        self.group().maintenance.cleaner_status().borrow().live_bytes
     }
 
     fn assert_has_batches(&self, rounds: usize) {
@@ -143,7 +143,7 @@ fn a_restart_and_deletions_read_no_more_rows_with_four_times_the_files() {
         let thin = counted.reads_of(|| counted.delete("thin"));
         assert_eq!(live_bytes - counted.live_bytes(), 2 * PARTITIONS as u64 * batch("v").len() as u64);
         let oldest = counted.reads_of(|| counted.delete("oldest"));
-        assert!(counted.group().cleaner_status().borrow().freed_bytes > 64 << 10);
+        assert!(counted.group().maintenance.cleaner_status().borrow().freed_bytes > 64 << 10);
         [restart.rows, idle.rows, thin.rows, oldest.rows, oldest.files]
     });
     assert!(small.iter().zip(large).all(|(small, large)| large <= small + small / 8), "{small:?} and {large:?}");
@@ -173,8 +173,8 @@ fn packing_searches_each_partition_only_for_the_first_file() {
     ["oldest", "thin"].into_iter().for_each(|name| counted.delete(name));
     pass(SETTLE);
     let reads = counted.reads_of(|| {
-        let request = counted.group().request_cleaning();
-        until("all files are packed", || counted.group().cleaner_status().borrow().completed == request);
+        let request = counted.group().maintenance.request_cleaning();
+        until("all files are packed", || counted.group().maintenance.cleaner_status().borrow().completed == request);
     });
     let batches = ROUNDS * PARTITIONS as u64;
     assert!(reads.rows < 7 * batches && reads.files < 2 * batches, "{reads:?} for {batches} batches");

@@ -46,5 +46,5 @@ fn unreadable_batch_fails_fetch_and_is_marked_suspect() {
         "{rejected:?}"
     );
 
-    until("looked for", || group.scrub_counts().corrupt() == 1);
+    until("looked for", || group.maintenance.scrub_counts().corrupt() == 1);
 }

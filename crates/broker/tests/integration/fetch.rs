@@ -82,9 +82,9 @@ fn packs_give_the_same_responses_as_segments() {
         node.until_applied();
         let before = reads.map(read);
         assert_eq!([0, 1, 2, 3].map(|number| before[number].len()), [packs * PER_PACK, 1, 10, 10]);
-        let request = group.request_cleaning();
-        until("cleaned", || group.cleaner_status().borrow().completed >= request);
-        assert_eq!(group.cleaner_status().borrow().problem, None);
+        let request = group.maintenance.request_cleaning();
+        until("cleaned", || group.maintenance.cleaner_status().borrow().completed >= request);
+        assert_eq!(group.maintenance.cleaner_status().borrow().problem, None);
         assert_eq!(reads.map(read), before);
         assert_eq!(node.runtime.block_on(fetch(&node, 11 * size - 1, 11 * size - 1)), 10, "a full range does not wait");
         fetched_records += 2 * before.iter().flatten().count() as u64 + 10;

@@ -125,14 +125,14 @@ impl Call for Clean {
             return Err(AdminError::Unavailable(reason));
         }
         for group in shared.groups() {
-            group.request_cleaning();
+            group.maintenance.request_cleaning();
         }
         Ok(cleaners(shared))
     }
 }
 
 fn cleaners(shared: &Shared) -> Vec<(BrokerGroupId, CleanerStatus)> {
-    shared.groups().map(|group| (group.id(), group.cleaner_status().borrow().clone())).collect()
+    shared.groups().map(|group| (group.id(), group.maintenance.cleaner_status().borrow().clone())).collect()
 }
 
 /// Lists the data at risk if the node votes again. The list is empty unless the node is guarded.

@@ -64,7 +64,7 @@ pub struct ReplicaStatus {
     pub live_bytes: Option<u64>,
     /// Its [`duolog_raft::storage::cleaning::CleanerStatus::reclaimable_bytes`], if it responded and has measured them.
     pub reclaimable_bytes: Option<u64>,
-    /// Its [`duolog_raft::group::RaftGroup::log_corruption`]. Also `None` if it did not respond.
+    /// Its [`duolog_raft::storage::maintenance::Maintenance::log_corruption`]. Also `None` if it did not respond.
     pub log_corruption: Option<String>,
     /// Whether one of its scrubbers has missed its period.
     pub scrub_overdue: bool,

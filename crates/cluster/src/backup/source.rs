@@ -157,7 +157,7 @@ impl Source {
         }
         // An older state may point to batches that the reused packs lack.
         self.until_applied(base.applied_next).await?;
-        self.uploader.reuse(&self.live_batches(), &group.live_sizes(), base.packs).await?;
+        self.uploader.reuse(&self.live_batches(), &group.maintenance.live_sizes(), base.packs).await?;
         let mut paused = None;
         let mut checkpoint = None;
         let last = loop {
@@ -168,7 +168,7 @@ impl Source {
                     self.uploader.pack_below(&self.live_batches(), end).await?;
                 }
                 // The checkpoint needs its batches even if log start offsets advance meanwhile.
-                Step::PauseCleaner => paused = Some(group.cleaner.pause().await),
+                Step::PauseCleaner => paused = Some(group.maintenance.cleaner.pause().await),
                 Step::Checkpoint => checkpoint = Some(self.checkpoint().await?),
                 Step::Finish { last } => break last,
             }
@@ -187,7 +187,7 @@ impl Source {
     }
 
     fn live_batches(&self) -> LiveBatches {
-        let mut live = self.group.live_batches(duolog_scheduler::Work::Upload);
+        let mut live = self.group.maintenance.live_batches(duolog_scheduler::Work::Upload);
         live.urgent_at = self.urgent_at;
         live
     }
@@ -240,7 +240,11 @@ impl Source {
         let new_child = state.topology().running_split().map(|(_, child)| child);
         let last_child = state.files().last_split()?.map(|(child, _)| child);
         // Repairs and the cleaning of a full disk wait for these reads, so they must not yield to clients.
-        let live = LiveBatches::new(state.files(), self.group.sources.clone(), duolog_scheduler::Work::UrgentCleaning);
+        let live = LiveBatches::new(
+            state.files(),
+            self.group.maintenance.sources.clone(),
+            duolog_scheduler::Work::UrgentCleaning,
+        );
         if !self.group.injected_bugs().lost_last_pack() {
             self.uploader.pack_below(&live, LogIndex(last.index + 1)).await?;
         }

@@ -214,7 +214,7 @@ impl Shared {
         let applied = *group.applied().borrow();
         let wire = |mark: Mark| proto::LogId { term: mark.term, index: mark.index };
         let last = group.last_entry();
-        let cleaner = group.cleaner_status().borrow().clone();
+        let cleaner = group.maintenance.cleaner_status().borrow().clone();
         let purge_limits = leadership.is_self.then(|| group.purge_limits());
         proto::ReplicaStatusReply {
             replica: group.replica_id().0,
@@ -236,8 +236,8 @@ impl Shared {
             purge_limit_without_room: purge_limits.map(|limits| limits.without_room.0),
             live_bytes: cleaner.is_measured.then_some(cleaner.live_bytes),
             reclaimable_bytes: cleaner.is_measured.then_some(cleaner.reclaimable_bytes),
-            log_corruption: group.log_corruption(),
-            scrub_overdue: group.scrub_schedule().is_overdue(),
+            log_corruption: group.maintenance.log_corruption(),
+            scrub_overdue: group.maintenance.scrub_schedule().is_overdue(),
             stopping: self.drain.is_stopping(),
         }
     }

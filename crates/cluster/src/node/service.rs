@@ -187,10 +187,14 @@ impl proto::cluster_server::Cluster for ClusterService {
     ) -> Result<Response<Self::FetchStateStream>, Status> {
         self.verify(&request)?;
         let group = self.group(request.get_ref().group)?;
-        let chunks =
-            snapshot::serve(group.cell.clone(), group.sources.clone(), group.current_vote(), request.into_inner())
-                .await
-                .map_err(|error| Status::unavailable(error.to_string()))?;
+        let chunks = snapshot::serve(
+            group.cell.clone(),
+            group.maintenance.sources.clone(),
+            group.current_vote(),
+            request.into_inner(),
+        )
+        .await
+        .map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(Box::pin(ReceiverStream::new(chunks))))
     }
 

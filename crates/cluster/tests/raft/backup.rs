@@ -106,7 +106,7 @@ fn a_backup_waits_for_no_other_work_while_it_pauses_the_cleaner() {
     let nodes = Nodes::led_by(1, Settings::default());
     nodes.write_everywhere("early");
     let groups = [1, 2, 3].map(|id| nodes.group(id));
-    let locks = groups.each_ref().map(|group| nodes.runtime.block_on(group.cleaner.files.lock()));
+    let locks = groups.each_ref().map(|group| nodes.runtime.block_on(group.maintenance.cleaner.files.lock()));
     let mut backup = nodes.node(1).write_backup(BackupRequest::default(), Arc::default());
     assert!(nodes.process(1).block_on(async { timeout(Duration::from_secs(2), &mut backup).await }).is_err());
 
@@ -153,7 +153,7 @@ fn a_round_of_the_cleaner_becomes_urgent_when_a_backup_or_a_repair_waits() {
     let copied_bytes = |work| group.scheduler().usage(work).bytes;
     nodes.until_true("a round has begun", || copied_bytes(Work::Cleaning) > 0);
     assert_eq!(copied_bytes(Work::UrgentCleaning), 0);
-    let _paused = nodes.runtime.block_on(group.cleaner.pause());
+    let _paused = nodes.runtime.block_on(group.maintenance.cleaner.pause());
     assert!(copied_bytes(Work::UrgentCleaning) > 0);
 }
 

@@ -42,7 +42,7 @@ fn dead_batches_are_freed_behind_live_segments_which_are_not_copied() {
     for id in [1, 2, 3] {
         nodes.recorder(id).release("short");
         nodes.until_true("freed", || file_bytes(&nodes, id) < kept_bytes + (64 << 10));
-        let status = nodes.group(id).cleaner_status().borrow().clone();
+        let status = nodes.group(id).maintenance.cleaner_status().borrow().clone();
         assert!(status.copied_bytes + status.repacked_bytes < kept_bytes, "node {id}: {status:?}");
         assert_no_holes(&nodes, id);
     }
@@ -76,7 +76,7 @@ fn files_stay_until_the_state_is_durable() {
     let (before, gate) = (packs(&nodes, 2), nodes.recorder(2).gate());
     nodes.recorder(2).release("short");
     gate.hold(DiskOperation::Flush);
-    nodes.group(2).request_cleaning();
+    nodes.group(2).maintenance.request_cleaning();
     gate.wait_until_somebody_waits();
     assert_eq!(packs(&nodes, 2), before);
     gate.release(DiskOperation::Flush);
@@ -120,7 +120,7 @@ fn corrupt_and_deleted_files_are_repaired_from_a_peer_that_has_only_packs() {
     // Node 3 still has segments, and no peer has their entries.
     for (id, text) in [(3, "kept first 20"), (2, "kept first 5")] {
         corrupt_entry(&nodes, id, text);
-        nodes.until_true("repaired", || nodes.group(id).scrub_counts().repaired() == 1);
+        nodes.until_true("repaired", || nodes.group(id).maintenance.scrub_counts().repaired() == 1);
         assert_no_holes(&nodes, id);
     }
     let deleted = packs(&nodes, 1).remove(1);

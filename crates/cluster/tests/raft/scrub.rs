@@ -36,9 +36,9 @@ fn scrubber_repairs_corrupt_entries() {
         let whole = corrupt(&nodes, id, &path);
         nodes.until_true("the file is as it was", || nodes.disk(id).file(&path) == whole);
         let group = nodes.group(id);
-        nodes.until_true("it is counted", || group.scrub_counts().repaired() == 2);
-        assert_eq!(group.scrub_counts().corrupt(), 2);
-        assert!(group.scrub_counts().verified_bytes() > RECORD_BYTES as u64);
+        nodes.until_true("it is counted", || group.maintenance.scrub_counts().repaired() == 2);
+        assert_eq!(group.maintenance.scrub_counts().corrupt(), 2);
+        assert!(group.maintenance.scrub_counts().verified_bytes() > RECORD_BYTES as u64);
     }
     nodes.write_everywhere("service goes on");
 }
@@ -66,7 +66,7 @@ fn node_repairs_entries_for_apply_and_replication() {
     nodes.start_node(1);
     nodes.until_everywhere("flushed");
     assert!(nodes.disk(1).file(&path) == whole);
-    assert_eq!(nodes.group(1).scrub_counts().repaired(), 2);
+    assert_eq!(nodes.group(1).maintenance.scrub_counts().repaired(), 2);
     nodes.start_node(3);
     nodes.until_everywhere("flushed");
     for id in nodes.running() {
@@ -103,16 +103,20 @@ fn unrepairable_entry_is_unchanged_and_reported() {
     corrupt(&nodes, 1, &path);
     let corrupt = nodes.disk(1).file(&path);
     let group = nodes.group(1);
-    nodes.until_true("it is counted", || group.scrub_counts().corrupt() == 2);
-    let verified = group.scrub_counts().verified_bytes();
+    nodes.until_true("it is counted", || group.maintenance.scrub_counts().corrupt() == 2);
+    let verified = group.maintenance.scrub_counts().verified_bytes();
     nodes.until_true("two more passes", || {
-        group.scrub_counts().verified_bytes() > verified + 3 * RECORDS * RECORD_BYTES as u64
+        group.maintenance.scrub_counts().verified_bytes() > verified + 3 * RECORDS * RECORD_BYTES as u64
     });
-    assert_eq!((group.scrub_counts().corrupt(), group.scrub_counts().repaired()), (2, 0), "reported once");
+    assert_eq!(
+        (group.maintenance.scrub_counts().corrupt(), group.maintenance.scrub_counts().repaired()),
+        (2, 0),
+        "reported once"
+    );
     assert!(nodes.disk(1).file(&path) == corrupt, "nothing was truncated");
     // The other nodes restart, and the entry is repaired.
     nodes.start_node(2);
-    nodes.until_true("the entries are repaired", || group.scrub_counts().repaired() == 2);
+    nodes.until_true("the entries are repaired", || group.maintenance.scrub_counts().repaired() == 2);
 }
 
 /// One peer is unreachable and the other's copy is also corrupt, so each search lasts until the timeout.
@@ -127,12 +131,12 @@ fn unrepairable_entry_does_not_block_other_repairs() {
     nodes.links.silence(1, 2);
     let group = nodes.group(1);
     // Report it repeatedly, as retrying consumers do.
-    (0..20).for_each(|_| group.suspect(index("record 10")));
-    group.suspect(index("record 20"));
-    nodes.until_true("the other one is whole", || group.scrub_counts().repaired() == 1);
+    (0..20).for_each(|_| group.maintenance.suspect(index("record 10")));
+    group.maintenance.suspect(index("record 20"));
+    nodes.until_true("the other one is whole", || group.maintenance.scrub_counts().repaired() == 1);
     assert!(group.log().verify_stored(index("record 20")).is_ok());
     assert!(group.log().verify_stored(index("record 10")).is_err());
-    assert_eq!(group.scrub_counts().corrupt(), 2, "reported once");
+    assert_eq!(group.maintenance.scrub_counts().corrupt(), 2, "reported once");
 }
 
 #[scenario]
@@ -146,7 +150,7 @@ fn read_error_does_not_abort_scrub() {
     let whole = corrupt(&nodes, 1, &later);
     nodes.until_true("later records are repaired", || nodes.disk(1).file(&later) == whole);
     let group = nodes.group(1);
-    nodes.until_true("it is counted", || group.scrub_counts().corrupt() > 2);
+    nodes.until_true("it is counted", || group.maintenance.scrub_counts().corrupt() > 2);
     nodes.write_everywhere("service goes on");
 }
 
@@ -156,11 +160,11 @@ fn a_pass_is_spread_out_and_reads_each_file_once() {
     let nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 50_000 });
     let group = nodes.group(1);
     pass(Duration::from_secs(10));
-    nodes.until_true("the pass starts", || group.scrub_counts().verified_bytes() > 0);
+    nodes.until_true("the pass starts", || group.maintenance.scrub_counts().verified_bytes() > 0);
     pass(Duration::from_millis(500));
-    let (early_bytes, file_bytes) = (group.scrub_counts().verified_bytes(), group.log().file_bytes());
+    let (early_bytes, file_bytes) = (group.maintenance.scrub_counts().verified_bytes(), group.log().file_bytes());
     assert!(early_bytes < file_bytes / 2, "{early_bytes} of {file_bytes}");
     pass(Duration::from_secs(18));
-    let bytes = group.scrub_counts().verified_bytes();
+    let bytes = group.maintenance.scrub_counts().verified_bytes();
     assert!((file_bytes / 2..=file_bytes).contains(&bytes), "{bytes} of {file_bytes}");
 }

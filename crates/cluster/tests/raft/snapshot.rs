@@ -198,7 +198,11 @@ fn raft_must_07_interrupted_snapshot_leaves_no_holes() {
     let (sender, receiver) = (nodes.group(1), nodes.group(3));
     nodes.until_true("attempts that broke off", || nodes.recorder(1).checkpoints(GROUP) > 2);
     assert_eq!(receiver.installed_snapshots(), 0);
-    assert_eq!((sender.scrub_counts().corrupt(), sender.scrub_counts().repaired()), (1, 0), "up to the first");
+    assert_eq!(
+        (sender.maintenance.scrub_counts().corrupt(), sender.maintenance.scrub_counts().repaired()),
+        (1, 0),
+        "up to the first"
+    );
     nodes.start_node(2);
     nodes.write_everywhere("after");
     assert_no_holes(&nodes, 3);

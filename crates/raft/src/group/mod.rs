@@ -18,7 +18,6 @@ pub mod shards;
 pub(crate) mod state_recovery;
 pub(crate) mod suspension;
 
-use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -27,7 +26,7 @@ use duolog_commit_log::{CommitLog, Recovered};
 use duolog_node::clock::ClusterClock;
 use duolog_node::power_loss_guard::PowerLossGuard;
 use duolog_node::{InjectedBugs, Tasks, ThreadSafe};
-use duolog_scheduler::{Scheduler, Work};
+use duolog_scheduler::Scheduler;
 use duolog_types::topology::{ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, FeatureLevel, LogIndex, NodeId, Term};
 use openraft::Raft;
@@ -44,13 +43,9 @@ use crate::group::followers::received_marks::ReceivedMarks;
 use crate::group::network::renewals::Renewals;
 use crate::group::repair_source::Peers;
 use crate::group::suspension::Suspension;
-use crate::storage::cleaning::{Cleaner, CleanerStatus};
-use crate::storage::copy::{BatchSources, LiveBatches};
 use crate::storage::discarded::TailSaver;
 use crate::storage::log_store::LogProgress;
-use crate::storage::scrub::{Scrub, ScrubCounts};
-use crate::storage::scrub_schedule::ScrubSchedule;
-use crate::storage::snapshot::SnapshotSource;
+use crate::storage::maintenance::Maintenance;
 use crate::storage::state_dir::StateDir;
 use crate::storage::state_machine::StateMachine;
 use crate::storage::transfers::Transfers;
@@ -116,14 +111,9 @@ pub struct RaftGroup {
     lagging_replicas: Mutex<LaggingReplicas>,
     /// See [`crate::group::network::GroupNetwork::purging`].
     purging: watch::Sender<u64>,
-    /// The status of the log cleaner, and the requests for it.
-    pub cleaner: Cleaner,
+    /// The log's cleaner and scrubber.
+    pub maintenance: Maintenance,
     pub(crate) peers: Arc<Peers>,
-    /// Where a copy finds intact batches.
-    pub sources: BatchSources,
-    /// What the scrubber has found.
-    pub scrub: Arc<Scrub>,
-    scrub_schedule: Arc<ScrubSchedule>,
     pub(crate) transferring_leadership: watch::Sender<bool>,
     /// Proposals wait until this time, or until it is reset. The cut of a backup sets it.
     held_until: watch::Sender<Option<tokio::time::Instant>>,
@@ -218,29 +208,6 @@ impl RaftGroup {
         &self.log
     }
 
-    /// Reports a corrupt or missing batch of the entry at `index`. The scrubber repairs it from another replica in the background.
-    pub fn suspect(&self, index: LogIndex) {
-        self.scrub.suspect(index);
-    }
-
-    /// The scrubber's counters.
-    #[must_use]
-    pub fn scrub_counts(&self) -> &ScrubCounts {
-        &self.scrub.counts
-    }
-
-    /// Describes a missing log file or a corrupt entry that is not repaired yet. Its records are not served.
-    #[must_use]
-    pub fn log_corruption(&self) -> Option<String> {
-        self.scrub.corruption()
-    }
-
-    /// The pace and the progress of the scrubbers.
-    #[must_use]
-    pub fn scrub_schedule(&self) -> &ScrubSchedule {
-        &self.scrub_schedule
-    }
-
     /// The result of log recovery at startup.
     #[must_use]
     pub fn recovered(&self) -> &Recovered {
@@ -302,17 +269,6 @@ impl RaftGroup {
         self.caught_up.clone().wait_for(|caught_up| *caught_up).await.is_ok()
     }
 
-    /// The batches that the current state points to.
-    pub fn live_batches(&self, work: Work) -> LiveBatches {
-        LiveBatches::new(self.cell.files(), self.sources.clone(), work)
-    }
-
-    /// The measured files by first index, each with the bytes of a pack of its live batches. It does no I/O. The result may be
-    /// stale or incomplete, so it MUST NOT decide which batches are kept.
-    pub fn live_sizes(&self) -> Vec<(Range<LogIndex>, u64)> {
-        self.cleaner.live_sizes.lock().clone()
-    }
-
     /// The index of the next entry to apply.
     pub fn applied_next(&self) -> LogIndex {
         LogIndex(self.applied().borrow().map_or(0, |mark| mark.index + 1))
@@ -322,20 +278,8 @@ impl RaftGroup {
     /// It does no I/O.
     #[must_use]
     pub fn stored_bytes(&self) -> u64 {
-        self.log.file_bytes().saturating_sub(self.cleaner.other_half_bytes.load(Ordering::Relaxed))
+        self.log.file_bytes().saturating_sub(self.maintenance.cleaner.other_half_bytes.load(Ordering::Relaxed))
             + self.transfers.staged_bytes.load(Ordering::Relaxed)
-    }
-
-    /// Watches the log's disk use and the cleaner's work.
-    #[must_use]
-    pub fn cleaner_status(&self) -> watch::Receiver<CleanerStatus> {
-        self.cleaner.status.subscribe()
-    }
-
-    /// Makes the cleaner seal the active segment and pack every file now. Returns the number that [`CleanerStatus::completed`]
-    /// reaches when it is done.
-    pub fn request_cleaning(&self) -> u64 {
-        self.cleaner.request()
     }
 
     /// Waits until the Raft core stops. Returns the cause, or `None` after a requested shutdown.

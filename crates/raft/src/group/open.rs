@@ -36,6 +36,7 @@ use crate::storage::copy::BatchSources;
 use crate::storage::discarded::{DiscardedEntries, TailSaver};
 use crate::storage::fork::{Fork, Forks};
 use crate::storage::log_store::{AppendListener, LogStore, ProgressObserver, flushed};
+use crate::storage::maintenance::Maintenance;
 use crate::storage::scrub::{Scrub, ScrubOptions};
 use crate::storage::scrub_schedule::ScrubSchedule;
 use crate::storage::snapshot;
@@ -243,6 +244,7 @@ impl RaftGroup {
             is_stopping: AtomicBool::new(false),
             log,
             progress,
+            maintenance: Maintenance { cell: cell.clone(), cleaner: options.cleaner, sources, scrub, scrub_schedule },
             cell,
             guard: options.guard,
             lease,
@@ -264,11 +266,7 @@ impl RaftGroup {
             ),
             transfers,
             purging,
-            cleaner: options.cleaner,
             peers,
-            sources,
-            scrub,
-            scrub_schedule,
             transferring_leadership: watch::channel(false).0,
             seal: Default::default(),
             tail_saver,

@@ -50,7 +50,11 @@ impl RaftGroup {
     #[must_use]
     pub fn purge_limit(&self) -> LogIndex {
         let limits = self.purge_limits();
-        if self.cleaner.disk_monitor.has_room_for_receivers() { limits.with_room } else { limits.without_room }
+        if self.maintenance.cleaner.disk_monitor.has_room_for_receivers() {
+            limits.with_room
+        } else {
+            limits.without_room
+        }
     }
 
     /// On the leader, the limits from which each replica chooses by its own disk.

@@ -137,7 +137,8 @@ impl Peers {
         let unknown = || "the leader of the broker group does not respond".to_owned();
         let (_, member) = self.others().find(|(node, _)| *node == leader).ok_or_else(unknown)?;
         let status = self.connect(leader, &member).status().await.map_err(|_| unknown())?;
-        let has_room = self.local().is_some_and(|group| group.cleaner.disk_monitor.has_room_for_receivers());
+        let has_room =
+            self.local().is_some_and(|group| group.maintenance.cleaner.disk_monitor.has_room_for_receivers());
         let limit = if has_room { status.purge_limit } else { status.purge_limit_without_room.or(status.purge_limit) };
         limit.map(LogIndex).ok_or_else(unknown)
     }

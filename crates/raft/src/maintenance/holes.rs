@@ -30,7 +30,7 @@ pub(crate) async fn fill(group: Arc<RaftGroup>) {
             Ok(holes) => holes,
             Err(error) => return tracing::warn!(%broker_group, %error, "failed to check the log for missing files"),
         };
-        *group.scrub.hole.lock() = holes.first().map(ToString::to_string);
+        *group.maintenance.scrub.hole.lock() = holes.first().map(ToString::to_string);
         let mut failures = Vec::new();
         for hole in holes {
             if is_first_attempt {
@@ -42,7 +42,7 @@ pub(crate) async fn fill(group: Arc<RaftGroup>) {
             }
         }
         is_first_attempt = false;
-        *group.cleaner.missing.lock() = failures.first().map(|(hole, reason)| format!("{hole}: {reason}"));
+        *group.maintenance.cleaner.missing.lock() = failures.first().map(|(hole, reason)| format!("{hole}: {reason}"));
         if failures.is_empty() {
             continue;
         }
@@ -57,8 +57,8 @@ pub(crate) async fn fill(group: Arc<RaftGroup>) {
         }
         sleep(RETRY_INTERVAL).await;
     }
-    *group.scrub.hole.lock() = None;
-    *group.cleaner.missing.lock() = None;
+    *group.maintenance.scrub.hole.lock() = None;
+    *group.maintenance.cleaner.missing.lock() = None;
     let log = group.log().clone();
     if let Err(error) = blocking(move || log.remove_leftovers().map_err(io::Error::other)).await {
         tracing::warn!(%broker_group, %error, "failed to delete unused log files");
@@ -68,7 +68,7 @@ pub(crate) async fn fill(group: Arc<RaftGroup>) {
 /// The holes with a live batch. The cleaner leaves the others.
 async fn needed_holes(group: &RaftGroup) -> io::Result<Vec<Hole>> {
     // The repair restores redundancy, so its search does not yield to clients.
-    let live = group.live_batches(Work::UrgentCleaning);
+    let live = group.maintenance.live_batches(Work::UrgentCleaning);
     let mut needed = Vec::new();
     for hole in live.step(|live| live.sources.log.holes().map_err(io::Error::other)).await? {
         if live.measure(hole.range.clone(), 0).await?.batches > 0 {

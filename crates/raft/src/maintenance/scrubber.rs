@@ -244,7 +244,7 @@ impl Scrubber {
 
     async fn find_unreadable(&self, range: Range<LogIndex>) -> Option<(LogIndex, String)> {
         // An unreadable state is reported by its own scrubber.
-        self.peers.local()?.live_batches(Work::UrgentCleaning).find_unreadable(range).await.ok()?
+        self.peers.local()?.maintenance.live_batches(Work::UrgentCleaning).find_unreadable(range).await.ok()?
     }
 
     /// Checks a suspect and repairs it. Returns whether it is now intact or deleted. Logs only the first failure.

@@ -74,7 +74,7 @@ pub struct Cleaner {
     pub(crate) request: Notify,
     /// Why live batches that were missing at startup are not restored yet.
     pub(crate) missing: parking_lot::Mutex<Option<String>>,
-    /// See `RaftGroup::live_sizes`.
+    /// See `Maintenance::live_sizes`.
     pub(crate) live_sizes: parking_lot::Mutex<Vec<(Range<LogIndex>, u64)>>,
     /// The dead bytes that a split has left, and that the cleaner is about to free.
     pub(crate) other_half_bytes: AtomicU64,

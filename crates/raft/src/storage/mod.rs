@@ -6,6 +6,7 @@ pub mod discarded;
 pub mod fork;
 pub mod kept_files;
 pub mod log_store;
+pub mod maintenance;
 pub(crate) mod page_eviction;
 pub(crate) mod pinned_files;
 pub(crate) mod repair_queue;

@@ -50,7 +50,7 @@ const OF_GROUPS: &[OfGroup] = &[
         "broker_group_log_corrupt",
         Gauge,
         "1 while a missing or corrupt part of the log is not repaired.",
-        |replica| u64::from(replica.group().log_corruption().is_some()),
+        |replica| u64::from(replica.group().maintenance.log_corruption().is_some()),
     ),
     OfGroup("broker_group_stored_bytes", Gauge, "Size of the replica, as the balancer counts it.", |replica| {
         replica.group().stored_bytes()
@@ -62,16 +62,16 @@ const OF_GROUPS: &[OfGroup] = &[
         replica.tables().rows_read()
     }),
     OfGroup("broker_group_scrubbed_bytes", Counter, "Bytes that the scrubber has verified.", |replica| {
-        replica.group().scrub_counts().verified_bytes()
+        replica.group().maintenance.scrub_counts().verified_bytes()
     }),
     OfGroup("broker_group_scrub_overdue", Gauge, "1 while a scrubber has missed its period.", |replica| {
-        u64::from(replica.group().scrub_schedule().is_overdue())
+        u64::from(replica.group().maintenance.scrub_schedule().is_overdue())
     }),
     OfGroup("broker_group_corrupt_entries", Counter, "Log entries found corrupt.", |replica| {
-        replica.group().scrub_counts().corrupt()
+        replica.group().maintenance.scrub_counts().corrupt()
     }),
     OfGroup("broker_group_repaired_entries", Counter, "Corrupt log entries repaired.", |replica| {
-        replica.group().scrub_counts().repaired()
+        replica.group().maintenance.scrub_counts().repaired()
     }),
     OfGroup("broker_group_cleaner_freed_bytes", Counter, "Bytes that the cleaner has freed.", |replica| {
         cleaner(replica).freed_bytes
@@ -137,7 +137,7 @@ const IF_KNOWN: &[IfKnown] = &[
         (replica.group().voter_count() > 0).then(|| u64::from(replica.group().is_out_of_sync()))
     }),
     IfKnown("broker_group_unverified_age_seconds", "Age of the oldest unverified file or row.", |replica| {
-        Some(replica.group().scrub_schedule().unverified_age()?.as_secs())
+        Some(replica.group().maintenance.scrub_schedule().unverified_age()?.as_secs())
     }),
     IfKnown("broker_group_light_queues", "Leader only: lite topics and light message queues.", |replica| {
         Some(replica.term()?.light_queue_count.load(Ordering::Relaxed))
@@ -726,7 +726,7 @@ fn measured(replica: &Replica) -> Option<CleanerStatus> {
 }
 
 fn cleaner(replica: &Replica) -> CleanerStatus {
-    replica.group().cleaner_status().borrow().clone()
+    replica.group().maintenance.cleaner_status().borrow().clone()
 }
 
 fn of_group(group: BrokerGroupId) -> Labels {

@@ -263,7 +263,7 @@ fn deferred_send_requires_single_message() {
 
 /// Waits until the cleaner has freed nearly this many megabytes in total, and the live batches have a size within `live_bytes`.
 fn wait_cleaned(node: &Node, megabytes: u64, live_bytes: Range<u64>) {
-    let cleaner = node.broker.replication().group(BrokerGroupId(1)).unwrap().cleaner_status();
+    let cleaner = node.broker.replication().group(BrokerGroupId(1)).unwrap().maintenance.cleaner_status();
     until("the log is cleaned", || {
         let status = cleaner.borrow();
         status.freed_bytes > (megabytes - 1) * 1_000_000 && live_bytes.contains(&status.live_bytes)

@@ -85,7 +85,7 @@ impl Shared {
         proto::ReportReply {
             drained: self.drain.is_on(),
             stopping: self.drain.is_stopping(),
-            healthy: self.fitness.is_fit() && self.groups().all(|group| group.log_corruption().is_none()),
+            healthy: self.fitness.is_fit() && self.groups().all(|group| group.maintenance.log_corruption().is_none()),
             disk: codec::disk_to_wire(disk.state).into(),
             disk_total_bytes: disk.usage.total_bytes,
             disk_free_bytes: disk.usage.free_bytes,

@@ -595,7 +595,8 @@ impl Nodes {
 
     /// Makes a node pack its whole log, and waits until it is done.
     pub fn clean(&self, id: u64) -> CleanerStatus {
-        let (number, status) = (self.group(id).request_cleaning(), self.group(id).cleaner_status());
+        let (number, status) =
+            (self.group(id).maintenance.request_cleaning(), self.group(id).maintenance.cleaner_status());
         self.until("cleaned", || Some(status.borrow().clone()).filter(|status| status.completed >= number))
     }
 

@@ -28,7 +28,7 @@ impl RaftGroup {
 
     pub(in crate::group) fn append_reply(&self, result: &AppendResult) -> proto::AppendReply {
         proto::AppendReply {
-            is_full: self.cleaner.disk_monitor.is_full(),
+            is_full: self.maintenance.cleaner.disk_monitor.is_full(),
             rejects_votes_ms: self.times.promise_ms(),
             ..codec::response_to_wire(result)
         }

@@ -39,7 +39,7 @@ impl EarlyPacking {
     /// Samples the growth of the log. Call it before each pass.
     pub(super) fn observe(&mut self, group: &RaftGroup) {
         if let Some(active) = group.log().chain().pop() {
-            let window = Duration::from_millis(group.cleaner.options.pack_idle_ms);
+            let window = Duration::from_millis(group.maintenance.cleaner.options.pack_idle_ms);
             self.activity.observe(Instant::now(), window, active.range.start, active.size_bytes);
         }
     }
@@ -56,7 +56,7 @@ impl EarlyPacking {
         survey: &Survey,
         files: &'a mut [MeasuredFile],
     ) -> io::Result<Vec<&'a mut MeasuredFile>> {
-        let options = group.cleaner.options;
+        let options = group.maintenance.cleaner.options;
         let now = Instant::now();
         let mut known = std::mem::take(&mut self.candidates);
         let mut selected = Vec::new();

@@ -74,7 +74,7 @@ fn work(cleaner: &Cleaner, effort: Effort) -> Work {
 
 /// Cleans a replica's log for as long as the node runs.
 pub(crate) async fn run(group: Arc<RaftGroup>) {
-    let cleaner = &group.cleaner;
+    let cleaner = &group.maintenance.cleaner;
     let interval = Duration::from_millis(cleaner.options.interval_ms);
     let mut task = Task {
         group: &group,
@@ -192,7 +192,7 @@ impl Task<'_> {
     /// Surveys the files, and publishes their sizes.
     async fn measure(&mut self, effort: Effort) -> io::Result<Vec<MeasuredFile>> {
         let group = self.group;
-        let cleaner = &self.group.cleaner;
+        let cleaner = &self.group.maintenance.cleaner;
         self.measured_split = last_split(&group.topology(), group.id());
         let split =
             self.measured_split.filter(|index| Some(*index) != self.freed_split && *index < group.applied_next());
@@ -225,10 +225,10 @@ impl Task<'_> {
 
     /// Marks the files to pack early. That is optional, so a nearly full disk or a lagging replica postpones it without a report.
     async fn mark_early(&mut self, files: &mut [MeasuredFile], effort: Effort) -> io::Result<()> {
-        if effort == Effort::Full || self.group.cleaner.is_read_only() {
+        if effort == Effort::Full || self.group.maintenance.cleaner.is_read_only() {
             return Ok(());
         }
-        let room_bytes = self.group.cleaner.disk_monitor.room_bytes();
+        let room_bytes = self.group.maintenance.cleaner.disk_monitor.room_bytes();
         let selected = self.early.select(self.group, &self.survey, files).await?;
         if !selected.is_empty()
             && let Ok(limit) = purge_limit(self.group).await
@@ -243,7 +243,7 @@ impl Task<'_> {
     /// Performs one round, or all steps on request. Returns the first reason for which it left a file, and whether it tried all.
     async fn execute(&mut self, mut steps: Vec<Step>, effort: Effort) -> (Option<io::Error>, bool) {
         let group = self.group;
-        let cleaner = &self.group.cleaner;
+        let cleaner = &self.group.maintenance.cleaner;
         let mut problem = None;
         if let Some(end) = steps.iter().filter(|step| step.has_segment).map(|step| step.range.end).max() {
             problem = archive_below(group, end).await.err();
@@ -278,7 +278,7 @@ impl Task<'_> {
     /// Replaces the files of these steps, and records the steps that fail.
     async fn round(&mut self, steps: &[&Step], work: Work) {
         let group = self.group;
-        let cleaner = &self.group.cleaner;
+        let cleaner = &self.group.maintenance.cleaner;
         let _files = cleaner.files.lock().await;
         let _activity = steps.iter().any(|step| step.copy_bytes > 0).then(|| Activity::begin("packing"));
         let live = LiveBatches {
@@ -322,7 +322,7 @@ impl Task<'_> {
         let freed = step.file_bytes.saturating_sub(copied);
         let Range { start, end } = step.range.clone();
         tracing::info!(broker_group = %self.group.id(), first = %start, %end, copied, freed, "cleaned log files");
-        self.group.cleaner.status.send_modify(|status| {
+        self.group.maintenance.cleaner.status.send_modify(|status| {
             status.freed_bytes += freed;
             *(if copied <= freed { &mut status.copied_bytes } else { &mut status.repacked_bytes }) += copied;
         });
@@ -330,7 +330,8 @@ impl Task<'_> {
     }
 
     fn fail(&mut self, step: &Step, error: &io::Error) {
-        let backoff = Duration::from_millis(self.group.cleaner.options.interval_ms).saturating_mul(RETRY_INTERVALS);
+        let backoff =
+            Duration::from_millis(self.group.maintenance.cleaner.options.interval_ms).saturating_mul(RETRY_INTERVALS);
         self.failed.insert(step.range.start, (Instant::now() + backoff, error.to_string()));
     }
 }
@@ -348,7 +349,7 @@ fn round_length(steps: &[&Step], room_bytes: u64) -> usize {
 
 /// Take it after the range to copy was seen to be applied.
 fn live_batches(group: &RaftGroup, work: Work) -> LiveBatches {
-    let mut live = group.live_batches(work);
+    let mut live = group.maintenance.live_batches(work);
     live.sources.scrub = None;
     live
 }
@@ -413,7 +414,7 @@ async fn write_pack(
     needed_bytes: u64,
     caching: Caching,
 ) -> io::Result<Option<WrittenPack>> {
-    let cleaner = &group.cleaner;
+    let cleaner = &group.maintenance.cleaner;
     let scheduler = group.scheduler();
     // The pack must leave space for the log and the state.
     if needed_bytes > cleaner.disk_monitor.free_bytes_now()? / 2 {
@@ -452,7 +453,7 @@ async fn seal(group: &RaftGroup) -> io::Result<bool> {
 async fn purge_limit(group: &RaftGroup) -> io::Result<LogIndex> {
     let leadership = *group.leadership().borrow();
     match leadership.leader {
-        _ if group.cleaner.is_read_only() => Ok(LogIndex(u64::MAX)),
+        _ if group.maintenance.cleaner.is_read_only() => Ok(LogIndex(u64::MAX)),
         // A replica that passes a split by a snapshot has no fork.
         _ if is_splitting(&group.topology(), group.id()) => {
             Err(io::Error::new(POSTPONED, "the broker group is splitting"))
@@ -466,7 +467,7 @@ async fn purge_limit(group: &RaftGroup) -> io::Result<LogIndex> {
 /// Archives the oldest segments of a long chain, as far as the other replicas allow.
 async fn shorten_chain(group: &RaftGroup) -> io::Result<()> {
     // Such a node waits for no replica, and archiving frees nothing.
-    if group.cleaner.is_read_only() {
+    if group.maintenance.cleaner.is_read_only() {
         return Ok(());
     }
     let chain = group.log().chain();
@@ -492,7 +493,7 @@ async fn archive_below(group: &RaftGroup, end: LogIndex) -> io::Result<()> {
         group.purge_below(end.min(limit)).await?;
     }
     let log = group.log().clone();
-    let _files = group.cleaner.pause().await;
+    let _files = group.maintenance.cleaner.pause().await;
     blocking(move || log.archive_below(end).map_err(io::Error::other)).await?;
     if is_purged() {
         return Ok(());
@@ -516,7 +517,7 @@ pub(crate) async fn repair(group: &RaftGroup, index: LogIndex) -> io::Result<()>
     if let Some(segment) = holders().find(|file| !file.is_cold()) {
         archive_below(group, segment.range.end).await?;
     }
-    let _files = group.cleaner.pause().await;
+    let _files = group.maintenance.cleaner.pause().await;
     let range = holders().map(|file| file.range).reduce(|a, b| a.start.min(b.start)..a.end.max(b.end));
     let log = group.log().clone();
     let applied_next = group.applied_next();
@@ -527,10 +528,12 @@ pub(crate) async fn repair(group: &RaftGroup, index: LogIndex) -> io::Result<()>
         (None, Some(hole)) if hole.end <= applied_next => {
             // A hole may be large, so each pack is kept as soon as it is written.
             let mut next = hole.start;
-            while let Some((part, needed)) = group.live_batches(Work::UrgentCleaning).next_pack(next..hole.end).await? {
+            while let Some((part, needed)) =
+                group.maintenance.live_batches(Work::UrgentCleaning).next_pack(next..hole.end).await?
+            {
                 next = part.end;
                 // Unlike other packs, this one replaces no file.
-                let monitor = &group.cleaner.disk_monitor;
+                let monitor = &group.maintenance.cleaner.disk_monitor;
                 if monitor.is_full() || needed > monitor.room_bytes() {
                     return Err(no_room(needed));
                 }

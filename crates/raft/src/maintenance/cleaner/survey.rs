@@ -76,7 +76,8 @@ impl Survey {
         // This order misses no death, and takes no file for dead because its rows do not exist yet.
         self.list(group);
         self.invalidate(group.cell.take_released());
-        let mut reader = Reader { group, live: group.live_batches(work), deletions: BTreeMap::new(), cost: 0 };
+        let mut reader =
+            Reader { group, live: group.maintenance.live_batches(work), deletions: BTreeMap::new(), cost: 0 };
         self.runs += 1;
         let mut due: Vec<_> =
             self.known.iter_mut().filter(|file| file.is_changed || file.measurement.is_none()).collect();
@@ -137,7 +138,8 @@ impl Survey {
     }
 
     fn measured(&self, group: &RaftGroup) -> Vec<MeasuredFile> {
-        let due_until = TimestampMs(group.clock.now().0.saturating_sub_unsigned(group.cleaner.options.pack_after_ms));
+        let due_until =
+            TimestampMs(group.clock.now().0.saturating_sub_unsigned(group.maintenance.cleaner.options.pack_after_ms));
         let mut files = Vec::with_capacity(self.known.len());
         let mut follows_gap = false;
         for KnownFile { info, measurement, .. } in &self.known {
@@ -166,7 +168,7 @@ impl Survey {
     /// The bytes of a measured file in topics that may delete them within `log.pack_after_ms`.
     pub(super) async fn short_lived_bytes(&self, group: &RaftGroup, range: Range<LogIndex>) -> io::Result<u64> {
         let active = self.active.as_ref().filter(|active| active.range == range).map(|active| active.summary.clone());
-        let lifetime_ms = group.cleaner.options.pack_after_ms;
+        let lifetime_ms = group.maintenance.cleaner.options.pack_after_ms;
         let add_up = move |live: &LiveBatches| {
             let mut topics: BTreeMap<TopicId, u64> = BTreeMap::new();
             for (partition, part) in active.or_else(|| load(live, &range)).into_iter().flat_map(|summary| summary.parts)
@@ -176,7 +178,7 @@ impl Survey {
             let is_short_lived = |topic| reader::is_short_lived(live.state.tables(), topic, lifetime_ms);
             topics.into_iter().map(|(topic, bytes)| Ok(if is_short_lived(topic)? { bytes } else { 0 })).sum()
         };
-        group.live_batches(Work::Cleaning).step(add_up).await
+        group.maintenance.live_batches(Work::Cleaning).step(add_up).await
     }
 }
 

@@ -32,7 +32,7 @@ impl World {
         self.log_fault(&format!("node {node} is asked to clean its logs"));
         self.count("fault: requested cleaning");
         for replica in self.node(node).replicas() {
-            replica.request_cleaning();
+            replica.maintenance.request_cleaning();
         }
     }
 
