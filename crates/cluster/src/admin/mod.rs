@@ -5,7 +5,7 @@
 mod membership;
 mod node;
 pub(crate) mod prepare_fork;
-pub(crate) mod rebuild;
+pub(crate) mod recovery;
 pub(crate) mod split;
 mod status;
 mod topology;
@@ -24,9 +24,9 @@ use crate::control::calls::{CallError, CallOptions, CallService, Calls};
 
 pub use self::membership::{AddNode, FindMember};
 pub use self::node::{Clean, DescribeCleaners, Drain, Recover, TransferToPreferred};
-pub use self::rebuild::Rebuilder;
-pub use self::rebuild::plan::{LostGroup, Rebuild, RebuildPlan};
-pub use self::rebuild::survey::find_coordinator;
+pub use self::recovery::Rebuilder;
+pub use self::recovery::plan::{LostGroup, Rebuild, RebuildPlan};
+pub use self::recovery::survey::find_coordinator;
 pub use self::split::DescribeSplits;
 pub(crate) use self::status::group_status;
 pub use self::status::{GroupStatus, ReplicaStatus};
@@ -36,7 +36,7 @@ pub use crate::control::placement::balancer::splits::{GROUP_BYTES_MAX, SPLIT_NOD
 pub use crate::control::placement::balancer::{
     AlertKind, BalanceAlert, BalanceReport, MoveStatus, NodeLoad, TopologyChange,
 };
-pub use rebuild::rules::Survivor;
+pub use recovery::rules::Survivor;
 
 pub(crate) fn register(calls: &Calls) {
     let service = Arc::new(AdminService(calls.0.clone()));
@@ -51,9 +51,9 @@ pub(crate) fn register(calls: &Calls) {
     calls.register::<Clean>(&service);
     calls.register::<prepare_fork::PrepareFork>(&service);
     calls.register::<Recover>(&service);
-    calls.register::<rebuild::survivor::StoreCatalog>(&service);
-    calls.register::<rebuild::survivor::Inspect>(&service);
-    calls.register::<rebuild::survivor::ForceMembership>(&service);
+    calls.register::<recovery::survivor::StoreCatalog>(&service);
+    calls.register::<recovery::survivor::Inspect>(&service);
+    calls.register::<recovery::survivor::ForceMembership>(&service);
     calls.register::<upgrade::DescribeNodeLevels>(&service);
     calls.register::<DescribeLevels>(&service);
     calls.register::<RaiseLevel>(&service);

@@ -5,7 +5,7 @@ use duolog_types::split::SplitReason;
 use duolog_types::{BrokerGroupId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
-use super::rebuild::splits::check_free_ids;
+use super::recovery::splits::check_free_ids;
 use super::topology::{DescribeBalance, current};
 use super::{AdminError, AdminService};
 use crate::control::Shared;

@@ -6,7 +6,7 @@ use duolog_types::BrokerGroupId;
 use duolog_types::topology::Topology;
 use serde::{Deserialize, Serialize};
 
-use super::rebuild::splits::check_free_ids;
+use super::recovery::splits::check_free_ids;
 use super::{AdminError, AdminService};
 use crate::control::calls::{Call, CallOptions, CallResult, Calls};
 use crate::control::placement::balancer::{BalanceReport, TopologyChange};

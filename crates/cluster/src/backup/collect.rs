@@ -28,7 +28,7 @@ use super::{
     BackupRequest, GroupManifest, Manifest, NO_BUCKET, Progress, WrittenBackup, copy_tiered, cut, describe_lost_tiered,
     quorum, read_manifest, size_bytes, to_json,
 };
-use crate::admin::rebuild::rules;
+use crate::admin::recovery::rules;
 use crate::control::Shared;
 
 /// The cleaners pause after a round of uploads that was this small.

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{FilePart, Pack, to_json, undecodable};
-use crate::admin::rebuild::rules;
+use crate::admin::recovery::rules;
 
 /// Objects of one broker group that the bucket has.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -31,7 +31,7 @@ use tonic::Status;
 use super::draft::Base;
 use super::upload::{Uploader, Work, file_sizes};
 use super::{FilePart, GroupManifest, to_json};
-use crate::admin::rebuild::rules;
+use crate::admin::recovery::rules;
 use crate::control::Shared;
 
 /// Timeout for the replica to apply the entries that its checkpoint must cover.

@@ -1,4 +1,4 @@
-//! The rebuild of broker groups that have lost their quorum for good. The broker's recovery takes these steps.
+//! The cluster's part of a recovery: it rebuilds the broker groups that have lost their quorum for good.
 //!
 //! ```text
 //!  plan ─▶ fence the lost nodes on every survivor ─▶ system group ─▶ topology ─▶ data groups ─▶ the balancer adds replicas

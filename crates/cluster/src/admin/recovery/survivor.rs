@@ -13,7 +13,7 @@ use duolog_types::topology::{BROKER_GROUPS_MAX, Member, ReplicaId};
 use duolog_types::{BrokerGroupId, LogIndex, NodeId, Term};
 use serde::{Deserialize, Serialize};
 
-use crate::admin::rebuild::rules::Survivor;
+use crate::admin::recovery::rules::Survivor;
 use crate::admin::{AdminError, AdminService};
 use crate::control::Shared;
 use crate::control::calls::{Call, CallOptions, CallResult};
