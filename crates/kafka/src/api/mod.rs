@@ -2,6 +2,7 @@
 
 mod admin;
 pub(crate) mod api_versions;
+mod assigned_group;
 mod group;
 mod log;
 mod security;

@@ -3,17 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use duolog_broker::api::{ConsumerGroupDescription, GroupError, ItemResult};
-use duolog_types::{AclOperation, AclResourceType, Action, TopicPartition};
-use kafka_protocol::ResponseError;
+use duolog_broker::api::ConsumerGroupDescription;
+use duolog_types::{AclOperation, AclResourceType, TopicPartition};
 use kafka_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions};
 use kafka_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId};
 
+use crate::api::assigned_group::{GroupType, Lookup};
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
-use crate::protocol::convert::{
-    OPERATIONS_NOT_REQUESTED, consumer_group_state, group_id, partitions_by_topic, string, topic_name, uuid,
-};
+use crate::protocol::convert::{consumer_group_state, partitions_by_topic, string, topic_name, uuid};
 use crate::protocol::schema::{BOOL, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key, map_in_chunks};
@@ -36,52 +34,27 @@ impl Handler for ConsumerGroupDescribeRequest {
     type Output = ConsumerGroupDescribeResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
-        let with_operations = request.include_authorized_operations;
         dedup_by_key(&mut request.group_ids, Clone::clone);
-        let capacity = ResponseSizeLimit::default();
-        let groups =
-            map_in_chunks(request.group_ids, |group| describe(&server, context, with_operations, &capacity, group))
-                .await;
+        let lookup = Lookup {
+            server: &server,
+            context,
+            group_type: GroupType::Consumer,
+            with_operations: request.include_authorized_operations,
+            capacity: ResponseSizeLimit::default(),
+        };
+        let groups = map_in_chunks(request.group_ids, |group| describe(&lookup, group)).await;
         ConsumerGroupDescribeResponse::default().with_groups(groups)
     }
 }
 
-async fn describe(
-    server: &ServerState,
-    context: &RequestContext,
-    with_operations: bool,
-    capacity: &ResponseSizeLimit,
-    id: GroupId,
-) -> DescribedGroup {
-    let found = match capacity.rejection(server) {
-        Some(rejection) => Err(rejection),
-        None => find(server, context, &id).await.map_err(|error| server.failure(&error)),
-    };
-    let missing = || server.rejection(ResponseError::GroupIdNotFound, format!("consumer group {} was not found", id.0));
-    let response = match found.and_then(|group| group.ok_or_else(missing)) {
-        Ok(group) => described(server, group).with_authorized_operations(match with_operations {
-            true => server.authorized_operations(context, AclResourceType::Group, &id),
-            false => OPERATIONS_NOT_REQUESTED,
-        }),
+async fn describe(lookup: &Lookup<'_>, id: GroupId) -> DescribedGroup {
+    let response = match lookup.find(&id).await {
+        Ok((group, operations)) => described(lookup.server, group).with_authorized_operations(operations),
         Err(Failure { code, message }) => DescribedGroup::default().with_error_code(code).with_error_message(message),
     };
     let response = response.with_group_id(id);
-    capacity.count(context.header.version, &response);
+    lookup.capacity.count(lookup.context.header.version, &response);
     response
-}
-
-async fn find(
-    server: &ServerState,
-    context: &RequestContext,
-    id: &GroupId,
-) -> ItemResult<Option<ConsumerGroupDescription>> {
-    server.authorize(context, Action::on_group(AclOperation::Describe, id))?;
-    if id.is_empty() {
-        return Err(GroupError::InvalidGroupId.into());
-    }
-    let Some(group) = server.broker.groups().describe_consumer_group(group_id(&id.0)).await? else { return Ok(None) };
-    server.authorize_assignments(context, &group)?;
-    Ok(Some(group))
 }
 
 fn described(server: &ServerState, group: ConsumerGroupDescription) -> DescribedGroup {

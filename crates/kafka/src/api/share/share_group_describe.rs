@@ -1,16 +1,14 @@
 //! ShareGroupDescribe (77), version 1: epochs, members and assignments of share groups.
 
-use duolog_broker::api::{ConsumerGroupDescription, GroupError, ItemResult};
-use duolog_types::{AclOperation, AclResourceType, Action};
-use kafka_protocol::ResponseError;
+use duolog_broker::api::ConsumerGroupDescription;
+use duolog_types::{AclOperation, AclResourceType};
 use kafka_protocol::messages::share_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions};
 use kafka_protocol::messages::{GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 
+use crate::api::assigned_group::{GroupType, Lookup};
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
-use crate::protocol::convert::{
-    OPERATIONS_NOT_REQUESTED, consumer_group_state, group_id, partitions_by_topic, string, topic_name, uuid,
-};
+use crate::protocol::convert::{consumer_group_state, partitions_by_topic, string, topic_name, uuid};
 use crate::protocol::schema::{BOOL, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key, map_in_chunks};
@@ -30,52 +28,27 @@ impl Handler for ShareGroupDescribeRequest {
     type Output = ShareGroupDescribeResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
-        let with_operations = request.include_authorized_operations;
         dedup_by_key(&mut request.group_ids, Clone::clone);
-        let capacity = ResponseSizeLimit::default();
-        let groups =
-            map_in_chunks(request.group_ids, |group| describe(&server, context, with_operations, &capacity, group))
-                .await;
+        let lookup = Lookup {
+            server: &server,
+            context,
+            group_type: GroupType::Share,
+            with_operations: request.include_authorized_operations,
+            capacity: ResponseSizeLimit::default(),
+        };
+        let groups = map_in_chunks(request.group_ids, |group| describe(&lookup, group)).await;
         ShareGroupDescribeResponse::default().with_groups(groups)
     }
 }
 
-async fn describe(
-    server: &ServerState,
-    context: &RequestContext,
-    with_operations: bool,
-    capacity: &ResponseSizeLimit,
-    id: GroupId,
-) -> DescribedGroup {
-    let found = match capacity.rejection(server) {
-        Some(rejection) => Err(rejection),
-        None => find(server, context, &id).await.map_err(|error| server.failure(&error)),
-    };
-    let missing = || server.rejection(ResponseError::GroupIdNotFound, format!("share group {} was not found", id.0));
-    let response = match found.and_then(|group| group.ok_or_else(missing)) {
-        Ok(group) => described(server, group).with_authorized_operations(match with_operations {
-            true => server.authorized_operations(context, AclResourceType::Group, &id),
-            false => OPERATIONS_NOT_REQUESTED,
-        }),
+async fn describe(lookup: &Lookup<'_>, id: GroupId) -> DescribedGroup {
+    let response = match lookup.find(&id).await {
+        Ok((group, operations)) => described(lookup.server, group).with_authorized_operations(operations),
         Err(Failure { code, message }) => DescribedGroup::default().with_error_code(code).with_error_message(message),
     };
     let response = response.with_group_id(id);
-    capacity.count(context.header.version, &response);
+    lookup.capacity.count(lookup.context.header.version, &response);
     response
-}
-
-async fn find(
-    server: &ServerState,
-    context: &RequestContext,
-    id: &GroupId,
-) -> ItemResult<Option<ConsumerGroupDescription>> {
-    server.authorize(context, Action::on_group(AclOperation::Describe, id))?;
-    if id.is_empty() {
-        return Err(GroupError::InvalidGroupId.into());
-    }
-    let Some(group) = server.broker.groups().describe_share_group(group_id(&id.0)).await? else { return Ok(None) };
-    server.authorize_assignments(context, &group)?;
-    Ok(Some(group))
 }
 
 fn described(server: &ServerState, group: ConsumerGroupDescription) -> DescribedGroup {
