@@ -4,25 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use duolog_kafka_client::{Address, Connection};
-use kafka_protocol::messages::RequestHeader;
-use kafka_protocol::protocol::{Encodable, Request};
+use kafka_protocol::protocol::Request;
 use tokio::runtime::{Builder, Runtime};
 
 use super::Bootstrap;
 
 /// A batch's length field counts the bytes after this position.
 pub const LENGTH_END_BYTES: usize = 12;
-
-/// Encodes a request with its length and its header.
-pub fn frame<R: Request>(version: i16, request: &R) -> Result<Vec<u8>> {
-    let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
-    let mut frame = vec![0; 4];
-    header.encode(&mut frame, R::header_version(version))?;
-    request.encode(&mut frame, version)?;
-    let length = u32::try_from(frame.len() - 4)?;
-    frame[..4].copy_from_slice(&length.to_be_bytes());
-    Ok(frame)
-}
 
 /// A blocking connection to one node.
 pub struct Link {

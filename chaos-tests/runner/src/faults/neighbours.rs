@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use duolog_checker::history::Fault;
 use duolog_checker::recorder::wait_until;
+use duolog_kafka_wire::frame;
 use duolog_local_cluster::address;
 use duolog_record::BatchBuilder;
 use duolog_types::TimestampMs;
@@ -21,7 +22,7 @@ use tokio::net::TcpSocket;
 use tokio::time::sleep;
 
 use super::FaultContext;
-use crate::client::wire::{self, Link};
+use crate::client::wire::Link;
 use crate::cluster::{Cluster, Node};
 use crate::workload::{Shared, Threads, topics};
 
@@ -76,13 +77,13 @@ pub fn prepare(shared: &Shared, cluster: &Cluster) -> Result<()> {
 pub fn crowd(context: &mut FaultContext) -> Result<()> {
     // The next fault follows if the topic has no leader, or if the guest leads it.
     let Some((node, ports)) = leader(context.cluster).map(|node| (node.id, node.local.ports)) else { return Ok(()) };
-    let (fetch, host) = (wire::frame(VERSION, &fetch())?, address(ports.http));
+    let (fetch, host) = (frame(VERSION, 0, &fetch()), address(ports.http));
     let tail =
         format!("GET /api/v1/topics/{TOPIC}/records?offset=latest&wait_ms=30000 HTTP/1.1\r\nHost: {host}\r\n\r\n");
     let kinds: [(u32, Behaviour, u16, Bytes); 4] = [
-        (50, Behaviour::Slow, ports.kafka, wire::frame(VERSION, &produce(MISSING_PARTITION)?)?.into()),
+        (50, Behaviour::Slow, ports.kafka, frame(VERSION, 0, &produce(MISSING_PARTITION)?)),
         (50, Behaviour::Stalled, ports.kafka, fetch.repeat(STALLED_FETCHES).into()),
-        (20, Behaviour::Greedy, ports.kafka, fetch.into()),
+        (20, Behaviour::Greedy, ports.kafka, fetch),
         (100, Behaviour::Stalled, ports.http, tail.into()),
     ];
     let (slowdown, mut threads) = (context.shared.load.slowdown(), Threads::default());

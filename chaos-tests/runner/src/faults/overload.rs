@@ -9,6 +9,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use duolog_checker::history::{Event, Fault};
 use duolog_checker::recorder::wait_until;
+use duolog_kafka_wire::frame;
 use duolog_local_cluster::address;
 use duolog_record::{BatchBuilder, Compression, RecordBatch};
 use duolog_types::TimestampMs;
@@ -18,7 +19,7 @@ use kafka_protocol::messages::{DeleteTopicsRequest, FetchRequest, MetadataReques
 use rdkafka::admin::{NewTopic, TopicReplication};
 
 use super::FaultContext;
-use crate::client::wire::{self, Link};
+use crate::client::wire::Link;
 use crate::cluster::Cluster;
 use crate::workload::topics;
 
@@ -121,10 +122,10 @@ fn send_all(address: SocketAddr, topic: &str, count: u32) -> Result<()> {
 fn send(address: SocketAddr, topic: &str, producer: u8, acks: i16, count: u32) -> Result<()> {
     let mut requests = Vec::new();
     for number in 0..count {
-        requests.extend(wire::frame(VERSION, &produce(topic, producer, number)?.with_acks(acks))?);
+        requests.extend(frame(VERSION, 0, &produce(topic, producer, number)?.with_acks(acks)));
     }
     // Its response follows the batches, also if those get none.
-    requests.extend(wire::frame(VERSION, &MetadataRequest::default())?);
+    requests.extend(frame(VERSION, 0, &MetadataRequest::default()));
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(REQUEST_LIMIT))?;
     stream.write_all(&requests)?;

@@ -31,7 +31,7 @@ use tokio::time::timeout;
 
 use crate::frame_seeds::TOPIC_ID;
 pub use crate::frame_seeds::seeds;
-use crate::kafka_support::frame;
+use duolog_kafka_wire::frame;
 
 /// Yields before the client closes its side, so that the server also writes responses. Deliberately generous.
 const TURNS: u32 = 16;

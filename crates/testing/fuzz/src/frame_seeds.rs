@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use duolog_kafka::supported_apis;
+use duolog_kafka_wire::frame;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Request;
 
-use crate::kafka_support::frame;
 use crate::seeds::Seed;
 
 /// Stands for the id of the topic, which is random. The target replaces it.

@@ -20,9 +20,6 @@ mod recovery_scenarios;
 pub mod remoting;
 pub mod seeds;
 
-#[path = "../../../kafka/tests/integration/support/frame.rs"]
-mod kafka_support;
-
 /// The commit log's test support.
 #[path = "../../../commit-log/tests/integration/common/mod.rs"]
 #[allow(dead_code, reason = "the fuzz targets use a part")]

@@ -5,13 +5,13 @@
 use std::sync::LazyLock;
 
 use duolog_frontend::proxy_protocol;
+use duolog_kafka_wire::frame;
 use duolog_security::login::{Authenticator, TokenOptions};
 use duolog_security::sasl::{Mechanism, ServerExchange, Step};
 use duolog_types::{ScramMechanism, ScramVerifier, User};
 use kafka_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::kafka_support::frame;
 use crate::seeds::Seed;
 
 /// Frames on a listener that requires SASL.

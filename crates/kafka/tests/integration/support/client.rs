@@ -4,14 +4,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::listener::Port;
 use duolog_kafka::{KafkaConfig, KafkaMetrics, KafkaServer};
 use duolog_net::Socket;
 use duolog_simulator::network;
-use kafka_protocol::messages::{ApiKey, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
+use kafka_protocol::messages::ApiKey;
+use kafka_protocol::protocol::Request;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -97,11 +97,7 @@ impl Client {
 
     /// Receives and decodes the response to a request of this type. No bytes may remain.
     pub async fn receive_as<R: Request>(&mut self, version: i16) -> (i32, R::Response) {
-        let mut body = self.receive().await.expect("the server responds");
-        let header = ResponseHeader::decode(&mut body, R::Response::header_version(version)).unwrap();
-        let response = R::Response::decode(&mut body, version).unwrap();
-        assert!(!body.has_remaining(), "{} bytes are left over", body.remaining());
-        (header.correlation_id, response)
+        duolog_kafka_wire::response(version, self.receive().await.expect("the server responds"))
     }
 
     pub async fn call<R: Request>(&mut self, version: i16, request: R) -> R::Response {

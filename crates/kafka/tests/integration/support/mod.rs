@@ -1,7 +1,6 @@
 //! A front end on a real broker, a client, and the consumer groups and transactions that tests start from.
 
 mod client;
-mod frame;
 pub mod groups;
 pub mod names;
 pub mod share;
@@ -12,8 +11,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 pub use client::{Client, TestServer};
 use duolog_broker::api::BrokerConfigValue;
+pub use duolog_kafka_wire::frame;
 pub use duolog_test_broker::{TestNode, batch, eventually, move_group, topic_ref};
-pub use frame::frame;
 use kafka_protocol::records::RecordBatchDecoder;
 
 /// The leader epoch of every partition on a single node.

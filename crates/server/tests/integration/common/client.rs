@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use duolog_record::{BatchBuilder, RecordBatch};
 use duolog_types::TimestampMs;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -15,9 +15,9 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
     CreateTopicsRequest, FetchRequest, FetchResponse, MetadataRequest, MetadataResponse, ProduceRequest,
-    ProduceResponse, RequestHeader, ResponseHeader, TopicName,
+    ProduceResponse, TopicName,
 };
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use kafka_protocol::protocol::{Request, StrBytes};
 
 use super::LIMIT;
 
@@ -61,19 +61,8 @@ impl Client {
     }
 
     pub fn send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<()> {
-        let header = RequestHeader::default()
-            .with_request_api_key(R::KEY)
-            .with_request_api_version(version)
-            .with_correlation_id(self.next_correlation_id)
-            .with_client_id(Some(StrBytes::from_static_str("test")));
         self.next_correlation_id += 1;
-        let mut frame = BytesMut::new();
-        frame.put_u32(0);
-        header.encode(&mut frame, R::header_version(version)).map_err(io::Error::other)?;
-        request.encode(&mut frame, version).map_err(io::Error::other)?;
-        let length = u32::try_from(frame.len() - 4).map_err(io::Error::other)?;
-        frame[..4].copy_from_slice(&length.to_be_bytes());
-        self.stream.write_all(&frame)
+        self.stream.write_all(&duolog_kafka_wire::frame(version, self.next_correlation_id, request))
     }
 
     pub fn receive<R: Request>(&mut self, version: i16) -> io::Result<R::Response> {
@@ -81,13 +70,7 @@ impl Client {
         self.stream.read_exact(&mut length)?;
         let mut body = vec![0; u32::from_be_bytes(length) as usize];
         self.stream.read_exact(&mut body)?;
-        let mut body = Bytes::from(body);
-        ResponseHeader::decode(&mut body, R::Response::header_version(version)).map_err(io::Error::other)?;
-        let response = R::Response::decode(&mut body, version).map_err(io::Error::other)?;
-        if body.has_remaining() {
-            return Err(io::Error::other(format!("{} bytes are left over", body.remaining())));
-        }
-        Ok(response)
+        Ok(duolog_kafka_wire::response(version, body).1)
     }
 
     /// Sends a request and returns its response.

@@ -16,15 +16,15 @@ use duolog_record::BatchBuilder;
 use duolog_rocketmq::testing::Frame;
 use duolog_simulator::{Random, host};
 use duolog_types::{BrokerGroupId, BrokerPorts, TimestampMs};
+use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::FetchTopic;
-use kafka_protocol::messages::{FetchRequest, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::messages::brokers;
-use crate::cluster::kafka::{decode, encode, fetch_partition, fetch_request, produce, split_batches, text};
+use crate::cluster::kafka::{fetch_partition, fetch_request, produce, split_batches, text};
 use crate::cluster::{PAUSE, SimCluster, new_topic};
 use crate::front_ends::{KAFKA_PORT, REMOTING_PORT};
 use crate::node::SimNode;
@@ -201,9 +201,7 @@ async fn call<R: Request>(socket: &mut Socket, request: &R, pause: Duration) -> 
 pub(super) async fn receive<M: Decodable + HeaderVersion>(socket: &mut Socket) -> io::Result<M> {
     let mut response = vec![0; socket.read_u32().await? as usize];
     socket.read_exact(&mut response).await?;
-    let mut response = Bytes::from(response);
-    ResponseHeader::decode(&mut response, M::header_version(VERSION)).expect("a node writes valid headers");
-    Ok(decode(response, VERSION))
+    Ok(duolog_kafka_wire::response(VERSION, response).1)
 }
 
 /// Writes the head of a large frame at once, so that the node reserves its memory.
@@ -220,9 +218,7 @@ async fn write_in_parts(socket: &mut Socket, bytes: &[u8], parts: u32, pause: Du
 }
 
 pub(super) fn frame<R: Request>(request: &R) -> Vec<u8> {
-    let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(VERSION);
-    let (header, body) = (encode(&header, R::header_version(VERSION)), encode(request, VERSION));
-    [((header.len() + body.len()) as u32).to_be_bytes().to_vec(), header, body].concat()
+    duolog_kafka_wire::frame(VERSION, 0, request).into()
 }
 
 fn fetch_from(offset: i64) -> FetchRequest {

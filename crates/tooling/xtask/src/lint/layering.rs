@@ -2,7 +2,7 @@
 //!
 //! A crate may use everything below it, at any depth. An unknown crate is rejected, so that a new one gets its layer on
 //! purpose. The rules also apply to tests and build scripts. From `broker` upwards, tests may use `test-broker`.
-//! All tests may use `local-cluster` and `simulator`.
+//! All tests may use `kafka-wire`, `local-cluster` and `simulator`.
 
 use std::collections::BTreeSet;
 
@@ -43,14 +43,15 @@ const BELOW: &[(&str, &[&str])] = &[
     ("http", &["link", "frontend", "console", "schemas"]),
     ("server", &["kafka", "rocketmq", "http", "cli"]),
     ("checker", &["types"]),
+    ("kafka-wire", &[]),
     ("scenario-macro", &[]),
     ("simulator", &["net", "bucket", "commit-log", "scenario-macro"]),
-    ("sim", &["kafka", "link", "simulator", "workloads"]),
+    ("sim", &["kafka", "link", "simulator", "workloads", "kafka-wire"]),
     ("workloads", &["rocketmq", "checker"]),
-    ("chaos", &["workloads", "cli"]),
+    ("chaos", &["workloads", "cli", "kafka-wire"]),
     ("bench", &["local-cluster"]),
     ("chaos-preload", &[]),
-    ("fuzz", &["kafka", "rocketmq", "test-broker"]),
+    ("fuzz", &["kafka", "rocketmq", "test-broker", "kafka-wire"]),
     ("features", &["server", "chaos"]),
     ("xtask", &[]),
 ];
@@ -88,7 +89,7 @@ fn check_crate(package: &Package) -> Vec<String> {
             |why: &str| problems.push(format!("{} must not depend on {dependency_name}: {why}", package.name));
         let is_fixture = dependency.kind.as_deref() == Some("dev")
             && match short(dependency_name) {
-                "local-cluster" | "simulator" => true,
+                "kafka-wire" | "local-cluster" | "simulator" => true,
                 "test-broker" => name == "broker" || allowed.contains("broker"),
                 // The source of a link.
                 "kafka" | "frontend" => name == "link",

@@ -1,13 +1,14 @@
 //! A pipelined Kafka connection. It checks that the responses are complete and in request order.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, Bytes};
 use duolog_net::{Network, Socket};
 use duolog_simulator::host;
-use kafka_protocol::messages::{RequestHeader, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use kafka_protocol::protocol::Request;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -23,22 +24,18 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub struct Connection {
     requests: mpsc::UnboundedSender<Queued>,
+    next_correlation_id: Arc<AtomicI32>,
     close: CancellationToken,
 }
 
 /// A request that has not been written.
 struct Queued {
-    header: RequestHeader,
-    header_version: i16,
-    body: Vec<u8>,
+    frame: Bytes,
     pending: Pending,
 }
 
-/// The receiver of a response.
-struct Pending {
-    header_version: i16,
-    body: oneshot::Sender<Result<Bytes, Failure>>,
-}
+/// The receiver of a response frame.
+type Pending = oneshot::Sender<Result<Bytes, Failure>>;
 
 impl Connection {
     /// Starts to connect. Requests may be sent at once.
@@ -52,7 +49,7 @@ impl Connection {
                 unsent.reject();
             }
         });
-        Self { requests, close }
+        Self { requests, next_correlation_id: Arc::default(), close }
     }
 
     pub fn is_closed(&self) -> bool {
@@ -65,20 +62,14 @@ impl Connection {
         version: i16,
         request: &R,
     ) -> impl Future<Output = Result<R::Response, Failure>> + use<R> {
-        let body = encode(request, version);
-        let header = RequestHeader::default()
-            .with_request_api_key(R::KEY)
-            .with_request_api_version(version)
-            .with_client_id(Some(StrBytes::from_static_str("sim")));
-        let (sender, response) = oneshot::channel();
-        let pending = Pending { header_version: R::Response::header_version(version), body: sender };
-        if let Err(unsent) =
-            self.requests.send(Queued { header, header_version: R::header_version(version), body, pending })
-        {
+        let correlation_id = self.next_correlation_id.fetch_add(1, Ordering::Relaxed);
+        let frame = duolog_kafka_wire::frame(version, correlation_id, request);
+        let (pending, response) = oneshot::channel();
+        if let Err(unsent) = self.requests.send(Queued { frame, pending }) {
             unsent.0.reject();
         }
         let response = self.clone().receive(response);
-        async move { Ok(decode(response.await?, version)) }
+        async move { Ok(duolog_kafka_wire::response(version, response.await?).1) }
     }
 
     async fn receive(self, response: oneshot::Receiver<Result<Bytes, Failure>>) -> Result<Bytes, Failure> {
@@ -93,20 +84,8 @@ impl Connection {
 impl Queued {
     fn reject(self) {
         // The caller may have stopped waiting.
-        let _ = self.pending.body.send(Err(Failure::Rejected));
+        let _ = self.pending.send(Err(Failure::Rejected));
     }
-}
-
-pub fn encode(request: &impl Encodable, version: i16) -> Vec<u8> {
-    let mut body = Vec::new();
-    request.encode(&mut body, version).expect("a request has only the fields of its version");
-    body
-}
-
-pub fn decode<M: Decodable>(mut body: Bytes, version: i16) -> M {
-    let response = M::decode(&mut body, version).expect("a node writes valid responses");
-    assert!(body.is_empty(), "a response has {} bytes after its end", body.len());
-    response
 }
 
 async fn run(network: &Network, node_id: u32, queued: &mut mpsc::UnboundedReceiver<Queued>) -> io::Result<()> {
@@ -124,12 +103,7 @@ async fn write_requests(
     queued: &mut mpsc::UnboundedReceiver<Queued>,
     written: mpsc::UnboundedSender<Pending>,
 ) -> io::Result<()> {
-    for correlation_id in 0.. {
-        let Some(Queued { header, header_version, body, pending }) = queued.recv().await else { break };
-        let (header, mut frame) = (encode(&header.with_correlation_id(correlation_id), header_version), Vec::new());
-        frame.put_u32((header.len() + body.len()) as u32);
-        frame.put_slice(&header);
-        frame.put_slice(&body);
+    while let Some(Queued { frame, pending }) = queued.recv().await {
         written.send(pending).expect("the reader lives as long as the writer");
         output.write_all(&frame).await?;
     }
@@ -143,11 +117,10 @@ async fn read_responses(
     for correlation_id in 0.. {
         let mut frame = vec![0; input.read_u32().await? as usize];
         input.read_exact(&mut frame).await?;
-        let (pending, mut frame) = (in_flight.try_recv().expect("each response has a request"), Bytes::from(frame));
-        let header = ResponseHeader::decode(&mut frame, pending.header_version).expect("a node writes valid headers");
-        assert_eq!(header.correlation_id, correlation_id, "responses must be in request order");
+        let pending = in_flight.try_recv().expect("each response has a request");
+        assert_eq!((&frame[..]).get_i32(), correlation_id, "responses must be in request order");
         // The caller may have stopped waiting.
-        let _ = pending.body.send(Ok(frame));
+        let _ = pending.send(Ok(frame.into()));
     }
     Ok(())
 }

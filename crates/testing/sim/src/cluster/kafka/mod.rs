@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use super::links::Reader;
 use super::{PAUSE, SimCluster};
-pub use connection::{Connection, decode, encode};
+pub use connection::Connection;
 pub use failure::{Failure, check};
 pub use fetch::{Fetched, Read, fetch_partition, fetch_request, records_of, split_batches};
 pub use metadata::LedPartition;
