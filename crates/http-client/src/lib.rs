@@ -8,6 +8,7 @@ use std::error::Error;
 use std::io;
 
 use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::{Body, Bytes};
 pub use hyper::{Method, Request, Uri, header};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -35,7 +36,17 @@ pub async fn send(connection: Box<dyn Connection>, request: Request<String>, byt
     let closed = |error: hyper::Error| io::Error::other(format!("no HTTP response ({error})"));
     let (mut sender, driver) = hyper::client::conn::http1::handshake(TokioIo::new(connection)).await.map_err(closed)?;
     let _driver = AbortOnDropHandle::new(tokio::spawn(driver));
-    let response = sender.send_request(request).await.map_err(closed)?;
+    read(sender.send_request(request).await.map_err(closed)?, bytes_max).await
+}
+
+/// Reads the body of a response.
+///
+/// # Errors
+/// The body is incomplete, or has more than `bytes_max` (`FileTooLarge`).
+pub async fn read<B>(response: hyper::Response<B>, bytes_max: usize) -> io::Result<Response>
+where
+    B: Body<Data = Bytes, Error: Error + Send + Sync + 'static> + Unpin,
+{
     let status = response.status().as_u16();
     let has_framing =
         [header::CONTENT_LENGTH, header::TRANSFER_ENCODING].iter().any(|name| response.headers().contains_key(name));
@@ -58,9 +69,10 @@ pub async fn send(connection: Box<dyn Connection>, request: Request<String>, byt
     Ok(Response { status, body: String::from_utf8_lossy(&body).into_owned() })
 }
 
-fn is_unexpected_end(error: &dyn Error) -> bool {
-    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
-    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::UnexpectedEof)
+fn is_unexpected_end(error: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |&error| error.source()).any(|cause| {
+        cause.downcast_ref::<io::Error>().is_some_and(|cause| cause.kind() == io::ErrorKind::UnexpectedEof)
+    })
 }
 
 #[cfg(test)]

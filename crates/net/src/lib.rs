@@ -9,6 +9,6 @@ mod resolver;
 mod socket;
 
 pub use eviction::oldest_of_busiest;
-pub use network::{CONNECT_TIMEOUT, Net, Network, connect_tcp, connect_tcp_within};
+pub use network::{CONNECT_TIMEOUT, Net, Network, connect_tcp};
 pub use resolver::Resolver;
 pub use socket::{ServerSocket, SimulatedServerSocket, SimulatedSocket, Socket, SocketWriter};

@@ -93,7 +93,7 @@ pub async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
 ///
 /// # Errors
 /// The name cannot be resolved, or no address responds.
-pub async fn connect_tcp_within(host: &str, port: u16, limit: Duration) -> io::Result<TcpStream> {
+async fn connect_tcp_within(host: &str, port: u16, limit: Duration) -> io::Result<TcpStream> {
     connect_first(lookup_host((host.trim_matches(['[', ']']), port)).await?.collect(), port, limit).await
 }
 

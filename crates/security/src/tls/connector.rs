@@ -106,6 +106,11 @@ impl std::fmt::Debug for Connector {
     }
 }
 
+/// For HTTP/1.1 to a server that the CAs of the operating system certify. Blocks.
+pub(crate) fn system_client_config() -> Result<ClientConfig, TlsError> {
+    config(system_roots(), None, false)
+}
+
 fn system_roots() -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);

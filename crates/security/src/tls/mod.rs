@@ -25,6 +25,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 pub use acceptor::{Acceptor, AcceptorOptions};
 pub use authority::{Authority, PemPair};
 pub use check::CertificateCheck;
+pub(crate) use connector::system_client_config;
 pub use connector::{ClientFiles, Connector};
 pub use reason::is_certificate_error;
 pub use user::PrincipalRules;
