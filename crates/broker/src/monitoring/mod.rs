@@ -1,4 +1,4 @@
-//! What the services count, and the types of their metrics. `node/reports` publishes them.
+//! What the services count, and the types of their metrics. `operations/reports` publishes them.
 
 pub mod activity;
 pub mod prometheus;
