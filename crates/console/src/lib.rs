@@ -1,20 +1,20 @@
-//! The files of the web console. The sources are in `web`, and `cargo xtask` builds them into `dist`.
+//! The files of the web console. The sources are in `web`.
 //!
-//! A release build embeds `dist`. The quick build reads it on each request, so a change needs no compilation.
+//! A release and an installed binary contain the files, which `build.rs` builds. For the quick build, `cargo xtask`
+//! builds them into `dist`. That build reads them on each request, so a change needs no compilation.
 
 use std::borrow::Cow;
 
 /// The name of the console's only page.
 pub const INDEX: &str = "index.html";
 
-/// Replaces the page in a binary that plain `cargo build` made without `dist`.
+/// Replaces the page in a quick build whose checkout has moved, or has an empty `dist`.
 const NOT_BUILT: &str = "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Duolog</title>\
     <h1>This binary has no console</h1>\
-    <p>The console was not built before the server. Build both with <code>cargo xtask build</code>.</p></html>";
+    <p>The quick build reads the console from its checkout. Run <code>cargo xtask up</code> there.</p></html>";
 
-#[derive(rust_embed::RustEmbed)]
-#[folder = "dist"]
-struct Dist;
+// Declares `Dist`, which has the built files.
+include!(concat!(env!("OUT_DIR"), "/dist.rs"));
 
 /// One file of the console.
 #[derive(Debug)]

@@ -36,7 +36,8 @@ impl ChaosCommand {
         let beside = own.parent().unwrap_or(Path::new(".")).join(PROGRAM);
         let Some(program) = find(&beside, std::env::var_os("PATH")) else {
             bail!(
-                "{PROGRAM} not found at {} or in PATH; copy it there, or run `cargo xtask chaos`, which builds it",
+                "{PROGRAM} not found at {} or in PATH; copy it there, repeat your `cargo install` with the package \
+                 {PROGRAM}, or run `cargo xtask chaos` in a checkout",
                 beside.display()
             );
         };

@@ -25,10 +25,9 @@ pub const CHAOS_RUNNER: &str = "duolog-chaos";
 /// The package whose selection gives all quick builds the same features.
 pub const FEATURES_PACKAGE: &str = "duolog-features";
 /// The selection of a release. Other packages would enable the feature `test-util`.
-pub const RELEASE_PACKAGES: [&str; 3] = ["--package=duolog-server", "--package=duolog-chaos", WITH_CLOUD];
-/// Adds the cloud back ends of the bucket, which the quick build lacks.
-/// `duolog-server/cloud` would select the feature of the dev-dependency that the server has on itself.
-pub const WITH_CLOUD: &str = "--features=cloud";
+pub const RELEASE_PACKAGES: [&str; 2] = ["--package=duolog-server", "--package=duolog-chaos"];
+/// Every quick build passes this. It leaves out the cloud back ends of the bucket, and the embedded console.
+pub const LEAN: &str = "--no-default-features";
 
 /// The quick build with light optimization, for many seeds and the power cuts' control. A separate profile would compile the
 /// macros and build scripts again. The console's macro needs the same assertions as its library.
@@ -183,7 +182,7 @@ pub fn prebuilt_or_binary(prebuilt: Option<&Path>, name: &str, profile: Profile)
 /// The last step of [`binary`].
 pub fn compile(name: &str, profile: Profile) -> Result<PathBuf> {
     let (profile_name, packages): (_, &[&str]) = match profile {
-        Profile::Quick => ("dev", &["--workspace"]),
+        Profile::Quick => ("dev", &["--workspace", LEAN]),
         Profile::Release => ("release", &RELEASE_PACKAGES),
         Profile::Dist => ("dist", &RELEASE_PACKAGES),
     };
@@ -197,7 +196,7 @@ pub fn compile(name: &str, profile: Profile) -> Result<PathBuf> {
 /// dependencies are shared with the tests.
 pub fn fuzz_targets() -> Result<PathBuf> {
     prepare()?;
-    let mut command = cargo_command(&["build", "--workspace", "--features", "duolog-fuzz/libfuzzer"]);
+    let mut command = cargo_command(&["build", "--workspace", LEAN, "--features", "duolog-fuzz/libfuzzer"]);
     command.env("RUSTC_WORKSPACE_WRAPPER", root().join("crates/testing/fuzz/instrument.sh"));
     command.args(["--bin", "fuzz_frame", "--bin", "fuzz_login", "--bin", "fuzz_remoting"]);
     command.args(["--bin", "fuzz_batch", "--bin", "fuzz_recovery"]);

@@ -33,9 +33,8 @@ pub fn run() -> Result<()> {
     step("paths that the docs name", || report(named_paths::check(&build::root(), &site::read_pages()?)))?;
     step("types and format of the console", console::lint)?;
     build::prepare()?;
-    step("clippy", || {
-        build::cargo(&["clippy", "--workspace", "--all-targets", build::WITH_CLOUD, "--", "-D", "warnings"])
-    })?;
+    // With the default features, this also builds and embeds the console as `cargo install` does.
+    step("clippy", || build::cargo(&["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
     step("generated docs", docs::check)
 }
 

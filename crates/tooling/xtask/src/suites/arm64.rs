@@ -36,7 +36,8 @@ pub fn run() -> Result<()> {
 
     let mut tests = emulating(test::nextest()?);
     cross_compiling(&mut tests, &rocksdb).args(["nextest", "run", "--tests", "--target", TARGET, "--filterset", TESTS]);
-    build::run(tests.arg("--package=duolog-server").args(FORMAT_PACKAGES.map(|name| format!("--package={name}"))))?;
+    tests.args(["--package=duolog-server", build::LEAN]);
+    build::run(tests.args(FORMAT_PACKAGES.map(|name| format!("--package={name}"))))?;
 
     // The server's tests have built it.
     let server = build::target_dir().join(TARGET).join("debug").join(build::SERVER);

@@ -101,7 +101,7 @@ fn compile(part: Part) -> Result<(PathBuf, PathBuf)> {
     // A release cannot omit its flush.
     build::prepare()?;
     build::console::bundle()?;
-    let command = ["build", "--workspace", "--bin", build::SERVER, "--bin", build::CHAOS_RUNNER];
+    let command = ["build", "--workspace", build::LEAN, "--bin", build::SERVER, "--bin", build::CHAOS_RUNNER];
     build::cargo(&[&command[..], &build::OPTIMIZED].concat())?;
     Ok((Profile::Quick.dir().join(build::SERVER), Profile::Quick.dir().join(build::CHAOS_RUNNER)))
 }

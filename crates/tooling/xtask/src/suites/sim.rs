@@ -60,7 +60,7 @@ fn compile(options: &Options) -> Result<PathBuf> {
         (false, false) => &build::OPTIMIZED,
     };
     build::prepare()?;
-    build::cargo(&[&["build", "--workspace", "--bin", SIM], profile].concat())?;
+    build::cargo(&[&["build", "--workspace", build::LEAN, "--bin", SIM], profile].concat())?;
     Ok(options.build.profile().dir().join(SIM))
 }
 

@@ -33,7 +33,7 @@ pub fn run(options: &Options) -> Result<()> {
         build::compile(build::SERVER, build::Profile::Quick)?;
     }
     let mut command = build::build_command(nextest);
-    command.args(["nextest", "run", "--tests"]).args(selection);
+    command.args(["nextest", "run", "--tests", build::LEAN]).args(selection);
     let is_uncaptured = |argument: &String| matches!(argument.as_str(), "--nocapture" | "--no-capture");
     if options.rest.iter().any(is_uncaptured) {
         // The tests then run one at a time.
