@@ -146,6 +146,12 @@ static VERSION_TEXT: LazyLock<String> = LazyLock::new(|| {
     quick_build_notice(VERSION).map_or_else(|| VERSION.to_owned(), |notice| format!("{VERSION}\n{notice}"))
 });
 
+/// The definition of all commands and flags.
+#[must_use]
+pub fn command() -> clap::Command {
+    Cli::command()
+}
+
 /// Runs the command in the arguments of the process.
 pub fn main() -> ExitCode {
     let command = match Cli::try_parse() {
@@ -218,7 +224,7 @@ fn print_usage(error: &clap::Error) -> ExitCode {
 
 fn completion(shell: Shell) -> anyhow::Result<Exit> {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "duolog", &mut script);
+    clap_complete::generate(shell, &mut command(), "duolog", &mut script);
     print(&script)
 }
 

@@ -2,4 +2,5 @@
 
 mod cluster_power_loss;
 mod preload;
+mod released_names;
 mod target;

@@ -37,6 +37,7 @@ mod monitoring;
 mod node_certificates;
 mod operators;
 mod profiles;
+mod released_names;
 mod remoting;
 mod restored_cluster;
 mod share_commands;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::common::{Cluster, Layout};
 
-#[test]
-fn documented_metrics_match_served() {
+/// The names of all metrics that a node serves.
+pub fn served() -> BTreeSet<String> {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
     // Partition metrics and error-labelled metrics appear only after some traffic.
     let mut client = cluster.node(0).client();
@@ -32,14 +32,18 @@ fn documented_metrics_match_served() {
     for name in ["process_resident_memory_bytes", "process_open_fds", "process_threads", "process_start_time_seconds"] {
         assert!(cluster.node(0).metric(name) > 0, "{name}");
     }
+    served.union(&typed).cloned().collect()
+}
 
+#[test]
+fn documented_metrics_match_served() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/metrics.md");
     let text = std::fs::read_to_string(path).expect("docs/reference/metrics.md");
     // The first cell of a table row holds the name in backticks.
     let cells = text.lines().filter_map(|line| line.strip_prefix('|')?.split('|').next());
     let quoted = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));
     let documented: BTreeSet<String> = quoted.map(str::to_owned).collect();
-    let all: BTreeSet<String> = served.union(&typed).cloned().collect();
+    let all = served();
     let missing: Vec<&String> = all.difference(&documented).collect();
     let gone: Vec<&String> = documented.difference(&all).collect();
     assert_eq!((missing, gone), (vec![], vec![]), "served and not documented, documented and not served");
