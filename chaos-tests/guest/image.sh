@@ -10,6 +10,7 @@ set -euo pipefail
 (($# >= 2)) || { sed -n 4,6p "$0" >&2 && exit 2; }
 mkdir -p "$1"
 overlay=$(realpath "$2")
+installers=$(realpath "$(dirname "$0")/../../crates/tooling/install")
 cd "$1"
 shift 2
 PATH=$PATH:/usr/sbin
@@ -20,8 +21,7 @@ for need in qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils mmdebstrap mk
 done
 if ((${#missing[@]} > 0)); then
   { [ "$(id -u)" = 0 ] && command -v apt-get > /dev/null; } || { echo "Install these packages: ${missing[*]}" >&2 && exit 1; }
-  apt-get update
-  DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends "${missing[@]}"
+  "$installers/apt.sh" "${missing[@]}"
 fi
 
 packages=$(IFS=, && echo "base-files,bash,dash,coreutils,mount,util-linux,busybox-static,kmod,linux-image-cloud-amd64${1:+,$*}")

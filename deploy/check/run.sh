@@ -2,6 +2,7 @@
 # Installs the tools, and runs check.py. Usage: run.sh [--binary PATH] [--chaos-runner PATH] [files] [monitoring] [systemd] [compose] [helm] [docker] [kubelet]
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
+installers=$here/../../crates/tooling/install
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/duolog/deploy-check
 
 fail() { echo "$1" >&2 && exit 1; }
@@ -16,14 +17,12 @@ for need in ip:iproute2 nsenter:util-linux openssl ssh:openssh-client systemd-an
 done
 if [ ${#missing[@]} -gt 0 ]; then
   { [ "$(id -u)" = 0 ] && command -v apt-get > /dev/null; } || fail "Install these packages: ${missing[*]}"
-  apt-get update
-  DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends "${missing[@]}"
+  "$installers/apt.sh" "${missing[@]}"
 fi
 
 if ! is_current tools conda-packages.txt; then
-  command -v micromamba > /dev/null || fail "Install micromamba. It downloads the tools in conda-packages.txt."
   rm -rf "$cache/tools"
-  micromamba create --yes --quiet --override-channels --channel conda-forge --prefix "$cache/tools" --file "$here/conda-packages.txt"
+  "$installers/conda-forge.sh" "$cache/tools" --file "$here/conda-packages.txt"
   cp "$here/conda-packages.txt" "$cache/tools/.manifest"
 fi
 

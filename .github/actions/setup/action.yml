@@ -11,8 +11,7 @@ runs:
     - name: Install the packages, and the Rust version of Cargo.toml
       shell: bash
       run: |
-        sudo apt-get update
-        sudo apt-get install --yes --no-install-recommends g++ libclang-dev libssl-dev make patchelf pkg-config kcat
+        crates/tooling/install/apt.sh g++ libclang-dev libssl-dev make patchelf pkg-config kcat
         version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
         rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
         rustup default "$version"

@@ -91,8 +91,7 @@ def rust(directory):
 def conda(name, packages):
     """Returns a directory with the packages of conda-forge that a file lists."""
     def download(directory):
-        run("micromamba", "create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge", "--prefix", directory / "env",
-            "--file", packages)
+        run(ROOT / "../../crates/tooling/install/conda-forge.sh", directory / "env", "--file", packages)
 
     return cached(name, packages, download) / "env"
 

@@ -32,12 +32,7 @@ secret=$(printf '5ec2%.0s' {1..16})
 
 install() {
   command -v curl > /dev/null || die "curl, version 7.75 or newer, is not installed: there is no \`curl\` on the PATH"
-  [ ! -e "$prefix/.complete" ] || return 0
-  command -v micromamba > /dev/null || die "micromamba is not installed: there is no \`micromamba\` on the PATH"
-  echo "fetching $prefix with micromamba" >&2
-  rm -rf "$prefix"
-  micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$server=$version" >&2
-  touch "$prefix/.complete"
+  "$here/../../../crates/tooling/install/conda-forge.sh" "$prefix" "$server=$version"
 }
 
 environment() {

@@ -66,6 +66,10 @@ pub fn program(name: &str, version: &str) -> Result<PathBuf> {
         .with_context(|| format!("{name} is missing: install version {version}, or micromamba, which downloads it"))
 }
 
+pub fn shellcheck() -> Result<PathBuf> {
+    program("shellcheck", "0.11.0")
+}
+
 /// Compiles the program of a crate into the cache, once and without optimization. `options` are those of `cargo install`.
 pub fn compile(name: &str, version: &str, options: &[&str]) -> Result<PathBuf> {
     let prefix = super::cache_dir()?.join(format!("{name}-{version}-compiled"));
@@ -80,26 +84,18 @@ pub fn compile(name: &str, version: &str, options: &[&str]) -> Result<PathBuf> {
 }
 
 /// Installs a package of conda-forge into `prefix`, if micromamba is installed. Returns whether the package is there.
-///
-/// After an interruption, micromamba reuses the files that it has downloaded.
 pub fn download(package: &str, version: &str, prefix: &Path) -> Result<bool> {
-    let marker = prefix.join(".complete");
-    if marker.exists() || !is_on_path("micromamba") {
-        return Ok(marker.exists());
+    let mut command = installer("conda-forge.sh");
+    if !is_on_path("micromamba") {
+        // The caller has another way, or names the remedy itself.
+        command.stderr(Stdio::null());
     }
-    eprintln!("downloading {package} {version} from conda-forge into {}", prefix.display());
-    if prefix.exists() {
-        fs::remove_dir_all(prefix).with_context(|| format!("cannot delete the incomplete {}", prefix.display()))?;
-    }
-    let mut command = Command::new("micromamba");
-    command.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
-    let status = command.arg(prefix).arg(format!("{package}={version}")).stdin(Stdio::null()).status()?;
-    if status.success() {
-        fs::write(marker, "")?;
-    } else {
-        eprintln!("micromamba failed ({status})");
-    }
-    Ok(status.success())
+    Ok(command.arg(prefix).arg(format!("{package}={version}")).status().context("cannot run conda-forge.sh")?.success())
+}
+
+/// A script of `crates/tooling/install`, which the test suites in other languages use too.
+fn installer(name: &str) -> Command {
+    Command::new(super::root().join("crates/tooling/install").join(name))
 }
 
 /// Installs the missing tools with apt-get: on a terminal after a confirmation, and otherwise only as root.
@@ -137,9 +133,8 @@ fn install(tools: &[&Tool]) -> Result<()> {
     };
     if may_install {
         eprintln!("installing {packages}");
-        let apt = format!("{sudo}env DEBIAN_FRONTEND=noninteractive apt-get");
-        let script = format!("{apt} update; {apt} install --yes --no-install-recommends {packages}");
-        Command::new("sh").args(["-c", &script]).stdin(Stdio::null()).stdout(io::stderr()).status()?;
+        // The caller reports the packages that are still missing.
+        installer("apt.sh").args(packages.split(' ')).status().context("cannot run apt.sh")?;
     }
     Ok(())
 }
@@ -190,7 +185,7 @@ pub fn is_on_path(program: &str) -> bool {
     find_on_path(program).is_some()
 }
 
-fn find_on_path(program: &str) -> Option<PathBuf> {
+pub fn find_on_path(program: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     env::split_paths(&path).map(|dir| dir.join(program)).find(|file| file.is_file())
 }
@@ -223,7 +218,32 @@ fn has_libclang() -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
+
+    #[test]
+    fn apt_is_repeated_while_it_is_locked() {
+        // The first attempt of each command finds a lock. The second installation fails for another reason.
+        const APT_GET: &str = "echo \"$1\" >> calls\n\
+            [ $(grep -c \"$1\" calls) = 2 ] || { echo 'E: Could not get lock /lock' >&2; exit 100; }\n\
+            [ $1 = update ] || { echo 'E: Unable to locate package' >&2; exit 100; }";
+        let dir = env::temp_dir().join(format!("duolog-apt-{}", std::process::id()));
+        fs::create_dir(&dir).unwrap();
+        for (program, script) in [("apt-get", APT_GET), ("sudo", "exec \"$@\"")] {
+            fs::write(dir.join(program), format!("#!/bin/sh\n{script}")).unwrap();
+            fs::set_permissions(dir.join(program), fs::Permissions::from_mode(0o755)).unwrap();
+        }
+        let path = format!("{}:{}", dir.display(), env::var("PATH").unwrap());
+        let output = installer("apt.sh").arg("g++").env("PATH", path).current_dir(&dir).output().unwrap();
+        let calls = fs::read_to_string(dir.join("calls")).unwrap();
+        fs::remove_dir_all(dir).unwrap();
+
+        assert_eq!(calls, "update\nupdate\ninstall\ninstall\n");
+        let waiting = "waiting for apt's lock: Could not get lock /lock\n";
+        assert_eq!(String::from_utf8_lossy(&output.stderr), format!("{waiting}{waiting}E: Unable to locate package\n"));
+        assert_eq!(output.status.code(), Some(100));
+    }
 
     #[test]
     fn instructions_name_the_packages_of_each_distribution() {

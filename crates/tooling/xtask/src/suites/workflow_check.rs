@@ -8,6 +8,6 @@ use crate::build::{self, tools};
 
 pub fn run() -> Result<()> {
     let mut command = Command::new(tools::program("actionlint", "1.7.12")?);
-    command.arg("-shellcheck").arg(tools::program("shellcheck", "0.11.0")?).current_dir(build::root());
+    command.arg("-shellcheck").arg(tools::shellcheck()?).current_dir(build::root());
     build::run(&mut command)
 }

@@ -1,4 +1,4 @@
-//! The RocksDB library of all profiles: the system's, conda-forge's, or one that is compiled here (ADR 0040).
+//! The RocksDB library of all profiles: conda-forge's, or else one that is compiled here (ADR 0040).
 //!
 //! The result is `.cargo/rocksdb.toml`, which `.cargo/config.toml` includes. So plain cargo commands link the same library.
 
@@ -10,10 +10,6 @@ use std::{env, fs};
 use anyhow::{Context, Result};
 
 use crate::build::{self, tools};
-
-/// Where system packages put the library.
-const SYSTEM_DIRS: [&str; 5] =
-    ["/usr/local/lib", "/usr/lib", "/usr/lib64", "/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu"];
 
 /// Points cargo at a library of exactly the version that the `rocksdb` crate binds.
 ///
@@ -58,13 +54,6 @@ fn version() -> Result<String> {
 
 fn library_dir() -> Result<PathBuf> {
     let version = version()?;
-    let has_version = |dir: &PathBuf| {
-        let library = dir.join("librocksdb.so").canonicalize();
-        library.is_ok_and(|library| library.ends_with(format!("librocksdb.so.{version}")))
-    };
-    if let Some(dir) = SYSTEM_DIRS.iter().map(PathBuf::from).find(has_version) {
-        return Ok(dir);
-    }
     let cache = build::cache_dir()?;
     let _lock = lock(&cache).with_context(|| format!("cannot write to {}", cache.display()))?;
     let (prefix, compiled) = (download_dir()?, cache.join(format!("rocksdb-{version}-compiled")));
