@@ -6,10 +6,11 @@
 mod ports;
 
 use std::fs::File;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 
 use crate::build::{self, Profile, ProfileArgs, console, disk, rocksdb, toolchains, tools};
@@ -78,12 +79,8 @@ pub fn up(options: &UpOptions) -> Result<()> {
 
 /// Reports a busy port before the build, which takes minutes.
 fn check_ports(options: &UpOptions) -> Result<()> {
-    let dir = match &options.directory.data_dir {
-        Some(dir) => dir.into(),
-        None => build::user_dir("XDG_DATA_HOME", ".local/share")?.join("dev"),
-    };
-    // A running cluster locks its directory, and holds the ports itself.
-    if options.free_ports || File::open(dir).is_ok_and(|dir| dir.try_lock_shared().is_err()) {
+    // A running cluster holds the ports itself.
+    if options.free_ports || is_running(&options.directory.path()?) {
         return Ok(());
     }
     for id in 0..options.nodes.parse()? {
@@ -92,18 +89,36 @@ fn check_ports(options: &UpOptions) -> Result<()> {
     Ok(())
 }
 
-/// Uses the newest binary, so that it also works while the sources do not compile.
+/// A running cluster locks its directory.
+fn is_running(dir: &Path) -> bool {
+    File::open(dir).is_ok_and(|dir| dir.try_lock_shared().is_err())
+}
+
+/// Builds and installs nothing. It uses the newest binary of this checkout, or else the one on the PATH.
 pub fn down(directory: &DirectoryArgs) -> Result<()> {
     let binaries = [Profile::Quick, Profile::Release].map(|profile| profile.dir().join(build::SERVER));
     let newest = binaries.into_iter().filter_map(|path| Some((path.metadata().ok()?.modified().ok()?, path))).max();
-    let binary = match newest {
-        Some((_, binary)) => binary,
-        None => build::binary(build::SERVER, Profile::Quick)?,
-    };
-    build::exec(Command::new(binary).args(["dev", "stop"]).args(directory.option()))
+    if let Some(binary) = newest.map(|(_, binary)| binary).or_else(|| tools::find_on_path(build::SERVER)) {
+        return build::exec(Command::new(binary).args(["dev", "stop"]).args(directory.option()));
+    }
+    let dir = directory.path()?;
+    ensure!(
+        !is_running(&dir),
+        "a cluster is running in {}, and this checkout has no binary: run `duolog dev stop` with the one that started it",
+        dir.display()
+    );
+    println!("no cluster is running in {}", dir.display());
+    Ok(())
 }
 
 impl DirectoryArgs {
+    fn path(&self) -> Result<PathBuf> {
+        match &self.data_dir {
+            Some(dir) => Ok(dir.into()),
+            None => Ok(build::user_dir("XDG_DATA_HOME", ".local/share")?.join("dev")),
+        }
+    }
+
     fn option(&self) -> Option<String> {
         self.data_dir.as_ref().map(|dir| format!("--data-dir={dir}"))
     }
