@@ -52,8 +52,8 @@ enum Command {
     Test(test::Options),
     /// Test the web console in headless Chromium against real clusters.
     ConsoleTest(console::TestOptions),
-    /// Check formatting, clippy, dependencies, layering and the project's rules.
-    Lint,
+    /// Check formatting, clippy, dependencies, layering, the project's rules, and new files in other languages.
+    Lint(lint::Options),
     /// Check the dependencies against RustSec's advisories. It needs an internet connection.
     Advisories,
     /// Inject faults into real nodes under load, then check the client history.
@@ -116,7 +116,7 @@ fn run(command: Command) -> Result<()> {
         Command::Soak(options) => soak::run(&options),
         Command::Test(options) => test::run(&options),
         Command::ConsoleTest(options) => console::test(&options),
-        Command::Lint => lint::run(),
+        Command::Lint(options) => lint::run(&options),
         Command::Advisories => lint::deny::check(&["advisories"]),
         Command::Chaos(options) => chaos::run(&options),
         Command::PowerCuts(options) => power_cuts::run(&options),

@@ -39,11 +39,10 @@ pub fn run() -> Result<()> {
 }
 
 pub fn read_pages() -> Result<Pages> {
-    let (root, mut git) = (build::root(), Command::new("git"));
-    git.args(["ls-files", "--cached", "--others", "--exclude-standard", "*.md"]).current_dir(&root);
     let mut pages = Pages::new();
-    for path in build::output(&mut git)?.lines().filter(|path| root.join(path).exists()) {
-        pages.insert(path.into(), fs::read_to_string(root.join(path)).with_context(|| format!("cannot read {path}"))?);
+    for path in build::files()?.into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "md")) {
+        let text = fs::read_to_string(build::root().join(&path));
+        pages.insert(path.clone(), text.with_context(|| format!("cannot read {}", path.display()))?);
     }
     Ok(pages)
 }

@@ -9,6 +9,8 @@ use clap::Args;
 
 use crate::build::{self, Profile, run, toolchains, tools};
 
+const WEB: &str = "crates/console/web";
+
 #[derive(Args)]
 pub struct TestOptions {
     /// Run only the tests that `.ci/run` runs.
@@ -33,6 +35,12 @@ pub fn bundle() -> Result<()> {
 /// Checks the formatting, and the types against `docs/reference/openapi.json`.
 pub fn lint() -> Result<()> {
     run(npm(Packages::All)?.args(["run", "--silent", "lint"]))
+}
+
+/// The path of a program among the console's development packages.
+pub fn program(name: &str) -> Result<PathBuf> {
+    npm(Packages::All)?;
+    Ok(build::root().join(WEB).join("node_modules/.bin").join(name))
 }
 
 /// Runs the browser tests. They start their own clusters.
@@ -67,7 +75,7 @@ enum Packages {
 fn npm(packages: Packages) -> Result<Command> {
     toolchains::NODE.ensure()?;
     tools::ensure(&[tools::NPM])?;
-    let dir = build::root().join("crates/console/web");
+    let dir = build::root().join(WEB);
     let command = || {
         let mut command = Command::new("npm");
         // The standard output of some xtask commands is a path that scripts read.

@@ -48,6 +48,19 @@ pub fn target_dir() -> PathBuf {
     root().join(env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
+/// The files of the checkout that git does not ignore, relative to [`root`]. A tree without a repository works too.
+pub fn files() -> Result<Vec<PathBuf>> {
+    let mut git = Command::new("git");
+    if !root().join(".git").exists() {
+        let empty = target_dir().join("empty.git");
+        run(Command::new("git").args(["init", "--quiet", "--bare"]).arg(&empty))?;
+        git.arg("--git-dir").arg(empty).arg("--work-tree=.");
+    }
+    let listing =
+        output(git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]).current_dir(root()))?;
+    Ok(listing.split_terminator('\0').map(PathBuf::from).filter(|file| root().join(file).is_file()).collect())
+}
+
 /// `duolog` in the user's cache directory.
 pub fn cache_dir() -> Result<PathBuf> {
     user_dir("XDG_CACHE_HOME", ".cache")

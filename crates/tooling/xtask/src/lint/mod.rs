@@ -8,15 +8,28 @@ mod imports;
 mod layering;
 mod named_paths;
 mod named_tests;
+mod new_files;
 mod sources;
 
 use anyhow::{Result, bail};
+use clap::Args;
 
 use crate::build::{self, console, metadata};
 use crate::{docs, site};
 
+#[derive(Args)]
+pub struct Options {
+    /// Check only the new files in Python, shell, JavaScript, TypeScript, Go and Java. That compiles no Rust.
+    #[arg(long)]
+    new_files: bool,
+}
+
 /// Runs the checks that compile nothing first.
-pub fn run() -> Result<()> {
+pub fn run(options: &Options) -> Result<()> {
+    step("new files in other languages", || report(new_files::check()?))?;
+    if options.new_files {
+        return Ok(());
+    }
     step("format", || build::cargo(&["fmt", "--all", "--check"]))?;
     let (metadata, sources) = (metadata::load_members()?, sources::load()?);
     step("layering", || report(layering::check(&metadata)))?;
