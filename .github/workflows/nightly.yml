@@ -19,7 +19,8 @@ jobs:
           - { name: seeds, steps: seeds determinism }
           - { name: deploy, steps: deploy, prefix: 'sudo -E env "PATH=$PATH"' }
           - { name: power-cuts, steps: power-cuts, prefix: 'sudo -E env "PATH=$PATH"' }
-          - { name: others, steps: "--except conformance,bucket,bugs,seeds,determinism,deploy,power-cuts" }
+          - { name: install, steps: install }
+          - { name: others, steps: "--except conformance,bucket,bugs,seeds,determinism,deploy,power-cuts,install" }
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:

@@ -20,7 +20,8 @@ use clap::{Parser, Subcommand};
 
 use crate::build::console;
 use crate::suites::{
-    arm64, bench, bucket_test, chaos, conformance, deploy_check, fuzz, power_cuts, sim, soak, test, workflow_check,
+    arm64, bench, bucket_test, chaos, conformance, deploy_check, fuzz, install_check, power_cuts, sim, soak, test,
+    workflow_check,
 };
 
 #[derive(Parser)]
@@ -48,6 +49,8 @@ enum Command {
     Publish(publish::Options),
     /// Check the files in deploy/, and run the clusters that they describe in network namespaces.
     DeployCheck(deploy_check::Options),
+    /// Install the last commit with `cargo install`, delete its sources, and test the installed programs.
+    InstallCheck,
     /// Run all fast tests.
     Test(test::Options),
     /// Test the web console in headless Chromium against real clusters.
@@ -113,6 +116,7 @@ fn run(command: Command) -> Result<()> {
         Command::Release(options) => release::run(&options),
         Command::Publish(options) => publish::run(&options),
         Command::DeployCheck(options) => deploy_check::run(&options),
+        Command::InstallCheck => install_check::run(),
         Command::Soak(options) => soak::run(&options),
         Command::Test(options) => test::run(&options),
         Command::ConsoleTest(options) => console::test(&options),

@@ -1,5 +1,5 @@
 //! The cargo features of the quick build: they are equal for every selection.
-//! A release lacks the features for tests, and has the cloud back ends.
+//! A release lacks the features for tests. A plain `cargo install` has the console and the cloud back ends.
 
 use std::collections::BTreeSet;
 
@@ -9,21 +9,36 @@ use crate::build;
 
 /// The features that a release must not have. That of tokio includes the test clock.
 const FOR_TESTS: [&str; 2] = ["test-util", "injected-bugs"];
+/// The packages and features that an installed server has, and the quick build lacks.
+const OF_THE_PRODUCT: [(&str, &str); 2] = [("duolog-bucket", "cloud"), ("duolog-console", "embed")];
 
 pub fn check() -> Result<Vec<String>> {
     let tree = |selection: &[&str]| {
         build::cargo_output(&[&["tree", "--quiet", "--prefix=none", "--format={p}|{f}"], selection].concat())
     };
-    let mut problems = compare(&tree(&["--workspace"])?, &tree(&["--package", build::FEATURES_PACKAGE])?);
-    let release = tree(&[&["--edges=no-dev"], &build::RELEASE_PACKAGES[..]].concat())?;
-    problems.extend(test_code(&release));
-    if !parse(&release)
-        .iter()
-        .any(|(package, features)| package.starts_with("duolog-bucket ") && features.contains("cloud"))
-    {
-        problems.push("a release lacks the feature cloud of duolog-bucket: correct WITH_CLOUD".to_owned());
-    }
+    let quick = tree(&["--workspace", build::LEAN])?;
+    let mut problems = compare(&quick, &tree(&["--package", build::FEATURES_PACKAGE])?);
+    problems.extend(test_code(&tree(&[&["--edges=no-dev"], &build::RELEASE_PACKAGES[..]].concat())?));
+    problems.extend(product_features(&tree(&["--edges=no-dev", "--package=duolog-server"])?, &quick));
     Ok(problems)
+}
+
+fn product_features(installed: &str, quick: &str) -> Vec<String> {
+    let mut problems = Vec::new();
+    for (name, feature) in OF_THE_PRODUCT {
+        let is_in = |tree| {
+            parse(tree).iter().any(|(package, features)| {
+                package.split(' ').next() == Some(name) && features.split(',').any(|enabled| enabled == feature)
+            })
+        };
+        if !is_in(installed) {
+            problems.push(format!("`cargo install` lacks {feature} of {name}: make it a default of duolog-server"));
+        }
+        if is_in(quick) {
+            problems.push(format!("the quick build has {feature} of {name}: set default-features = false"));
+        }
+    }
+    problems
 }
 
 fn test_code(release: &str) -> Vec<String> {
@@ -61,6 +76,15 @@ mod tests {
             test_code("tokio v1|rt\nduolog-state v1 (/x)|test-util\nduolog-raft v1 (/x)|injected-bugs").len(),
             2
         );
+    }
+
+    #[test]
+    fn only_an_installed_server_has_the_features_of_the_product() {
+        let whole = "duolog-bucket v1 (/x)|cloud\nduolog-console v1 (/x)|embed";
+        let lean = "duolog-bucket v1 (/x)|\nduolog-console v1 (/x)|";
+        assert_eq!(product_features(whole, lean), Vec::<String>::new());
+        assert_eq!(product_features(lean, lean).len(), 2);
+        assert_eq!(product_features(whole, whole).len(), 2);
     }
 
     #[test]

@@ -7,6 +7,7 @@ pub mod chaos;
 pub mod conformance;
 pub mod deploy_check;
 pub mod fuzz;
+pub mod install_check;
 pub mod power_cuts;
 pub mod sim;
 pub mod soak;

@@ -88,6 +88,7 @@ pub fn all(parts: &[String], injected_bugs: &[String], prebuilt: &Prebuilt) -> V
         Step::new("test/workspace", "test"),
         Step::new("test/bench", "test --package bench"),
         Step::new("arm64", "arm64"),
+        Step::new("install", "install-check"),
     ];
     steps.extend(of_server(parts, prebuilt));
     // These build their own server: a release cannot omit its flush, and the quick build is too slow for an emulated CPU.
