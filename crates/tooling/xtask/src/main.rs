@@ -20,7 +20,8 @@ use clap::{Parser, Subcommand};
 
 use crate::build::console;
 use crate::suites::{
-    arm64, bench, bucket_test, chaos, conformance, deploy_check, fuzz, power_cuts, sim, soak, test, workflow_check,
+    arm64, bench, bucket_test, chaos, conformance, deploy_check, fuzz, install_check, power_cuts, sim, soak, test,
+    workflow_check,
 };
 
 #[derive(Parser)]
@@ -48,12 +49,14 @@ enum Command {
     Publish(publish::Options),
     /// Check the files in deploy/, and run the clusters that they describe in network namespaces.
     DeployCheck(deploy_check::Options),
+    /// Install the last commit with `cargo install`, delete its sources, and test the installed programs.
+    InstallCheck,
     /// Run all fast tests.
     Test(test::Options),
     /// Test the web console in headless Chromium against real clusters.
     ConsoleTest(console::TestOptions),
-    /// Check formatting, clippy, dependencies, layering and the project's rules.
-    Lint,
+    /// Check formatting, clippy, dependencies, layering, the project's rules, and new files in other languages.
+    Lint(lint::Options),
     /// Check the dependencies against RustSec's advisories. It needs an internet connection.
     Advisories,
     /// Inject faults into real nodes under load, then check the client history.
@@ -113,10 +116,11 @@ fn run(command: Command) -> Result<()> {
         Command::Release(options) => release::run(&options),
         Command::Publish(options) => publish::run(&options),
         Command::DeployCheck(options) => deploy_check::run(&options),
+        Command::InstallCheck => install_check::run(),
         Command::Soak(options) => soak::run(&options),
         Command::Test(options) => test::run(&options),
         Command::ConsoleTest(options) => console::test(&options),
-        Command::Lint => lint::run(),
+        Command::Lint(options) => lint::run(&options),
         Command::Advisories => lint::deny::check(&["advisories"]),
         Command::Chaos(options) => chaos::run(&options),
         Command::PowerCuts(options) => power_cuts::run(&options),
