@@ -19,6 +19,7 @@ const VALUE_BYTES_MAX: usize = 256 << 20;
 const VALUE_BYTES_USUAL: usize = 144;
 
 /// A type that is stored or replicated. If a level changes its fields, it overrides both methods.
+/// `legacy` does that for the types that differ at levels 1 and 2.
 ///
 /// Only the level may select an encoding. bincode is positional, so a failed decode says nothing about the version.
 pub trait Versioned: Serialize + DeserializeOwned {
@@ -27,8 +28,7 @@ pub trait Versioned: Serialize + DeserializeOwned {
 
     /// Appends the value as a level has it.
     fn write(&self, _level: FeatureLevel, bytes: &mut Vec<u8>) {
-        bincode::serde::encode_into_std_write(self, bytes, bincode::config::standard())
-            .expect("plain structs and enums always encode into memory");
+        write_plain(self, bytes);
     }
 
     /// The inverse of [`Self::write`].
@@ -36,13 +36,65 @@ pub trait Versioned: Serialize + DeserializeOwned {
     /// # Errors
     /// `Undecodable` when the bytes are not exactly one value of the type.
     fn read(_level: FeatureLevel, body: &[u8]) -> Result<Self, StateError> {
+        Input::new(Self::NAME, body).take_last()
+    }
+}
+
+/// Appends a value as serde describes it.
+pub(crate) fn write_plain<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
+    bincode::serde::encode_into_std_write(value, bytes, bincode::config::standard())
+        .expect("plain structs and enums always encode into memory");
+}
+
+/// The unread bytes of a value.
+#[derive(Clone, Copy)]
+pub(crate) struct Input<'a> {
+    /// The name of the value's type.
+    what: &'static str,
+    rest: &'a [u8],
+}
+
+impl<'a> Input<'a> {
+    pub(crate) fn new(what: &'static str, body: &'a [u8]) -> Self {
+        Self { what, rest: body }
+    }
+
+    /// Reads the next part, as serde describes it.
+    pub(crate) fn take<T: DeserializeOwned>(&mut self) -> Result<T, StateError> {
         let config = bincode::config::standard().with_limit::<VALUE_BYTES_MAX>();
-        let (value, used) = bincode::serde::decode_from_slice(body, config)
-            .map_err(|error| undecodable::<Self>(decode_error(&error)))?;
-        if used != body.len() {
-            return Err(undecodable::<Self>(&format!("{} bytes follow the value", body.len() - used)));
-        }
+        let (value, used) = bincode::serde::decode_from_slice(self.rest, config)
+            .map_err(|error| undecodable(self.what, decode_error(&error)))?;
+        self.rest = &self.rest[used..];
         Ok(value)
+    }
+
+    /// Reads a part that nothing may follow.
+    pub(crate) fn take_last<T: DeserializeOwned>(mut self) -> Result<T, StateError> {
+        let value = self.take()?;
+        self.end()?;
+        Ok(value)
+    }
+
+    pub(crate) fn end(self) -> Result<(), StateError> {
+        match self.rest.len() {
+            0 => Ok(()),
+            count => Err(undecodable(self.what, &format!("{count} bytes follow the value"))),
+        }
+    }
+
+    /// The next byte, which stays unread.
+    pub(crate) fn peek(self) -> Option<u8> {
+        self.rest.first().copied()
+    }
+
+    /// Passes the byte that [`Self::peek`] has returned.
+    pub(crate) fn skip(&mut self) -> &mut Self {
+        self.rest = &self.rest[1..];
+        self
+    }
+
+    pub(crate) fn unknown_variant(self) -> StateError {
+        undecodable(self.what, "its level has no such variant")
     }
 }
 
@@ -65,7 +117,7 @@ pub fn encode<T: Versioned>(value: &T, level: FeatureLevel) -> Vec<u8> {
 /// # Errors
 /// `TooOld`; `Undecodable` when the bytes are not exactly one value of the type.
 pub fn decode<T: Versioned>(bytes: &[u8]) -> Result<T, StateError> {
-    let (level, body) = split(bytes).ok_or_else(|| undecodable::<T>("no valid header"))?;
+    let (level, body) = split(bytes).ok_or_else(|| undecodable(T::NAME, "no valid header"))?;
     level.check(T::NAME)?;
     T::read(level, body)
 }
@@ -73,8 +125,8 @@ pub fn decode<T: Versioned>(bytes: &[u8]) -> Result<T, StateError> {
 /// The level of an encoded value, and what [`Versioned::write`] has appended.
 pub(crate) fn split(bytes: &[u8]) -> Option<(FeatureLevel, &[u8])> {
     let (level, body) = bytes.split_first()?;
-    // The level of the directory or the backup was checked before, so a lower one is corruption.
-    let level = Some(FeatureLevel(*level)).filter(|level| *level >= FeatureLevel::FIRST)?;
+    // The level of the directory or the backup was checked before, so one that no release has is corruption.
+    let level = Some(FeatureLevel(*level)).filter(|level| !level.is_unreleased())?;
     #[cfg(feature = "test-util")]
     if level == FeatureLevel::REHEARSAL && level == FeatureLevel::highest() {
         let (length, body) = body.split_first_chunk()?;
@@ -94,8 +146,8 @@ fn decode_error(error: &bincode::error::DecodeError) -> &str {
     }
 }
 
-fn undecodable<T: Versioned>(reason: &str) -> StateError {
-    StateError::Undecodable { what: T::NAME, reason: reason.to_owned() }
+fn undecodable(what: &'static str, reason: &str) -> StateError {
+    StateError::Undecodable { what, reason: reason.to_owned() }
 }
 
 macro_rules! versioned {
@@ -139,8 +191,8 @@ mod tests {
     }
 
     #[test]
-    fn value_below_the_first_level_is_rejected() {
-        for level in 0..FeatureLevel::FIRST.0 {
+    fn value_of_a_level_that_no_release_has_is_rejected() {
+        for level in [0, 3, 4] {
             assert!(decode::<Sample>(&encode(&sample(), FeatureLevel(level))).unwrap_err().is_corruption());
         }
     }

@@ -54,6 +54,7 @@
 //!                 'a' tp[20] offset u64     the transaction that the marker at that offset aborted
 //!                 'c' length u16, group id, tp[20]   pending offset commits
 //!                 'p' producer id u64       a producer that commits offsets
+//!                 'z'                       the last pause for a backup, at feature level 1
 //! compaction      tp[20]                    progress of compaction
 //!                 tp[20] index u64 slot u32 rewritten batch
 //! queue_locks     tp[20] group id           owner of the lock

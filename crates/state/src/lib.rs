@@ -23,6 +23,7 @@ mod event;
 mod hash;
 pub mod keys;
 pub mod kinds;
+mod legacy;
 pub mod reader;
 pub mod rows;
 pub mod run;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use duolog_record::BatchFilter;
-use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerMember};
+use duolog_record::consumer_group::ConsumerGroupHeader;
 use duolog_record::group::{CommittedOffset, GroupMetadata};
-use duolog_types::bucket::{BucketState, ObjectId};
+use duolog_types::bucket::ObjectId;
 use duolog_types::split::{SplitIntent, Splits};
 use duolog_types::topology::Topology;
 use duolog_types::{
@@ -145,6 +145,7 @@ impl CatalogTopic {
                 remote.log.delete.on.disable=true, or keep them and stop uploads with remote.log.copy.disable=true",
             );
         }
+        let config = config.with_siphash_default(self.config.has_siphash_default());
         Ok(Self { config, was_compacted, ..self.clone() })
     }
 }
@@ -200,7 +201,7 @@ pub struct QuotasRow(pub ClientQuotas);
 /// A topic tombstone. It prevents reuse of the id, and data groups that missed the deletion find it here.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedTopic {
-    /// Its name, which another topic may have by now.
+    /// Its name, which another topic may have by now. It is empty if the topic was deleted at level 1 or 2.
     pub name: String,
     /// Catalog version of the deletion.
     pub version: u64,
@@ -509,9 +510,7 @@ pub struct LockRow {
 pub type CommittedOffsets = BTreeMap<duolog_types::TopicPartition, CommittedOffset>;
 
 versioned!(
-    BucketState,
     ObjectId,
-    CatalogTopic,
     FeatureLevel,
     Applied,
     MembershipRow,
@@ -522,7 +521,6 @@ versioned!(
     ClusterRow,
     Counter,
     UsedNumbers,
-    DeletedTopic,
     TopicDefaultsRow,
     ExpiryRow,
     RecoveryRow,
@@ -542,5 +540,4 @@ versioned!(
     DeliveryRow,
     LockRow,
     ConsumerGroupHeader,
-    ConsumerMember,
 );

@@ -73,10 +73,12 @@ pub struct BackupSummary {
     pub warnings: Vec<String>,
     /// The level that a build needs to read it.
     pub feature_level: FeatureLevel,
-    /// The broker groups that it lacks, ascending.
+    /// The broker groups that it lacks, ascending. The JSON of level 1 has neither this field nor the next.
+    #[serde(default)]
     pub missing_groups: Vec<BrokerGroupId>,
     /// Whether it may have records that the cluster has lost: another writer has left it, or it is the last one before a
     /// rebuild (ADR 0075). It never expires, and no backup builds on it.
+    #[serde(default)]
     pub is_adopted: bool,
 }
 

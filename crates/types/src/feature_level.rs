@@ -8,12 +8,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::version::VERSION;
 
-/// A feature level. A build supports all levels from [`FeatureLevel::FIRST`] to [`FeatureLevel::highest`].
+/// A feature level. A build runs at the levels from [`FeatureLevel::FIRST`] to [`FeatureLevel::highest`], and also opens the data of the
+/// [legacy](FeatureLevel::is_legacy) ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FeatureLevel(pub u8);
 
 impl FeatureLevel {
-    /// The level of version 0.1.0. Lower ones are those of development builds (ADR 0096).
+    /// The level of commit 92ad59df.
+    pub const ONE: Self = Self(1);
+    /// The level of commit 5a2cc7db. No release has level 3 or 4.
+    pub const TWO: Self = Self(2);
+    /// The level of commit dbbda3a7, and the lowest at which a cluster runs.
     pub const FIRST: Self = Self(5);
     /// The level after [`Self::FIRST`]. `docs/operations/upgrades.md` lists its changes.
     pub const SIX: Self = Self(6);
@@ -33,18 +38,52 @@ impl FeatureLevel {
         Self::LATEST
     }
 
-    /// Checks that this process supports the level of `subject`, such as a file or a cluster.
+    /// The levels whose data a release build opens, ascending.
+    pub fn all() -> impl Iterator<Item = Self> {
+        (0..=Self::LATEST.0).map(Self).filter(|level| !level.is_unreleased())
+    }
+
+    /// Whether it is level 1 or 2. This build opens their data and replays their logs, but proposes nothing at them.
+    #[must_use]
+    pub fn is_legacy(self) -> bool {
+        self == Self::ONE || self == Self::TWO
+    }
+
+    /// Whether only a development build can have written it.
+    #[must_use]
+    pub fn is_unreleased(self) -> bool {
+        self < Self::FIRST && !self.is_legacy()
+    }
+
+    /// The level at which a cluster continues that has this one. A legacy one skips level 5, whose release cannot read its rows.
+    #[must_use]
+    pub fn continued(self) -> Self {
+        if self.is_legacy() { Self::SIX } else { self }
+    }
+
+    /// Checks that this process opens the level of `subject`, such as a file.
     ///
     /// # Errors
-    /// The level is too low or too high.
+    /// `Obsolete`, `BuildTooOld`.
     pub fn check(self, subject: impl fmt::Display) -> Result<(), UnsupportedLevel> {
-        if self < Self::FIRST {
+        if self.is_unreleased() {
             return Err(UnsupportedLevel::Obsolete { subject: subject.to_string(), level: self });
         }
         if self > Self::highest() {
             return Err(UnsupportedLevel::BuildTooOld { subject: subject.to_string(), level: self });
         }
         Ok(())
+    }
+
+    /// Checks that this process can run beside `subject`, which is a node or a cluster at this level.
+    ///
+    /// # Errors
+    /// As [`Self::check`], and `StillRunning`.
+    pub fn check_peer(self, subject: impl fmt::Display) -> Result<(), UnsupportedLevel> {
+        if self.is_legacy() {
+            return Err(UnsupportedLevel::StillRunning { subject: subject.to_string(), level: self });
+        }
+        self.check(subject)
     }
 }
 
@@ -63,13 +102,22 @@ impl fmt::Display for FeatureLevel {
 /// Something has a level that this build does not support.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnsupportedLevel {
-    /// The level is below [`FeatureLevel::FIRST`].
+    /// No release has the level.
     #[error(
-        "{subject} is from an earlier development build (feature level {level}), but Duolog {VERSION} supports levels from {} on: \
-         use that build, or create a new cluster and copy the topics with `duolog link create`",
-        FeatureLevel::FIRST
+        "{subject} is from a development build (feature level {level}), whose data no release opens: use that build, or create a new \
+         cluster and copy the topics with `duolog link create`"
     )]
     Obsolete {
+        /// What has the level.
+        subject: String,
+        /// Its level.
+        level: FeatureLevel,
+    },
+    /// A running node has a legacy level.
+    #[error(
+        "{subject} runs at feature level {level}, from which there is no rolling upgrade: stop all nodes, then start each with this version"
+    )]
+    StillRunning {
         /// What has the level.
         subject: String,
         /// Its level.

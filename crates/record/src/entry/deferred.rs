@@ -86,6 +86,8 @@ pub enum Closing {
     RolledBack,
     /// The delayed message was recalled.
     Recalled,
+    /// Its transaction stayed unresolved. Only the logs of feature levels 1 and 2 have this.
+    GivenUp,
 }
 
 /// The end of a deferred message that never becomes visible.
@@ -180,6 +182,7 @@ impl Close {
         out.put_u8(match self.closing {
             Closing::RolledBack => 0,
             Closing::Recalled => 1,
+            Closing::GivenUp => 2,
         });
         out.put_bytes(0, 3);
         out.put_i64(self.keep_until.0);
@@ -190,6 +193,7 @@ impl Close {
         let closing = match body[12] {
             0 => Closing::RolledBack,
             1 => Closing::Recalled,
+            2 => Closing::GivenUp,
             _ => return Err("unknown close type"),
         };
         check_reserved(&body[13..16])?;

@@ -22,7 +22,7 @@ pub(super) enum Logins {
 }
 
 pub(super) fn init_user(context: &mut Context<'_>, name: &str, user: User) -> Result<Response, StateError> {
-    if reader::users(&context.tables)?.iter().any(|(_, row)| row.user.is_administrator()) {
+    if reader::users(&context.tables)?.iter().any(|(_, row)| row.user.is_administrator() || context.level.is_legacy()) {
         return Ok(Response::Unchanged);
     }
     let version = reader::user(&context.tables, name)?.map_or(0, |row| row.version);
@@ -78,7 +78,8 @@ pub(super) fn delete_user(context: &mut Context<'_>, name: &str) -> Result<Respo
 }
 
 pub(super) fn add_acls(context: &mut Context<'_>, acls: Vec<Acl>) -> Result<Response, StateError> {
-    if let Some(error) = acls.iter().find_map(|acl| acl.check_storable().err()) {
+    let is_exempt = |acl: &Acl| context.level.is_legacy() && acl.was_storable();
+    if let Some(error) = acls.iter().filter(|acl| !is_exempt(acl)).find_map(|acl| acl.check_storable().err()) {
         return Ok(Response::Invalid(error.to_string()));
     }
     let mut count = reader::acls(&context.tables)?.len();
@@ -104,7 +105,7 @@ pub(super) fn add_acls(context: &mut Context<'_>, acls: Vec<Acl>) -> Result<Resp
 pub(super) fn delete_acls(context: &mut Context<'_>, acls: &[Acl]) -> Result<Response, StateError> {
     let mut is_changed = false;
     for acl in acls {
-        if acl.check_storable().is_ok() && reader::has_acl(&context.tables, acl)? {
+        if (acl.was_storable() || acl.check_storable().is_ok()) && reader::has_acl(&context.tables, acl)? {
             context.tables.delete(TableId::Catalog, keys::acl(acl));
             is_changed = true;
         }

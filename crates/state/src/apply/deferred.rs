@@ -25,6 +25,7 @@ use super::context::Context;
 use crate::command::{CheckBack, DeferredCommand, Response};
 use crate::event::StateEvent;
 use crate::keys::TimerKind;
+use crate::legacy::GivenUpRow;
 use crate::rows::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
 use crate::tables::TableId;
 use crate::{StateError, keys, reader};
@@ -65,8 +66,7 @@ pub(super) fn make_visible(
     let tp = slot.partition;
     let address = payload.address;
     if let Some(row) = &before {
-        delete_timer(context, address, row);
-        remove_from_counts(context, row)?;
+        stop_waiting(context, address, row)?;
     }
     let reason = before.and_then(|row| row.state.waiting()).unwrap_or(DeferredReason::Half);
     let checks = before.map_or(0, |row| row.state.checks());
@@ -85,18 +85,25 @@ pub(super) fn close(context: &mut Context<'_>, tp: TopicPartition, close: Close)
     let Some(row) = reader::deferred(&context.tables, tp, address)?.filter(|row| row.state.waiting().is_some()) else {
         return Ok(());
     };
-    delete_timer(context, address, &row);
-    remove_from_counts(context, &row)?;
+    stop_waiting(context, address, &row)?;
     if row.has_light_queues {
         context.tables.delete(TableId::LightQueues, keys::light::deferred(tp, address));
     }
     match closing {
-        Closing::RolledBack => {
-            put(context, tp, address, &DeferredRow { state: DeferredState::RolledBack { keep_until }, ..row })
+        Closing::RolledBack | Closing::GivenUp => {
+            put(context, tp, address, &DeferredRow { state: DeferredState::RolledBack { keep_until }, ..row });
+            if closing == Closing::GivenUp && context.level.is_legacy() {
+                context.put(TableId::DeferredMessages, keys::deferred(tp, address), &GivenUpRow::new(row, keep_until));
+            }
         }
         Closing::Recalled => delete(context, tp, address),
     }
     Ok(())
+}
+
+fn stop_waiting(context: &mut Context<'_>, address: Address, row: &DeferredRow) -> Result<(), StateError> {
+    delete_timer(context, address, row);
+    if context.level.is_legacy() { Ok(()) } else { remove_from_counts(context, row) }
 }
 
 /// Deletes the rows that pinned the payloads of deleted consume queue rows.

@@ -70,7 +70,7 @@ pub(super) fn before_command(
         Command::Partitions(_) | Command::Split(_) => measure(context),
         Command::PartitionsBatch(commands) if !commands.is_empty() => measure(context),
         // The catalog has no records.
-        Command::Rebuild(now) if reader::cluster(&context.tables)?.is_none() => {
+        Command::Rebuild(now) if !context.level.is_legacy() && reader::cluster(&context.tables)?.is_none() => {
             // Without a survivor, the log is empty.
             let last = last.unwrap_or(Applied { term: Term(0), index: LogIndex(0) });
             add_pending(context, last, GapCause::Rebuild, TimestampMs(0))?;

@@ -18,6 +18,7 @@ mod context;
 mod deferred;
 mod groups;
 mod history;
+mod legacy;
 mod light;
 mod links;
 mod locks;
@@ -42,6 +43,7 @@ use crate::codec;
 use crate::command::{Command, Response};
 use crate::event::StateEvent;
 use crate::kinds::{AppliedEntry, EntryKind};
+use crate::legacy::PauseCommand;
 use crate::rows::{Applied, MembershipRow};
 use crate::run::{EntryValidator, RunBarrier};
 use crate::tables::{Overlay, TableId, TableWriter};
@@ -227,6 +229,9 @@ fn apply_entry(
     if matches!(entry.kind, EntryKind::Command | EntryKind::RunBarrier)
         && let Some((level, _)) = codec::split(&entry.body)
     {
+        if level.is_legacy() != context.level.is_legacy() {
+            legacy::choose_beginning(context, validator, level)?;
+        }
         context.raise_level(level).map_err(bad)?;
     }
     if let Some(last) = previous.filter(|previous| previous.term < entry.term) {
@@ -242,6 +247,11 @@ fn apply_entry(
         }
         EntryKind::Batches => batches::apply(context, validator, entry),
         EntryKind::Command => {
+            if context.level.is_legacy()
+                && let Some(command) = PauseCommand::decode(&entry.body)
+            {
+                return legacy::apply_pause(context, &command);
+            }
             let command = Command::decode(&entry.body).map_err(bad)?;
             loss::before_command(context, previous, &command)?;
             apply_command(context, entry, command)

@@ -25,15 +25,19 @@ pub(super) fn apply(context: &mut Context<'_>, term: Term, at: TimestampMs) -> R
         context.put(TableId::Catalog, keys::NEXT_PRODUCER_ID.to_vec(), &Counter(id + SKIPPED));
         context.put(TableId::Catalog, keys::CATALOG_VERSION.to_vec(), &Counter(version + SKIPPED));
         catalog_version = bump_version(context, CatalogChange::Cluster)?;
-        begin_recovery(context, term, Some(version))?;
+        if !context.level.is_legacy() {
+            begin_recovery(context, term, Some(version))?;
+        }
     }
     let mut rebuilds = reader::rebuilds(&context.tables)?;
     rebuilds.push(Rebuild { term, at, catalog_version });
     context.put(TableId::Meta, keys::REBUILDS.to_vec(), &RebuildsRow(rebuilds));
-    // They may belong to a transaction whose abort is lost. The marker of a later one must not commit them.
-    for (_, producer) in reader::offset_producers(&context.tables)? {
-        for (group, partition) in producer.pending {
-            transactions::supersede_pending(context, &group, partition)?;
+    if !context.level.is_legacy() {
+        // They may belong to a transaction whose abort is lost. The marker of a later one must not commit them.
+        for (_, producer) in reader::offset_producers(&context.tables)? {
+            for (group, partition) in producer.pending {
+                transactions::supersede_pending(context, &group, partition)?;
+            }
         }
     }
     transactions::apply(context, TransactionCommand::Restore)

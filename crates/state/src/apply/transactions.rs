@@ -1,9 +1,12 @@
 //! Applies the commands of Kafka transactions: the coordinator's rows and pending offsets.
 
 use duolog_record::group::{GroupId, OffsetCommit};
-use duolog_types::{ProducerId, TimestampMs, TopicPartition, TransactionMarker, TransactionNumber, TransactionOutcome};
+use duolog_types::{
+    ProducerId, TimestampMs, TopicPartition, TransactionError, TransactionMarker, TransactionNumber, TransactionOutcome,
+};
 
 use super::context::Context;
+use super::legacy;
 use crate::command::{Response, TransactionCommand, TransactionResult, TransactionUpdate};
 use crate::event::StateEvent;
 use crate::keys::transactions as key;
@@ -32,6 +35,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: TransactionCommand) -> R
             Ok(Response::Ok)
         }
         TransactionCommand::Restore => {
+            legacy::delete_pause(context);
             for (id, mut row) in reader::transactions(&context.tables)? {
                 row.restore();
                 context.put(TABLE, key::coordinator(&id), &row);
@@ -42,12 +46,15 @@ pub(super) fn apply(context: &mut Context<'_>, command: TransactionCommand) -> R
 }
 
 fn update(context: &mut Context<'_>, update: &TransactionUpdate) -> Result<TransactionResult, StateError> {
+    if context.level.is_legacy() && legacy::is_paused(context, update.now)? {
+        return Ok(TransactionResult::Rejected(TransactionError::Concurrent));
+    }
     let mut row = reader::transaction(&context.tables, &update.id)?;
     let (result, has_changed) = transaction::update(&mut row, update);
     match row {
         Some(row) if has_changed => {
             let is_aborted = row.marker().is_some_and(|marker| marker.outcome == TransactionOutcome::Abort);
-            if is_aborted && !row.participants.is_empty() {
+            if is_aborted && !row.participants.is_empty() && !context.level.is_legacy() {
                 context.put(TABLE, key::last_abort(&update.id), &row.number);
             }
             context.put(TABLE, key::coordinator(&update.id), &row);

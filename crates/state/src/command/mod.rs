@@ -23,7 +23,7 @@ use serde::de::value::U32Deserializer;
 use serde::{Deserialize, Serialize};
 
 use crate::StateError;
-use crate::codec::{self, versioned};
+use crate::codec;
 
 pub use catalog::CatalogCommand;
 pub use compaction::{Rewrite, RewriteItem};
@@ -74,7 +74,6 @@ pub enum Command {
     /// To a data group.
     Loss(LossCommand),
 }
-versioned!(Command);
 
 /// The variants of [`Command`], in the same order. An encoded command starts with the number of its kind.
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]

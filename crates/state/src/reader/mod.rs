@@ -121,7 +121,13 @@ pub fn open_run(tables: &dyn TableReader) -> Result<Option<OpenRun>, StateError>
 /// # Errors
 /// See [`applied`].
 pub fn feature_level(tables: &dyn TableReader) -> Result<FeatureLevel, StateError> {
-    Ok(get(tables, TableId::Meta, keys::FEATURE_LEVEL)?.unwrap_or(FeatureLevel::FIRST))
+    if let Some(level) = get(tables, TableId::Meta, keys::FEATURE_LEVEL)? {
+        return Ok(level);
+    }
+    // Only a raise writes that row. A group begins at level 1 or 5, and writes its position at its level.
+    let position = tables.get(TableId::Meta, keys::APPLIED)?;
+    let level = position.as_deref().and_then(codec::split).map(|(level, _)| level);
+    Ok(level.filter(|level| level.is_legacy()).unwrap_or(FeatureLevel::FIRST))
 }
 
 /// A row, decoded.

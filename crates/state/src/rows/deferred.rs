@@ -165,4 +165,4 @@ impl DeferredState {
     }
 }
 
-versioned!(DeferredRow, ReferenceRow, TimerRow);
+versioned!(ReferenceRow, TimerRow);

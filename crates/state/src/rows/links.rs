@@ -1,10 +1,7 @@
 //! The rows of cluster links (ADR 0087).
 
-use duolog_types::link::{Link, Promotion};
 use duolog_types::{LeaderEpoch, Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
-
-use crate::codec::versioned;
 
 /// The origin of a mirror partition's batches. It is committed before the batches that it describes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -48,5 +45,3 @@ impl MirrorRow {
         self.epochs.iter().rfind(|(first, _)| *first < end).copied()
     }
 }
-
-versioned!(Link, Promotion, MirrorRow);

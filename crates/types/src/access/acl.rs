@@ -161,6 +161,10 @@ pub struct Acl {
     pub permission: AclPermission,
 }
 
+fn is_text(text: &str) -> bool {
+    (1..=limits::ACL_TEXT_BYTES_MAX).contains(&text.len()) && !text.contains('\0')
+}
+
 impl Acl {
     /// Matches every name, user or host.
     pub const WILDCARD: &str = "*";
@@ -215,7 +219,6 @@ impl Acl {
     /// `Acl`, naming the invalid field.
     pub fn check_storable(&self) -> Result<(), AccessError> {
         let reject = |what, found: &str, expected| Err(AccessError::Acl { what, found: found.to_owned(), expected });
-        let is_text = |text: &str| (1..=limits::ACL_TEXT_BYTES_MAX).contains(&text.len()) && !text.contains('\0');
         let user = self.principal.strip_prefix(Self::USER_PREFIX);
         let user_group = self.user_group().filter(|name| *name != Self::WILDCARD);
         if !user.or(user_group).is_some_and(is_text) {
@@ -244,6 +247,16 @@ impl Acl {
             return reject("resource name of the cluster", &self.name, "kafka-cluster, literal");
         }
         Ok(())
+    }
+
+    /// The rule of feature levels 1 and 2. It has let ACLs into the catalog that match nothing.
+    #[must_use]
+    pub fn was_storable(&self) -> bool {
+        let is_cluster = self.name == Self::CLUSTER_NAME && self.pattern == PatternType::Literal;
+        self.principal.strip_prefix(Self::USER_PREFIX).is_some_and(is_text)
+            && is_text(&self.host)
+            && is_text(&self.name)
+            && (self.resource_type != AclResourceType::Cluster || is_cluster)
     }
 
     fn matches_no_topic(&self) -> bool {

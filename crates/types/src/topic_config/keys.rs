@@ -103,7 +103,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "duolog.message.group.hash",
         default: "murmur2",
-        doc: "The hash that maps a RocketMQ message group to a partition. murmur2 is that of keys in Kafka's Java producer. A change moves the groups, so consume all messages first.",
+        doc: "The hash that maps a RocketMQ message group to a partition. murmur2 is that of keys in Kafka's Java producer. A topic that was created at feature level 1 has siphash by default. A change moves the groups, so consume all messages first.",
         expected: "murmur2 or siphash",
         kind: Kind::OneOf(&["murmur2", "siphash"]),
     },

@@ -5,6 +5,7 @@
 
 mod broker_names;
 mod check_back;
+mod group_hash;
 mod keys;
 mod mirror;
 mod queues;
@@ -20,7 +21,7 @@ pub use self::keys::TOPIC_CONFIG_KEYS;
 pub use self::queues::{PartitionAccess, QueueSettings, TopicPermission};
 pub use self::tiering::TieringConfig;
 use crate::config::{ConfigError, ConfigKey, ConfigKeys, ConfigSource, ConfigValue};
-use crate::{Durability, FlushMode, FlushPolicy, GroupHash, ReplicationMode};
+use crate::{Durability, FlushMode, FlushPolicy, ReplicationMode};
 
 const KEYS: ConfigKeys = ConfigKeys { what: "topic", keys: TOPIC_CONFIG_KEYS };
 
@@ -122,7 +123,8 @@ impl TopicConfig {
     pub fn inheriting(&self, defaults: &Self) -> Result<Self, ConfigError> {
         let mut inherited = defaults.explicit.clone();
         inherited.retain(|key, _| !self.explicit.contains_key(key));
-        let config = Self { explicit: self.explicit.clone(), inherited };
+        let config =
+            Self { explicit: self.explicit.clone(), inherited }.with_siphash_default(self.has_siphash_default());
         config.check_contradiction()?;
         // The retention that these configs must fit is known only now.
         if let Some((first, second, remedy)) = config.tiering_conflict() {
@@ -273,16 +275,6 @@ impl TopicConfig {
             Some("LITE") => MessageType::Lite,
             Some("MIXED") => MessageType::Mixed,
             _ => MessageType::Normal,
-        }
-    }
-
-    /// The hash of message groups.
-    #[must_use]
-    pub fn group_hash(&self) -> GroupHash {
-        if self.set_value(GroupHash::CONFIG) == Some(GroupHash::SipHash.name()) {
-            GroupHash::SipHash
-        } else {
-            GroupHash::Murmur2
         }
     }
 

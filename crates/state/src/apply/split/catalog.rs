@@ -167,7 +167,9 @@ fn switch(
         }
         context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { version, ..topic });
     }
-    register_founders(topology, &intent);
+    if !context.level.is_legacy() {
+        register_founders(topology, &intent);
+    }
     context.record(Event::SplitCompleted { parent: intent.parent, child });
     topology.groups.insert(child, intent.placement);
     topology.splits.children.insert(child, SplitPoint { parent: intent.parent, index });

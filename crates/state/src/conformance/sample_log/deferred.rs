@@ -81,7 +81,7 @@ impl SampleLog {
                 builder.push_close(meta, Close { address, closing, keep_until });
                 let state = match closing {
                     Closing::Recalled => None,
-                    Closing::RolledBack => Some(DeferredState::RolledBack { keep_until }),
+                    Closing::RolledBack | Closing::GivenUp => Some(DeferredState::RolledBack { keep_until }),
                 };
                 match state {
                     Some(state) => self.deferred.insert((partition, address), DeferredRow { state, ..row }),

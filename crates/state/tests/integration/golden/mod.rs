@@ -9,6 +9,7 @@
 
 mod catalog;
 mod groups;
+mod legacy;
 mod links;
 mod loss;
 mod records;
@@ -39,9 +40,13 @@ const REMEDY: &str = "a released level must not change: make the change depend o
 /// Equal bytes also mean that an earlier build can read what this build proposes.
 #[test]
 fn script_keeps_its_bytes_and_its_state_hashes() {
-    for level in levels() {
+    for level in FeatureLevel::all() {
+        let stored = replay("script", level, || script(level));
+        // This build proposes nothing at such a level.
+        if level.is_legacy() {
+            continue;
+        }
         let entries = script(level);
-        let stored = replay("script", level, || entries.clone());
         for (entry, stored) in entries.iter().zip(&stored) {
             assert_eq!(entry, stored, "level {level}: the encoding of {} has changed; {REMEDY}", describe(entry));
         }
@@ -51,7 +56,7 @@ fn script_keeps_its_bytes_and_its_state_hashes() {
 
 #[test]
 fn sample_log_keeps_its_state_hashes() {
-    for level in levels() {
+    for level in FeatureLevel::all() {
         replay("sample", level, || {
             let mut entries: Vec<_> = SampleLog::new(1).take(500).collect();
             (entries[0].kind, entries[0].body) = (EntryKind::Command, script::raise(level));
@@ -110,10 +115,6 @@ fn script_takes_effect_and_fills_every_table() {
     }
     assert!(without_effect.is_empty(), "{without_effect:?}");
     assert_eq!(filled, BTreeSet::from(TableId::ALL));
-}
-
-fn levels() -> impl Iterator<Item = FeatureLevel> {
-    (FeatureLevel::FIRST.0..=FeatureLevel::LATEST.0).map(FeatureLevel)
 }
 
 fn script(level: FeatureLevel) -> Vec<AppliedEntry> {
