@@ -8,7 +8,12 @@ use crate::replica::manager::ReplicaManager;
 impl ReplicaManager {
     /// Whether a restore, a recovery or an operator has paused expiry. A catalog that cannot be read counts as paused.
     pub(crate) fn is_expiry_paused(&self) -> bool {
-        reader::expiry(&*self.system().tables()).map_or(true, |row| row.is_some_and(|row| row.is_paused))
+        match reader::expiry(&*self.system().tables()) {
+            Ok(Some(row)) => row.is_paused,
+            // A restore at feature level 1 has not written the row.
+            Ok(None) => self.cluster.is_configured_to_restore(),
+            Err(_) => true,
+        }
     }
 
     /// Whether a recovery from a lost quorum has paused size limits and deletions in the bucket too (ADR 0092).

@@ -26,7 +26,7 @@ use super::{from_json, size_bytes, undecodable};
 /// Lists all objects of a backup, those that earlier backups have uploaded included.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Manifest {
-    /// No part of the backup has a higher level. A restored cluster has this one.
+    /// No part of the backup has a higher level. A restored cluster [continues](FeatureLevel::continued) at it.
     pub feature_level: FeatureLevel,
     /// The cluster that wrote it.
     pub cluster_id: String,

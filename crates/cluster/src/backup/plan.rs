@@ -48,7 +48,7 @@ pub struct PlannedRestore {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Plan {
-    /// That of the backup.
+    /// That of the restored cluster.
     pub(crate) feature_level: FeatureLevel,
     pub(crate) backup: BackupSummary,
     pub(crate) topology: Topology,
@@ -96,7 +96,7 @@ pub fn plan_restore<'a>(
         let warnings = summary.warnings.iter().cloned().chain(loss?).collect();
         let planned_at_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
         let plan = Plan {
-            feature_level: manifest.feature_level,
+            feature_level: manifest.feature_level.continued(),
             backup: summary.clone(),
             topology: new_topology(&manifest, options),
             planned_at_ms,
@@ -137,7 +137,7 @@ fn new_topology(manifest: &Manifest, options: &RestoreOptions) -> Topology {
     let members = options.nodes.iter().map(|node| (node.id, node.member(uuid::Uuid::new_v4().to_string())));
     let factor = manifest.replication_factor.unwrap_or(options.replication_factor);
     let mut topology = initial_topology(members.collect(), manifest.broker_groups, factor);
-    topology.feature_level = manifest.feature_level;
+    topology.feature_level = manifest.feature_level.continued();
     topology.groups.values_mut().for_each(Placement::complete);
     topology
 }

@@ -102,6 +102,13 @@ pub(crate) async fn run(options: &ClusterOptions, prepare: &PrepareReplica, dial
             );
             return discard(options);
         };
+        if plan.feature_level.is_legacy() {
+            // Another node may have followed it with the earlier build, which writes other entries.
+            return Err(io::Error::other(
+                "an earlier version has prepared this restore: run `duolog backup restore` again, and start all nodes empty with \
+                 the new bucket.restore",
+            ));
+        }
         let manifest = read_manifest(bucket, &plan.backup).await?;
         let file = NodeFile {
             feature_level: plan.feature_level,

@@ -234,6 +234,12 @@ impl Cluster {
         self.shared.options.bucket.as_ref()
     }
 
+    /// Whether this node's config names a restore.
+    #[must_use]
+    pub fn is_configured_to_restore(&self) -> bool {
+        self.shared.options.restore.is_some()
+    }
+
     /// This cluster's objects; `None` without a bucket, or before the cluster has an id.
     #[must_use]
     pub fn objects(&self) -> Option<Objects> {

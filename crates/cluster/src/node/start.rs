@@ -12,12 +12,14 @@ use duolog_raft::group::shards::Shards;
 use duolog_raft::local::clock::ClusterClock;
 use duolog_raft::local::disk_space::DiskMonitor;
 use duolog_raft::local::fitness::Fitness;
-use duolog_raft::local::identity::{IdentityError, NodeFile};
+use duolog_raft::local::identity::{Identity, IdentityError, NodeFile};
 use duolog_raft::local::power_loss_guard::PowerLossGuard;
 use duolog_raft::storage::discarded::DiscardedEntries;
 use duolog_raft::storage::fork::{FORK_FILE, Forks};
 use duolog_raft::storage::transfers::Throttle;
+use duolog_raft::transport::codec::level_from_wire;
 use duolog_raft::transport::connector::Incoming;
+use duolog_raft::transport::dialer::Dialer;
 use duolog_raft::transport::hooks::Hooks;
 use duolog_raft::util::files;
 use duolog_raft::util::tasks::Tasks;
@@ -63,6 +65,23 @@ pub fn lock_data_dir(data_dir: &Path) -> Result<File, StartError> {
     }
 }
 
+/// Raises a data directory of feature level 1 or 2, unless a peer still runs at that level. That peer would exit at the first request.
+async fn leave_legacy_level(
+    options: &ClusterOptions,
+    dialer: &Dialer,
+    identity: &Identity,
+) -> Result<(), IdentityError> {
+    if !identity.level().is_legacy() {
+        return Ok(());
+    }
+    for peer in discovery::probe_members(options, dialer).await {
+        if identity.get().cluster_id == Some(peer.cluster_id) {
+            level_from_wire(peer.stored_level).check_peer(format_args!("node {}", peer.node_id))?;
+        }
+    }
+    identity.raise_level(identity.level().continued())
+}
+
 /// A node whose tasks run.
 pub(crate) struct Started {
     pub(crate) shared: Arc<Shared>,
@@ -105,6 +124,7 @@ pub(crate) async fn start(
         return Err(StartError::Missing(node_file));
     }
     let identity = Arc::new(set_aside::open_identity(&options)?);
+    leave_legacy_level(&options, &dialer, &identity).await?;
     let list = ReplicaList::open(&options.data_dir).map_err(context("failed to read the list of replicas"))?;
     let mut listed = list.as_ref().map(ReplicaList::replicas).unwrap_or_default();
     listed.insert(BrokerGroupId::SYSTEM, ReplicaId::system(options.node_id, &identity.get().incarnation.0));

@@ -176,7 +176,7 @@ impl RaftGroup {
     /// The level at which this node writes for the group. It is the cluster's, which either replica may apply first.
     #[must_use]
     pub fn feature_level(&self) -> FeatureLevel {
-        self.applied_level().max(self.topology().feature_level)
+        self.applied_level().continued().max(self.topology().feature_level.continued())
     }
 
     /// The topology that this node has applied.

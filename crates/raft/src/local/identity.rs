@@ -271,7 +271,7 @@ impl Identity {
 
     /// Durably raises the level of the directory, so that older builds refuse it. Blocks only if `level` is higher.
     pub fn raise_level(&self, level: FeatureLevel) -> Result<(), IdentityError> {
-        level.check("the cluster")?;
+        level.check_peer("the cluster")?;
         if level > self.level() {
             let _writing = self.writing.lock();
             if level > self.level() {
@@ -432,14 +432,16 @@ mod tests {
     #[test]
     fn directories_and_peers_of_development_builds_are_rejected() {
         for name in ["node.json", NodeFile::RESTORING] {
-            for text in [r#"{"feature_level": 2}"#, r#"{"node_id": 0}"#] {
+            for text in [r#"{"feature_level": 3}"#, r#"{"feature_level": 4}"#, r#"{"node_id": 0}"#] {
                 let dir = tempfile::tempdir().unwrap();
                 std::fs::write(dir.path().join(name), text).unwrap();
                 assert!(matches!(NodeFile::check_level(dir.path()), Err(UnsupportedLevel::Obsolete { .. })), "{text}");
             }
         }
         let dir = tempfile::tempdir().unwrap();
-        let result = identity(dir.path(), 0).raise_level(FeatureLevel(2));
+        let result = identity(dir.path(), 0).raise_level(FeatureLevel::TWO);
+        assert!(matches!(result, Err(IdentityError::Level(UnsupportedLevel::StillRunning { .. }))));
+        let result = identity(dir.path(), 0).raise_level(FeatureLevel(4));
         assert!(matches!(result, Err(IdentityError::Level(UnsupportedLevel::Obsolete { .. }))));
     }
 

@@ -39,7 +39,8 @@ struct GuardFile {
     io_error: bool,
     /// Broker groups in which the node does not vote yet.
     guarded: BTreeSet<u32>,
-    /// See [`PowerLossGuard::power_losses`].
+    /// See [`PowerLossGuard::power_losses`]. The file of feature levels 1 and 2 lacks it.
+    #[serde(default)]
     power_losses: u64,
 }
 

@@ -114,7 +114,8 @@ impl Forks {
             index,
             previous_term: Term(previous.term),
             term: Term(entry.term.0 + SKIPPED_TERMS),
-            level: parent.feature_level(),
+            // Level 1 has no splits, so a founder with an earlier build has written level 2.
+            level: parent.feature_level().max(FeatureLevel::TWO),
         };
         files::write_json(&self.dir(child).join(FORK_FILE), &fork)?;
         tracing::info!(%broker_group, %child, log_index = %index, "forked a replica");

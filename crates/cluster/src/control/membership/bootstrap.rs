@@ -136,8 +136,11 @@ async fn step(shared: &Shared, replies: &Replies, attempt: usize, started: Optio
 /// Asks a member to admit this node.
 async fn join(shared: &Shared, address: &Address, peer: &proto::ProbeReply) -> Result<(), String> {
     let level = level_from_wire(peer.stored_level);
-    // With the id of a development build's cluster, this node would stop its members by its higher level.
-    level.check("the cluster").map_err(|error| error.to_string()).inspect_err(|reason| shared.fail(reason.clone()))?;
+    // With the id of a cluster that runs below level 5, this node would stop its members by its higher level.
+    level
+        .check_peer("the cluster")
+        .map_err(|error| error.to_string())
+        .inspect_err(|reason| shared.fail(reason.clone()))?;
     shared.identity.adopt(&peer.cluster_id).map_err(|error| error.to_string())?;
     shared.accept_level(level)?;
     let mut client = shared.dialer.connect_to(address.clone());

@@ -45,7 +45,7 @@ pub struct NodeReport {
     pub disk_free_bytes: u64,
     /// The [`crate::RaftGroup::stored_bytes`] of each open replica.
     pub replica_bytes: BTreeMap<BrokerGroupId, u64>,
-    /// What each replica has appended to its log since it was opened. An older version does not report it.
+    /// What each replica has appended to its log since it was opened.
     pub appended_bytes: BTreeMap<BrokerGroupId, u64>,
 }
 
@@ -80,7 +80,7 @@ impl Shared {
         let sizes = self.groups().map(|group| proto::ReplicaSize {
             group: group.id().0,
             bytes: group.stored_bytes(),
-            appended_bytes: Some(group.log().appended_bytes()),
+            appended_bytes: group.log().appended_bytes(),
         });
         proto::ReportReply {
             drained: self.drain.is_on(),
@@ -186,11 +186,7 @@ fn record(shared: &Shared, node: NodeId, incarnation: String, reply: proto::Repo
         disk_total_bytes: reply.disk_total_bytes,
         disk_free_bytes: reply.disk_free_bytes,
         replica_bytes: reply.replicas.iter().map(|size| (BrokerGroupId(size.group), size.bytes)).collect(),
-        appended_bytes: reply
-            .replicas
-            .iter()
-            .filter_map(|size| Some((BrokerGroupId(size.group), size.appended_bytes?)))
-            .collect(),
+        appended_bytes: reply.replicas.iter().map(|size| (BrokerGroupId(size.group), size.appended_bytes)).collect(),
     };
     shared.reports.latest.lock().insert(node, (report, Instant::now()));
     shared.learn_leaders(node, reply.leaderships.unwrap_or_default(), sent_at);

@@ -125,7 +125,7 @@ async fn round(shared: &Shared) -> Result<(), TopologyError> {
             balancer::initial_topology(members, shared.options.broker_groups, shared.options.replication_factor);
         return shared.put_topology(Topology { feature_level: shared.identity.level(), ..first }).await.map(drop);
     }
-    let mut next = Topology::clone(&current);
+    let mut next = Topology { feature_level: current.feature_level.continued(), ..Topology::clone(&current) };
     let mut counters = Counters::new();
     for (id, (report, _)) in shared.reports() {
         let appended = report.appended_bytes.iter().map(|(group, bytes)| ((*group, id), *bytes));
