@@ -8,14 +8,16 @@
 //! stopped/    the same after another start and a clean shutdown
 //! ```
 //!
-//! `tests/golden/obsolete.tar.gz` is such an archive of a development build. It must be rejected.
+//! `tests/golden/unreleased.tar.gz` is such an archive of level 3, which no release has. It must be rejected.
 
 mod contents;
+mod queues;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use duolog_admin_api::Backup;
 use duolog_types::FeatureLevel;
 use duolog_types::limits::OFFSETS_TOPIC;
 use flate2::Compression;
@@ -36,8 +38,8 @@ const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\n\
     offsets_retention_check_interval_ms = 200\nproducer_id_expiration_check_interval_ms = 200\n";
 /// With two data groups, the checks also depend on the hash that selects a coordinator.
 const LAYOUT: Layout = Layout { nodes: 1, broker_groups: 3, tables: TABLES };
-const OBSOLETE_ARCHIVE: &str = "tests/golden/obsolete.tar.gz";
-const OBSOLETE_ERROR: &str = "is from an earlier development build (feature level 2)";
+const OBSOLETE_ARCHIVE: &str = "tests/golden/unreleased.tar.gz";
+const OBSOLETE_ERROR: &str = "is from a development build (feature level 3)";
 
 #[test]
 fn directory_of_a_killed_node_serves_its_contents() {
@@ -76,16 +78,18 @@ fn offsets_topic_shows_restored_offsets() {
 }
 
 #[test]
-fn directory_of_the_first_level_serves_its_contents_after_the_upgrade_and_splits() {
-    let (_, files) = levels().next().unwrap();
-    upgrade_and_split(start_directory(files.path(), "killed"));
+fn directory_of_an_earlier_level_serves_its_contents_after_the_upgrade_and_splits() {
+    for (_, files) in levels().filter(|(level, _)| *level < FeatureLevel::LATEST) {
+        upgrade_and_split(start_directory(files.path(), "killed"));
+    }
 }
 
 #[test]
-fn backup_of_the_first_level_serves_its_contents_after_the_upgrade_and_splits() {
-    let (_, files) = levels().next().unwrap();
-    let bucket = files.path().join("bucket");
-    upgrade_and_split(Cluster::restore(LAYOUT, &bucket, &backup_ids(&bucket)[1]));
+fn backup_of_an_earlier_level_serves_its_contents_after_the_upgrade_and_splits() {
+    for (_, files) in levels().filter(|(level, _)| *level < FeatureLevel::LATEST) {
+        let bucket = files.path().join("bucket");
+        upgrade_and_split(Cluster::restore(LAYOUT, &bucket, &backup_ids(&bucket)[1]));
+    }
 }
 
 #[test]
@@ -146,7 +150,7 @@ fn assert_obsolete(command: &[&str]) {
 
 fn upgrade_and_split(mut cluster: Cluster) {
     run(&cluster, "cluster upgrade --yes");
-    assert_level(&cluster, FeatureLevel::LATEST.0);
+    assert_level(&cluster, FeatureLevel::LATEST);
     for group in 1..LAYOUT.broker_groups {
         run(&cluster, &format!("cluster split --broker-group {group} --yes"));
     }
@@ -165,7 +169,7 @@ fn start_directory(files: &Path, name: &str) -> Cluster {
     cluster
 }
 
-fn check_directory(level: u8, files: &Path, name: &str) {
+fn check_directory(level: FeatureLevel, files: &Path, name: &str) {
     let [full, _] = backup_ids(&files.join("bucket"));
     let mut cluster = start_directory(files, name);
     assert_eq!(read(&cluster, "tail", "%v"), "after the backups;");
@@ -175,22 +179,29 @@ fn check_directory(level: u8, files: &Path, name: &str) {
     contents::check(&mut cluster);
 }
 
-/// Only `duolog cluster upgrade` may raise the level.
-fn assert_level(cluster: &Cluster, level: u8) {
-    assert_eq!(query(cluster, "cluster upgrade --status")["level"], level);
+/// Only `duolog cluster upgrade` may raise a level at which a cluster runs.
+fn assert_level(cluster: &Cluster, level: FeatureLevel) {
+    let status = || query(cluster, "cluster upgrade --status");
+    wait_for("all broker groups have one level", || status()["is_complete"] == true);
+    assert_eq!(status()["level"], level.continued().0);
+}
+
+/// Oldest first.
+fn backups(bucket: &Path) -> Vec<Backup> {
+    let output = duolog(&["backup", "list", "--bucket", &format!("file://{}", bucket.display()), "--output", "json"]);
+    let mut backups: Vec<Backup> = serde_json::from_slice(&output.stdout).expect("a list of backups");
+    backups.sort_by_key(|backup| backup.taken_at_ms);
+    backups
 }
 
 /// The full backup and the incremental one.
 fn backup_ids(bucket: &Path) -> [String; 2] {
-    let output = duolog(&["backup", "list", "--bucket", &format!("file://{}", bucket.display()), "--output", "json"]);
-    let mut backups: [duolog_admin_api::Backup; 2] = serde_json::from_slice(&output.stdout).expect("two backups");
-    backups.sort_by_key(|backup| backup.taken_at_ms);
-    backups.map(|backup| backup.id)
+    Vec::from_iter(backups(bucket).into_iter().map(|backup| backup.id)).try_into().expect("two backups")
 }
 
 /// Each level with its unpacked archive.
-fn levels() -> impl Iterator<Item = (u8, TempDir)> {
-    let (highest, path) = (FeatureLevel::LATEST.0, |level| PathBuf::from(format!("tests/golden/level-{level}.tar.gz")));
+fn levels() -> impl Iterator<Item = (FeatureLevel, TempDir)> {
+    let (highest, path) = (FeatureLevel::LATEST, |level| PathBuf::from(format!("tests/golden/level-{level}.tar.gz")));
     if std::env::var_os("WRITE_GOLDEN").is_some() {
         // The first test writes the archive, and the others wait for it.
         let directory = fs::File::open("tests/golden").unwrap();
@@ -199,7 +210,7 @@ fn levels() -> impl Iterator<Item = (u8, TempDir)> {
             fs::write(path(highest), write_archive()).unwrap();
         }
     }
-    (FeatureLevel::FIRST.0..=highest).map(move |level| {
+    FeatureLevel::all().map(move |level| {
         println!("level {level}");
         let archive =
             fs::read(path(level)).expect("every level has an archive: write that of a new level with WRITE_GOLDEN=1");

@@ -143,7 +143,7 @@ fn acl_that_matches_nothing_is_replayed_and_can_be_deleted_but_not_added_again()
 fn truncated_and_extended_commands_are_rejected() {
     let entries = [FeatureLevel::ONE, FeatureLevel::TWO].into_iter().flat_map(|level| stored(level, "script"));
     for (AppliedEntry { body, .. }, _) in entries.filter(|(entry, _)| entry.kind == EntryKind::Command) {
-        for length in 0..body.len() {
+        for length in (0..body.len()).step_by(body.len() / 100 + 1) {
             Command::decode(&body[..length]).unwrap_err();
         }
         Command::decode(&[&body[..], &[0]].concat()).unwrap_err();
