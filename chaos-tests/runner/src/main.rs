@@ -44,6 +44,7 @@ struct Options {
     #[arg(long)]
     binary: Option<PathBuf>,
     /// Test an upgrade from this older binary under faults: upgrade, roll back, upgrade again, raise the feature level.
+    /// From feature level 1 or 2, all nodes are killed and upgraded at once.
     #[arg(long, value_name = "BINARY")]
     upgrade_from: Option<PathBuf>,
     /// Give --binary one more feature level than it has. Only the quick build supports this.

@@ -47,7 +47,7 @@ pub struct FeatureLevels {
 }
 
 pub struct Cluster {
-    /// The binary under test. It also runs the operator's commands.
+    /// The binary under test. It also runs most of the operator's commands.
     binary: PathBuf,
     /// The binary from which the cluster is upgraded, or else `binary`.
     older: PathBuf,
@@ -269,7 +269,9 @@ impl Cluster {
 
     /// Sets configs of a group, each given as `KEY=VALUE`.
     pub fn alter_group(&self, group: &str, configs: &[impl AsRef<str>]) -> Result<()> {
-        let mut command = self.operator().duolog(&["group", "alter", group]);
+        // An older node may not know the request of a newer command line.
+        let binary = self.binary_of(self.nodes[0].build).to_path_buf();
+        let mut command = Operator { binary, ..self.operator() }.duolog(&["group", "alter", group]);
         command.args(configs.iter().flat_map(|config| ["--config", config.as_ref()]));
         let output = command.output().context("cannot run duolog group alter")?;
         let reason = String::from_utf8_lossy(&output.stderr);

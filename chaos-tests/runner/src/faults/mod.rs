@@ -221,9 +221,14 @@ impl Kind {
 }
 
 /// Like [`run`], with the steps of an upgrade in between, so that faults hit every mix of binaries. The steps add to
-/// `duration`, of which a quarter follows the last.
+/// `duration`, of which a quarter follows the last. A full stop follows a quarter of load alone, and all faults follow it.
 pub fn run_with_upgrade(context: &mut FaultContext, kinds: &[Kind], duration: Duration) -> Result<()> {
     let mut next = Upgrade::begin(context)?;
+    if next.as_ref().is_some_and(Upgrade::needs_full_stop) {
+        context.wait(duration / 4)?;
+        upgrade::full_stop(context)?;
+        return run(context, kinds, duration);
+    }
     let between = duration * 3 / 4 / next.as_ref().map_or(1, Upgrade::remaining_steps);
     while let Some(upgrade) = next {
         run(context, kinds, between)?;

@@ -3,6 +3,12 @@
 //! ```text
 //!   upgrade each node ─▶ roll each back ─▶ upgrade each again ─▶ raise the feature level ─▶ the older binary refuses to start
 //! ```
+//!
+//! Feature levels 1 and 2 have no rolling upgrade:
+//!
+//! ```text
+//!   kill all nodes ─▶ start each with the newer binary ─▶ they raise the feature level ─▶ the older binary refuses to start
+//! ```
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,7 +17,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use duolog_checker::history::Event;
+use duolog_checker::history::{Event, Fault};
+use duolog_types::FeatureLevel;
 
 use super::{FaultContext, clean_stop, members};
 use crate::cluster::{Build, FeatureLevels};
@@ -40,6 +47,11 @@ impl Upgrade {
         Ok(levels(context)?.map(|levels| Upgrade { switches, first_level: levels.current }))
     }
 
+    /// Whether [`full_stop`] replaces the steps.
+    pub fn needs_full_stop(&self) -> bool {
+        u8::try_from(self.first_level).is_ok_and(|level| FeatureLevel(level).is_legacy())
+    }
+
     pub fn remaining_steps(&self) -> u32 {
         self.switches.len() as u32 + 1
     }
@@ -59,6 +71,30 @@ impl Upgrade {
         context.wait_healthy_within(LIMIT, Instant::now() + LIMIT)?;
         Ok(next)
     }
+}
+
+/// Upgrades all nodes at once. They are killed, so the newer binary replays what the older one has left in the logs.
+pub fn full_stop(context: &mut FaultContext) -> Result<()> {
+    context.next_round();
+    for node in context.nodes() {
+        context.begin(node, Fault::Kill, "all at once, for an upgrade");
+        context.cluster.node(node).local.kill();
+    }
+    for node in context.nodes() {
+        context.cluster.restart_with(node, Build::Newer)?;
+        context.end(node);
+    }
+    let is_raised = |levels: &FeatureLevels| levels.current >= FeatureLevel::SIX.0.into() && levels.is_complete;
+    let raised = retry(context, "the nodes did not raise the feature level", |context| {
+        Ok(context.cluster.feature_levels().filter(is_raised))
+    })?;
+    if let Some(FeatureLevels { current, .. }) = raised {
+        context.note(&format!("the nodes have raised the feature level to {current}"));
+        context.wait_healthy_within(LIMIT, Instant::now() + LIMIT)?;
+        context.next_round();
+        start_older(context)?;
+    }
+    Ok(())
 }
 
 fn switch(context: &mut FaultContext, build: Build) -> Result<()> {
