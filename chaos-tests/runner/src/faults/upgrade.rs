@@ -74,6 +74,8 @@ impl Upgrade {
 }
 
 /// Upgrades all nodes at once. They are killed, so the newer binary replays what the older one has left in the logs.
+///
+/// The older binary writes no loss reports. If the kill takes records of an asynchronous topic, the run ends with `loss_unreported`.
 pub fn full_stop(context: &mut FaultContext) -> Result<()> {
     context.next_round();
     for node in context.nodes() {
