@@ -4,7 +4,6 @@
 
 use std::error::Error;
 use std::io;
-use std::net::IpAddr;
 use std::time::Duration;
 
 pub use duolog_http_client::{Response, Uri};
@@ -42,9 +41,7 @@ pub(crate) fn is_private(url: &Uri) -> bool {
 }
 
 fn is_loopback(url: &Uri) -> bool {
-    url.host().is_some_and(|host| {
-        host == "localhost" || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-    })
+    url.host().is_some_and(duolog_types::is_loopback)
 }
 
 /// Sends a GET request, with the URL's user information as its login. It trusts the CAs of the operating system. The caller sets

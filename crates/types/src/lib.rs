@@ -45,7 +45,9 @@ pub use access::{EncryptedSecret, Password, ScramMechanism, ScramVerifier, check
 pub use broker_switch::BrokerSwitch;
 pub use config::{ConfigError, ConfigKey, ConfigSource, ConfigValue};
 pub use durability::{AckPoint, Durability, FlushMode, FlushPolicy, ReplicationMode, VisibilityPoint};
-pub use endpoint::{BrokerPorts, DEFAULT_LISTENER, Endpoint, HTTP_ADDRESSES_TAG, Protocol, format_address};
+pub use endpoint::{
+    BrokerPorts, DEFAULT_LISTENER, Endpoint, HTTP_ADDRESSES_TAG, Protocol, format_address, is_loopback,
+};
 pub use feature_level::FeatureLevel;
 pub use group_config::{
     AssignmentStrategy, ConsumptionMode, ConsumptionOrder, ConsumptionStart, GROUP_CONFIG_KEYS, GroupConfig,

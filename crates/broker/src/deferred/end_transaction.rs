@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use duolog_leader::sequencer::{DeferredEnd, EndItem};
 use duolog_state::reader;
-use duolog_types::{LogIndex, TimestampMs};
+use duolog_types::TimestampMs;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -132,9 +132,7 @@ pub(super) fn submit_end(
 /// A message may be acknowledged before it is applied, but can be resolved only afterwards.
 pub(super) async fn wait_applied(replica: &Arc<Replica>, handle: &DeferredHandle, deadline: Instant) -> ItemResult<()> {
     let term = replica.served_term(Instant::now() + PARK_MAX).await?.number;
-    let mut applied = replica.group().applied();
-    let is_applied = |index: LogIndex| applied.borrow().is_some_and(|mark| mark.index >= index.0);
-    if is_applied(handle.index) {
+    if replica.group().applied().borrow().is_some_and(|mark| mark.index >= handle.index.0) {
         return Ok(());
     }
     // The index may be one of a child's log, unless this leader still serves the partition.
@@ -144,10 +142,9 @@ pub(super) async fn wait_applied(replica: &Arc<Replica>, handle: &DeferredHandle
     if handle.term != term || last.is_none_or(|last| last < handle.index) {
         return if replica.group().lease_is_valid(term) { Err(no_such_message()) } else { Err(replica.not_leader()) };
     }
-    let reached = applied.wait_for(|mark| mark.is_some_and(|mark| mark.index >= handle.index.0));
-    match tokio::time::timeout_at(deadline, reached).await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(_)) => Err(replica.not_leader()),
+    match tokio::time::timeout_at(deadline, replica.wait_applied(handle.index)).await {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(replica.not_leader()),
         Err(_) => Err(BrokerError::RequestTimedOut("the message itself is not committed yet".to_owned())),
     }
 }

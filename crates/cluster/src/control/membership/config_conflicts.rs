@@ -2,11 +2,9 @@
 //!
 //! A difference alone is no conflict, because configs differ during a rolling change.
 
-use std::net::IpAddr;
-
 use duolog_raft::types::raft_times::RaftTimes;
 use duolog_raft::types::type_config::Member;
-use duolog_types::{Endpoint, NodeId, Protocol};
+use duolog_types::{Endpoint, NodeId, Protocol, is_loopback};
 
 /// The part of another member's config that concerns this node.
 pub(crate) struct PeerConfig {
@@ -85,7 +83,6 @@ impl Configs {
     }
 
     fn loopback(&self) -> Option<String> {
-        let is_loopback = |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
         let peer = self.majority(|peer| is_loopback(&self.own.host) && !is_loopback(&peer.advertised.host))?;
         Some(format!(
             "it advertises the loopback host {}, unlike most nodes (node {}: {}); correct its entry in [[nodes]]",
