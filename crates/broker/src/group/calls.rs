@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::admission::HasRoom;
-use super::carried_offsets::ReadCarried;
+use super::carried_offsets::{CommitCarried, ReadCarried};
 use super::epoch_check::FindBounds;
 use super::offset_copy::{CopyOffsets, ReadGroups};
 use super::offset_truncation::FindLosses;
@@ -107,6 +107,7 @@ impl GroupCoordinator {
         leader_query::register::<HasOffsets>(partitions);
         leader_query::register::<HasRoom>(partitions);
         leader_query::register::<ReadCarried>(partitions);
+        leader_query::register::<CommitCarried>(partitions);
     }
 }
 

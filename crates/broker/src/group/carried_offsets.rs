@@ -19,7 +19,9 @@ use super::stored_offsets::{ReadOffsets, StoredOffset};
 use super::{GroupCoordinator, admit};
 use crate::clock::deadline;
 use crate::error::ItemResult;
+use crate::metadata::cache::MetadataCache;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
+use crate::replica::manager::ReplicaManager;
 use crate::replica::term::LeaderTerm;
 use crate::replica::term::pulls::{Carried, CarriedOffsets};
 
@@ -44,8 +46,8 @@ impl GroupCoordinator {
             let query = ReadCarried(group.clone(), partition);
             let host = self.metadata.host_of(partition)?;
             // Without the carried offset, the consumer only repeats messages.
-            if let Ok(Some(carried)) = ask(&self.replicas, host, query, deadline(LEADER_WAIT)).await {
-                commit(self, group, [(partition, carried)].into()).await;
+            if let Ok(Some(_)) = ask(&self.replicas, host, query, deadline(LEADER_WAIT)).await {
+                let _ = ask(&self.replicas, host, CommitCarried(group.clone()), deadline(TIMEOUT)).await;
             }
             let committed = self.fetch_at_coordinator(group, Some(vec![partition])).await?.pop();
             if committed.is_none() {
@@ -60,37 +62,44 @@ impl GroupCoordinator {
 pub(crate) async fn commit_all(service: GroupCoordinator, term: Arc<LeaderTerm>) {
     let commits = term.pulls.carrying_groups().into_iter().map(|group| {
         let (service, term) = (service.clone(), term.clone());
-        let commit: BoxFuture<'static, ()> = Box::pin(async move {
-            term.pulls.commit_carried(&group, |offsets| commit(&service, &group, offsets)).await;
-        });
+        let commit: BoxFuture<'static, ()> =
+            Box::pin(async move { commit(&service.replicas, &service.metadata, &term, &group).await });
         commit
     });
     stream::iter(commits.collect::<Vec<_>>()).buffer_unordered(CONCURRENT_GROUPS_MAX).count().await;
 }
 
 /// After a failure, the consumer's periodic commit stores the offset.
-async fn commit(service: &GroupCoordinator, group: &GroupId, offsets: CarriedOffsets) {
-    if let Err(error) = try_commit(service, group, &offsets).await {
-        tracing::debug!(consumer_group = %group, %error, "failed to commit the offsets that pulls have carried");
-    }
+async fn commit(replicas: &ReplicaManager, metadata: &MetadataCache, term: &LeaderTerm, group: &GroupId) {
+    let commit = |offsets| async move {
+        if let Err(error) = try_commit(replicas, metadata, group, &offsets).await {
+            tracing::debug!(consumer_group = %group, %error, "failed to commit the offsets that pulls have carried");
+        }
+    };
+    term.pulls.commit_carried(group, commit).await;
 }
 
-async fn try_commit(service: &GroupCoordinator, group: &GroupId, offsets: &CarriedOffsets) -> ItemResult<()> {
-    let coordinator = service.metadata.coordinating_group(&group.0)?;
+async fn try_commit(
+    replicas: &ReplicaManager,
+    metadata: &MetadataCache,
+    group: &GroupId,
+    offsets: &CarriedOffsets,
+) -> ItemResult<()> {
+    let coordinator = metadata.coordinating_group(&group.0)?;
     let deadline = deadline(TIMEOUT);
     for _ in 0..ATTEMPTS_MAX {
         let query = ReadOffsets(offsets.keys().map(|partition| (group.clone(), *partition)).collect());
-        let stored = ask(&service.replicas, coordinator, query, deadline).await?;
+        let stored = ask(replicas, coordinator, query, deadline).await?;
         let progress: Vec<Progress> =
             offsets.iter().zip(stored).filter_map(|((at, carried), stored)| advance(*at, *carried, stored)).collect();
         if progress.is_empty() {
             break;
         }
         if progress.iter().all(|of| of.seen.is_none()) {
-            admit(&service.replicas, &service.metadata, group).await?;
+            admit(replicas, metadata, group).await?;
         }
         let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });
-        if service.replicas.propose(coordinator, &command, FlushPolicy::Now, deadline).await? != Response::Unchanged {
+        if replicas.propose(coordinator, &command, FlushPolicy::Now, deadline).await? != Response::Unchanged {
             break;
         }
     }
@@ -118,5 +127,19 @@ impl LeaderQuery for ReadCarried {
 
     fn read(self, leader: &Leader<'_>) -> impl Future<Output = ItemResult<Self::Response>> + Send {
         std::future::ready(Ok(leader.term.pulls.carried(&self.0, self.1)))
+    }
+}
+
+/// Commits a group's carried offsets. Only the partitions' leader may do that, because a deletion waits for its commits.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct CommitCarried(GroupId);
+
+impl LeaderQuery for CommitCarried {
+    const NAME: &'static str = "groups.commit_carried";
+    type Response = ();
+
+    async fn read(self, leader: &Leader<'_>) -> ItemResult<()> {
+        commit(&leader.partitions.replicas, &leader.partitions.metadata, &leader.term, &self.0).await;
+        Ok(())
     }
 }

@@ -266,28 +266,37 @@ fn carried_offset_undoes_no_deletion() {
 
 #[scenario]
 fn commit_of_a_carried_offset_in_flight_undoes_no_deletion() {
-    const INTERVAL: Duration = Duration::from_millis(50);
-    let disk = DiskTiming::default();
-    let node = Node::start_with(|settings, options| {
-        settings.consumer_offset_interval = INTERVAL;
-        options.log.driver = disk.driver();
-    });
-    node.create_topic("t", &[]);
-    node.send_each(&["0", "1", "2"]);
-    let (groups, first) = (node.broker.groups(), partition(&node.broker));
-    commit_as_puller(&node, "g", first, 0).unwrap();
-    pull_two(&node, 2, Some(2));
-    disk.slow_down(6 * INTERVAL);
-    // The carried offset loses against this commit, and its next attempt follows the deletion.
-    let id = group();
-    let commit = groups.commit_at_coordinator(&id, vec![(first, Offset(1))]);
-    let delete = async {
-        tokio::time::sleep(2 * INTERVAL).await;
-        groups.delete_group(group()).await
-    };
-    assert_eq!(node.runtime.block_on(async { tokio::join!(commit, delete) }), (Ok(()), Ok(())));
-    pass(SYNC);
-    assert_eq!(node.committed("g"), None);
+    const STEP: Duration = Duration::from_millis(50);
+    // The commit is periodic, or a consumer that starts causes it.
+    for (interval, has_consumer) in [(STEP, false), (Duration::from_secs(5), true)] {
+        let disk = DiskTiming::default();
+        let node = Node::start_with(|settings, options| {
+            settings.consumer_offset_interval = interval;
+            options.log.driver = disk.driver();
+        });
+        node.create_topic("t", &[]);
+        node.send_each(&["0", "1", "2"]);
+        let (groups, first) = (node.broker.groups(), partition(&node.broker));
+        commit_as_puller(&node, "g", first, 0).unwrap();
+        pull_two(&node, 2, Some(2));
+        disk.slow_down(6 * STEP);
+        // The carried offset loses against this commit, and its next attempt follows the deletion.
+        let id = group();
+        let commit = groups.commit_at_coordinator(&id, vec![(first, Offset(1))]);
+        let start = async {
+            tokio::time::sleep(STEP).await;
+            if has_consumer {
+                groups.resume_at(&id, first).await.unwrap();
+            }
+        };
+        let delete = async {
+            tokio::time::sleep(2 * STEP).await;
+            groups.delete_group(group()).await
+        };
+        assert_eq!(node.runtime.block_on(async { tokio::join!(commit, start, delete) }), (Ok(()), (), Ok(())));
+        pass(SYNC);
+        assert_eq!(node.committed("g"), None, "with a consumer: {has_consumer}");
+    }
 }
 
 #[scenario]
