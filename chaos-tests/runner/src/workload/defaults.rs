@@ -3,7 +3,7 @@
 //! A producer and a group consumer run throughout. New ones start again and again, so some start during a fault.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -47,8 +47,10 @@ impl Defaults {
         topics::create_durable(shared, &shared.prefixed(TOPIC), PARTITIONS as i32, &[])
     }
 
+    /// Returns when the consumer has joined its group, or has exceeded the checker's limit. librdkafka 2.16 sends the metadata
+    /// request of a join to one node only, and waits for that node if it dies. On a slow machine, the first fault would meet it.
     pub fn start(shared: &Arc<Shared>) -> Self {
-        let acked_offsets = Arc::default();
+        let (acked_offsets, has_joined) = (Arc::default(), Arc::<AtomicBool>::default());
         let mut threads = Threads::default();
         for (kind, run) in [
             (DefaultClient::Producer, Client::run_producer as fn(&Client) -> Result<()>),
@@ -60,10 +62,12 @@ impl Defaults {
                 shared: Arc::clone(shared),
                 topic: shared.prefixed(TOPIC),
                 acked_offsets: Arc::clone(&acked_offsets),
+                has_joined: Arc::clone(&has_joined),
                 stop: threads.stop.clone(),
             };
             threads.spawn(format!("the {} with default settings", kind.as_str()), move |_| run(&client));
         }
+        wait_until(VERDICT_TIME, || has_joined.load(Ordering::Relaxed));
         Self { shared: Arc::clone(shared), threads }
     }
 
@@ -101,6 +105,8 @@ struct Client {
     topic: String,
     /// The highest offset that any producer has had acknowledged, by partition.
     acked_offsets: Arc<[AtomicI64; PARTITIONS]>,
+    /// Whether the consumer that runs throughout has received its first records.
+    has_joined: Arc<AtomicBool>,
     stop: Stop,
 }
 
@@ -114,6 +120,7 @@ impl Client {
         let mut member = self.member("group")?;
         self.repeat(PAUSE, || {
             self.receive(DefaultClient::Consumer, &mut member)?;
+            self.has_joined.store(true, Ordering::Relaxed);
             self.wait(DefaultClient::CommittingConsumer, || {
                 // With NoOffset, an earlier commit has left nothing to do.
                 match member.consumer.commit_consumer_state(CommitMode::Sync) {
