@@ -23,7 +23,11 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
 }
 
 fn parse_error(path: &Path, error: &serde_json::Error) -> String {
-    format!("{} cannot be parsed: {error}; restore the original file, or move the data directory away", path.display())
+    format!(
+        "{} cannot be parsed: {error}; restore the original file. Otherwise move the data directory away: other nodes then \
+         refill it, and without them only a backup does (duolog backup restore)",
+        path.display()
+    )
 }
 
 /// Replaces a JSON file; it is on disk when this returns.

@@ -20,7 +20,11 @@ pub(crate) fn default_dir() -> anyhow::Result<PathBuf> {
 pub(super) fn load() -> anyhow::Result<Profile> {
     let dir = default_dir()?;
     let status = control::call(&dir, &Request::Status)?.with_context(|| {
-        format!("profile {NAME}: no cluster is running in {}: start one with `duolog dev`", dir.display())
+        format!(
+            "profile {NAME}: no cluster is running in {}: start one with `duolog dev`. For a cluster with another --data-dir, \
+             use -b HOST:PORT instead of this profile",
+            dir.display()
+        )
     })?;
     let urls: Vec<&str> = status.nodes.iter().map(|node| node.url.as_str()).collect();
     let mut settings = Settings { bootstrap_server: Some(urls.join(",")), ..Settings::default() };
