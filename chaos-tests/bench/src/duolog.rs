@@ -296,8 +296,9 @@ impl Duolog {
         Ok(Ports { grpc: proxy.address.port(), ..ports })
     }
 
-    /// Adds the keys of the setup. Omits the memory limit for a binary that does not know the key.
+    /// Removes the small memory limit of test clusters, and adds the keys of the setup.
     fn write_config(&self, mut config: Config, node: &Node) -> Result<()> {
+        config.merge(serde_json::json!({ "memory": { "limit_bytes": null } }));
         if let Some(host) = self.setup.host {
             config.set_host(host);
         }
@@ -307,15 +308,7 @@ impl Duolog {
         if let Some(keys_of) = self.setup.node_config {
             config.merge(keys_of(self, node.ports));
         }
-        config.write(node)?;
-        let check = client_command(&self.binary).args(["config", "check"]).arg(node.config()).output();
-        let check = check.with_context(|| format!("cannot run {}", self.binary.display()))?;
-        let errors = String::from_utf8_lossy(&check.stderr);
-        if errors.lines().any(|line| line.contains("unknown") && line.contains("limit_bytes")) {
-            config.merge(serde_json::json!({ "memory": { "limit_bytes": null } }));
-            config.write(node)?;
-        }
-        Ok(())
+        config.write(node)
     }
 
     fn start_node(&self, node: &mut Node, variables: &[(&str, &str)]) -> Result<()> {

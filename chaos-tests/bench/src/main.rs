@@ -19,6 +19,7 @@ mod round;
 mod script;
 mod side;
 mod table;
+mod xfs;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -111,6 +112,7 @@ enum Peer {
 }
 
 /// What all comparisons share.
+#[derive(Clone)]
 struct Lab {
     server: PathBuf,
     baseline: Option<PathBuf>,

@@ -18,7 +18,7 @@ pub const CPU: &str = "broker_cpu_us_per_record";
 /// A peer whose JIT compilers used more than this during its runs was not warm, in percent of a core.
 const COLD_JIT_CPU_PERCENT: f64 = 15.0;
 
-pub const ROWS: [Row; 18] = [
+pub const ROWS: [Row; 26] = [
     row("calls-1", "Kafka: 1 producer, single records"),
     row("calls-64", "Kafka: 64 producers, single records"),
     row("stream-1k", "Kafka: batches of 1 KiB records"),
@@ -28,6 +28,14 @@ pub const ROWS: [Row; 18] = [
     row("catch-up", "Kafka: read small batches, cold"),
     Row { speed: ("p99_ms", " ms at p99"), ..row("paced", "Kafka: fixed rate, 3 consumer groups") },
     Row { cpu: Some(("broker_cpu_percent", " % of a core")), ..row("idle", "Kafka: idle") },
+    row("xfs-calls-1", "Kafka, on XFS: 1 producer"),
+    row("xfs-calls-64", "Kafka, on XFS: 64 producers"),
+    row("xfs-stream-1k", "Kafka, on XFS: batches of 1 KiB records"),
+    row("flushed-calls-1", "Kafka flushes: 1 producer"),
+    row("flushed-calls-64", "Kafka flushes: 64 producers"),
+    row("flushed-stream-1k", "Kafka flushes: batches of 1 KiB records"),
+    row("flushed-stream-100b", "Kafka flushes: batches of 100 B records"),
+    row("flushed-keyed-1000", "Kafka flushes: 1,000 partitions"),
     row("nats-calls-1", "NATS: 1 producer, single records"),
     row("nats-calls-64", "NATS: 64 producers, single records"),
     row("rocketmq-send", "RocketMQ gRPC: send, 256 in flight"),

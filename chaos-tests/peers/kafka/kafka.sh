@@ -20,6 +20,7 @@
 #
 #   PEERS_DIR         where jars and data are kept; default ~/.cache/broker-peers
 #   KAFKA_CLUSTER     the cluster's name; clusters of different names and ports can run side by side
+#   KAFKA_CLUSTERS_DIR  another place for the data
 #   KAFKA_BASE_PORT   node ID serves clients on this port + 10 ID (ids start at 0), and controllers on the next; default 19092
 #   KAFKA_HEAP        the heap of a node; default 1g
 #   KAFKA_EXTRA       more broker properties for `start`, one per line
@@ -32,7 +33,7 @@ broker_version=4.4.0
 tools_version=4.3.2
 broker_libs=$peers_dir/kafka/libs/broker-$broker_version
 tools_libs=$peers_dir/kafka/libs/tools-$tools_version
-run=$peers_dir/kafka/clusters/${KAFKA_CLUSTER:-default}
+run=${KAFKA_CLUSTERS_DIR:-$peers_dir/kafka/clusters}/${KAFKA_CLUSTER:-default}
 logging=-Dlog4j2.configurationFile=$here/log4j2.yaml
 
 install() {

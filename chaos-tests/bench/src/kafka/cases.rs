@@ -54,11 +54,16 @@ pub struct Suite {
     pub data_groups: Option<u32>,
     /// The round trip between Duolog's nodes, if not that of `--round-trip-ms`.
     pub round_trip_ms: Option<u32>,
+    /// The memory limit of Duolog's nodes, if not the default.
+    pub memory_limit_bytes: Option<u64>,
+    /// Whether the data of all sides is on XFS.
+    pub is_on_xfs: bool,
     pub cases: Vec<(String, Case)>,
 }
 
 pub const TRANSACTION_TOPIC: Topic = Topic { partitions: transactions::PARTITIONS, ..TOPIC };
 const TOPIC: Topic = Topic { partitions: 8, durability: Durability::SyncSync, kafka_flush: KafkaFlush::Os };
+const SMALL_MEMORY: Option<u64> = Some(512 << 20);
 const KIB: Payload = Payload::Random { bytes: 1_024 };
 const SIZES: [(&str, Payload); 2] = [("1k", KIB), ("100b", Payload::Random { bytes: 100 })];
 
@@ -77,6 +82,19 @@ pub fn suites() -> Vec<Suite> {
         ("keyed-1000", HotPath::Stream(KEYED_1000)),
         ("read-warm", HotPath::ReadWarm),
         ("stream-100b", HotPath::Stream(STREAM_100B)),
+    ];
+    let writes = [
+        ("calls-1", CALLS_1),
+        ("calls-64", CALLS_64),
+        ("stream-1k", STREAM_1K),
+        ("keyed-1000", KEYED_1000),
+        ("stream-100b", STREAM_100B),
+    ];
+    let flushed = writes.map(|(name, load)| (format!("flushed-{name}"), Case::HotPath(HotPath::Flushed(load))));
+    let on_xfs = [
+        ("xfs-calls-1", HotPath::Load(CALLS_1)),
+        ("xfs-calls-64", HotPath::Load(CALLS_64)),
+        ("xfs-stream-1k", HotPath::Stream(STREAM_1K)),
     ];
     let transactions = [
         ("txn-throughput", Case::Transactions(TransactionLoad::Throughput)),
@@ -97,6 +115,8 @@ pub fn suites() -> Vec<Suite> {
     .map(|(name, load)| (name, Case::Neighbours(Neighbours::Beside(load))));
     let mut suites = vec![
         hot_path(WarmPeer, &table),
+        suite(WarmPeer, flushed),
+        Suite { is_on_xfs: true, ..hot_path(WarmPeer, &on_xfs) },
         suite(Baseline, async_streams),
         Suite { round_trip_ms: Some(10), ..hot_path(Baseline, &[("distance", HotPath::PacedToLone)]) },
         hot_path(Baseline, &[("read-behind", HotPath::Stream("behind"))]),
@@ -117,8 +137,15 @@ pub fn suites() -> Vec<Suite> {
         data_groups(24),
         hot_path(Baseline, &[("connections", HotPath::Connections)]),
         hot_path(Baseline, &[("memory", HotPath::Memory)]),
-        Suite { nodes: 1, ..suite(Baseline, [("limit-30-consumers", Case::Neighbours(Neighbours::AfterRestart))]) },
-        suite(Itself, [("limit-300-consumers", Case::Neighbours(Neighbours::WithStream))]),
+        Suite {
+            nodes: 1,
+            memory_limit_bytes: SMALL_MEMORY,
+            ..suite(Baseline, [("limit-30-consumers", Case::Neighbours(Neighbours::AfterRestart))])
+        },
+        Suite {
+            memory_limit_bytes: SMALL_MEMORY,
+            ..suite(Itself, [("limit-300-consumers", Case::Neighbours(Neighbours::WithStream))])
+        },
         Suite { nodes: 1, ..suite(WarmPeer, beside) },
         suite(FreshPeer, [("wait-frozen-follower", Case::Neighbours(Neighbours::FrozenFollower))]),
         hot_path(FreshPeer, &[("leader-kill-versus-kafka", HotPath::LeaderKill)]),
@@ -151,7 +178,17 @@ pub fn suites() -> Vec<Suite> {
 /// Three nodes without TLS.
 fn suite(against: Against, cases: impl IntoIterator<Item = (impl Into<String>, Case)>) -> Suite {
     let cases = cases.into_iter().map(|(name, case)| (name.into(), case)).collect();
-    Suite { against, nodes: 3, is_secure: false, preload: None, data_groups: None, round_trip_ms: None, cases }
+    Suite {
+        against,
+        nodes: 3,
+        is_secure: false,
+        preload: None,
+        data_groups: None,
+        round_trip_ms: None,
+        memory_limit_bytes: None,
+        is_on_xfs: false,
+        cases,
+    }
 }
 
 /// The cost of more broker groups. The 8 partitions of `calls-64` do not reach all groups, and those of `all-groups` do.

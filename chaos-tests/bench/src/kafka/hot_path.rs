@@ -28,6 +28,7 @@ pub const STREAM_100B: Load = "-bytes 100 stream";
 pub const KEYED_1000: Load = "-partitions 1000 -bytes 200 keyed";
 pub const PACED: Load = "-partitions 100 -producers 4 -rate 2000 -groups 3 paced";
 const PACED_LIGHT: Load = "-producers 32 -rate 600 paced";
+const FLUSHED: &str = "-configs flush.messages=1";
 const SHARE: Load = "-partitions 4 -consumers 16 share";
 
 /// About what all replicas of a stream write.
@@ -42,6 +43,8 @@ pub enum Case {
     Stream(Load),
     /// [`STREAM_1K`], and the bytes of Duolog's three replicas relative to the disk's best rate.
     StreamAndDisk,
+    /// A load on a topic with `flush.messages=1`, which makes Kafka flush before it acknowledges.
+    Flushed(Load),
     /// A load on a topic with this durability, such as `sync-async`.
     Mode(Load, &'static str),
     /// The latency of independent senders to their consumer, relative to that of [`CALLS_1`].
@@ -89,6 +92,8 @@ impl Bench for HotPath<'_> {
             Case::Load(load) => self.run(load),
             Case::Stream(load) => self.stream(load),
             Case::StreamAndDisk => self.stream_and_disk(),
+            Case::Flushed(load @ (CALLS_1 | CALLS_64)) => self.run(&format!("{FLUSHED} {load}")),
+            Case::Flushed(load) => self.stream(&format!("{FLUSHED} {load}")),
             Case::Mode(STREAM_1K, mode) => self.stream(&format!("-durability {mode} {STREAM_1K}")),
             Case::Mode(load, mode) => self.run(&format!("-lead-in 300ms -durability {mode} {load}")),
             Case::PacedToLone => self.run(PACED_LIGHT)?.relative_to(&self.run(CALLS_1)?, "lone", &["p50_ms"]),
@@ -113,6 +118,8 @@ impl Bench for HotPath<'_> {
             Case::Load(load) => self.run_for(load, 8),
             Case::Stream(load) => self.run_for(load, 2),
             Case::StreamAndDisk => self.run_for(STREAM_1K, 2),
+            Case::Flushed(load @ (CALLS_1 | CALLS_64)) => self.run_for(&format!("{FLUSHED} {load}"), 8),
+            Case::Flushed(load) => self.run_for(&format!("{FLUSHED} {load}"), 2),
             Case::Share(flags) => {
                 self.run_for(&format!("{flags} -records 400000 -poll 100 {SHARE}"), 20)?;
                 self.measure(case)

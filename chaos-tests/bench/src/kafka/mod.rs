@@ -31,7 +31,7 @@ use super::report::Report;
 use super::round::{self, Against, Bench};
 use super::script::Script;
 use super::side::Side;
-use super::{Lab, page_cache, preload};
+use super::{Lab, page_cache, preload, xfs};
 use cases::{Case, END_TO_END_RECORDS, LATENCY_RECORDS_PER_SECOND, LATENCY_SECONDS, Suite, ToolLoad};
 use hot_path::HotPath;
 use payload::Payload;
@@ -65,25 +65,19 @@ pub fn install() -> Result<Script> {
 
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     let program = go::build("kafka", "load", &lab.dir)?;
-    for Suite { against, nodes, is_secure, preload, data_groups, round_trip_ms, cases } in cases::suites() {
-        let cases = lab.selected(cases);
-        if cases.is_empty() {
+    for suite in cases::suites() {
+        let suite = Suite { cases: lab.selected(suite.cases), ..suite };
+        if suite.cases.is_empty() {
             continue;
         }
-        let secure = is_secure.then(|| SecurityFiles::create(&lab.server, lab.dir.join("security"))).transpose()?;
-        let mut script = script.clone();
-        if against == Against::WarmPeer {
-            script = script.with("KAFKA_EXTRA", PAUSABLE);
+        if suite.is_on_xfs {
+            xfs::with_mount(&lab.dir, |dir| {
+                let script = script.clone().with("KAFKA_CLUSTERS_DIR", dir.join("kafka"));
+                run_suite(suite, &script, &Lab { dir: dir.to_owned(), ..lab.clone() }, &program, report)
+            })?;
+        } else {
+            run_suite(suite, script, lab, &program, report)?;
         }
-        if let Some(secure) = &secure {
-            script = script.with("KAFKA_SECURITY", &secure.dir);
-        }
-        let tools = Tools::new(script.clone(), &lab.dir)?;
-        let preload = preload.map(|name| preload::build(name, &lab.dir)).transpose()?;
-        let setup = Setup { secure, preload, data_groups, round_trip_ms, ..Setup::default() };
-        let sides = round::sides(lab, against, &script, nodes, setup);
-        let prepare = |side| Ok(KafkaBench { side, lab, tools: &tools, program: &program });
-        round::compare(lab, against, &sides, &cases, report, prepare)?;
     }
     if lab.has_case(catch_up::NAME) {
         catch_up::run(script, lab, &program, report).context("case catch-up")?;
@@ -95,6 +89,25 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     scale::run(script, lab, &program, report)?;
     long::run(script, lab, &program, report)?;
     storage::run(script, lab, &program, report)
+}
+
+fn run_suite(suite: Suite, script: &Script, lab: &Lab, program: &Path, report: &mut Report) -> Result<()> {
+    let Suite { against, nodes, is_secure, preload, data_groups, round_trip_ms, memory_limit_bytes, cases, .. } = suite;
+    let secure = is_secure.then(|| SecurityFiles::create(&lab.server, lab.dir.join("security"))).transpose()?;
+    let mut script = script.clone();
+    if against == Against::WarmPeer {
+        script = script.with("KAFKA_EXTRA", PAUSABLE);
+    }
+    if let Some(secure) = &secure {
+        script = script.with("KAFKA_SECURITY", &secure.dir);
+    }
+    let tools = Tools::new(script.clone(), &lab.dir)?;
+    let preload = preload.map(|name| preload::build(name, &lab.dir)).transpose()?;
+    let config = memory_limit_bytes.map(|bytes| serde_json::json!({ "memory": { "limit_bytes": bytes } }));
+    let setup = Setup { secure, preload, data_groups, round_trip_ms, config, ..Setup::default() };
+    let sides = round::sides(lab, against, &script, nodes, setup);
+    let prepare = |side| Ok(KafkaBench { side, lab, tools: &tools, program });
+    round::compare(lab, against, &sides, &cases, report, prepare)
 }
 
 /// Prepares and commits records on Duolog, from this many threads. The peer of this load is RocketMQ.

@@ -38,8 +38,7 @@ const EMPTY_BYTES: f64 = 4.0 * 16.0 * MIB;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub fn run(script: &Script, lab: &Lab, program: &Path, report: &mut Report) -> Result<()> {
-    let setup = Setup { config: Some(serde_json::json!({ "memory": { "limit_bytes": null } })), ..Setup::default() };
-    let sides = round::sides(lab, Against::Nothing, script, 1, setup);
+    let sides = round::sides(lab, Against::Nothing, script, 1, Setup::default());
     let side = &sides[0].1;
     round::while_running(side, || measure(&HotPath { side, lab, program }, report))
 }
