@@ -1,5 +1,7 @@
-//! Checks that a committed offset never decreases or disappears, except by a reported truncation, and that a member
-//! consumed every record below it.
+//! Checks that a committed offset never decreases or disappears, except by a reported truncation or a lower commit, and
+//! that a member consumed every record below it.
+//!
+//! The last commit wins, as in Kafka. A member commits a lower offset if it fetched its start while an earlier commit was in flight.
 //!
 //! A commit with an unknown outcome may still take effect for a while. A response equal to such a commit is allowed,
 //! unless a greater offset was acknowledged long after it.
@@ -16,14 +18,24 @@ const LATE_MS: u64 = 10_000;
 /// The events for one group's offset in one partition, in recording order.
 #[derive(Default)]
 struct Partition {
-    /// (effective time, offset) of acknowledged commits and of responses.
-    known: Vec<(u64, i64)>,
+    /// The acknowledged commits and the responses.
+    known: Vec<Known>,
+    /// The acknowledged commits.
+    commits: Vec<Known>,
     /// The last time that a commit of each offset was given up.
     unknown_commits: BTreeMap<i64, u64>,
     truncations: Vec<(u64, i64)>,
     responses: Vec<OffsetResponse>,
     greatest_commit: i64,
     delivered: BTreeSet<i64>,
+}
+
+/// An offset that the broker had at some moment of a request.
+#[derive(Clone, Copy)]
+struct Known {
+    start_ms: u64,
+    time_ms: u64,
+    offset: i64,
 }
 
 struct OffsetResponse {
@@ -60,8 +72,17 @@ fn check_response(
     let truncated_offsets = partition.truncations.iter().filter(|(time_ms, _)| *time_ms <= response.time_ms).max();
     let binding =
         |time_ms: u64| time_ms < response.start_ms && truncated_offsets.is_none_or(|(at_ms, _)| time_ms > *at_ms);
-    let guaranteed = partition.known.iter().filter(|(time_ms, _)| binding(*time_ms)).max_by_key(|(_, offset)| *offset);
-    let Some(&(guaranteed_ms, guaranteed)) = guaranteed else { return };
+    let overwrite = partition
+        .commits
+        .iter()
+        .filter(|commit| Some(commit.offset) == response.offset && commit.start_ms <= response.time_ms);
+    let overwritten_ms = overwrite.map(|commit| commit.time_ms).max();
+    let stands = |known: &&Known| binding(known.time_ms) && Some(known.start_ms) > overwritten_ms;
+    let Some(&Known { time_ms: guaranteed_ms, offset: guaranteed, .. }) =
+        partition.known.iter().filter(stands).max_by_key(|known| known.offset)
+    else {
+        return;
+    };
     let may_come_late = |offset| {
         partition.unknown_commits.get(&offset).is_some_and(|given_up_ms| guaranteed_ms <= given_up_ms + LATE_MS)
     };
@@ -84,9 +105,10 @@ fn collect(view: &View) -> BTreeMap<PartitionKey, Partition> {
     let mut members = BTreeSet::new();
     for event in &view.history.events {
         match *event {
-            Event::CommitAcked { time_ms, partition_key, offset, .. } => {
+            Event::CommitAcked { start_ms, time_ms, partition_key, offset } => {
                 let partition = partitions.entry(partition_key).or_default();
-                partition.known.push((time_ms, offset));
+                partition.known.push(Known { start_ms, time_ms, offset });
+                partition.commits.push(Known { start_ms, time_ms, offset });
                 partition.greatest_commit = partition.greatest_commit.max(offset);
             }
             Event::CommitUnknown { time_ms, partition_key, offset, .. } => {
@@ -96,7 +118,7 @@ fn collect(view: &View) -> BTreeMap<PartitionKey, Partition> {
             }
             Event::CommittedRead { start_ms, time_ms, partition_key, offset } => {
                 let partition = partitions.entry(partition_key).or_default();
-                partition.known.extend(offset.map(|offset| (time_ms, offset)));
+                partition.known.extend(offset.map(|offset| Known { start_ms, time_ms, offset }));
                 partition.responses.push(OffsetResponse { start_ms, time_ms, offset, what: "the broker returned" });
             }
             Event::PulledBack { time_ms, partition_key, offset } => {
@@ -145,6 +167,22 @@ mod tests {
     fn committed_offset_decreases() {
         finds(&with([committed(20_000, 200), read(20_100, Some(199))]), "committed_offsets");
         finds(&with([read(20_000, Some(200)), read(20_100, Some(199))]), "committed_offsets");
+    }
+
+    #[test]
+    fn a_lower_commit_wins_only_if_it_may_be_the_last() {
+        passes(&with([committed(20_000, 200), committed(20_050, 120), read(20_100, Some(120))]));
+        passes(&with([committed(19_995, 120), committed(20_000, 200), read(20_100, Some(120))]));
+        for others in [
+            vec![committed(19_900, 120)],
+            vec![committed(20_200, 120)],
+            vec![committed(20_050, 121)],
+            vec![committed(20_020, 120), committed(20_050, 130)],
+            vec![committed(19_995, 120), read(20_050, Some(200))],
+        ] {
+            let events = [committed(20_000, 200), read(20_100, Some(120))].into_iter().chain(others);
+            finds(&with(events), "committed_offsets");
+        }
     }
 
     #[test]
