@@ -43,10 +43,20 @@ impl Tail {
     /// Everything up to this ticket can be read from the file from now on.
     pub(crate) fn written(&mut self, ticket: u64) {
         self.written_ticket = self.written_ticket.max(ticket);
-        while self.bytes > self.bytes_max && self.entries.front().is_some_and(|(t, _)| *t <= self.written_ticket) {
-            let (_, entry) = self.entries.pop_front().expect("there is a front");
-            self.bytes -= weight(&entry);
-        }
+        while self.bytes > self.bytes_max && self.evict_first(LogIndex(u64::MAX)).is_some() {}
+    }
+
+    /// Evicts written entries up to `last`, until `kept_bytes` remain or `evicted_bytes_max` are gone.
+    pub(crate) fn shrink(&mut self, last: LogIndex, kept_bytes: usize, evicted_bytes_max: usize) {
+        let goal_bytes = kept_bytes.max(self.bytes.saturating_sub(evicted_bytes_max));
+        while self.bytes > goal_bytes && self.evict_first(last).is_some() {}
+    }
+
+    fn evict_first(&mut self, last: LogIndex) -> Option<LogEntry> {
+        let (_, entry) =
+            self.entries.pop_front_if(|(ticket, entry)| *ticket <= self.written_ticket && entry.index <= last)?;
+        self.bytes -= weight(&entry);
+        Some(entry)
     }
 
     /// Removes entries from this index on.
@@ -106,6 +116,20 @@ mod tests {
         for index in 0..10 {
             let found = tail.get(LogIndex(index)).map(|entry| entry.index.0);
             assert_eq!(found, indexes.contains(&index).then_some(index));
+        }
+    }
+
+    #[test]
+    fn a_shrink_ends_at_the_first_of_its_limits() {
+        // Each entry weighs 100 bytes.
+        for (written, last, kept_bytes, evicted_bytes_max, first) in
+            [(3, 9, 0, 1_000, 3), (10, 4, 0, 1_000, 5), (10, 9, 200, 1_000, 8), (10, 9, 0, 600, 6)]
+        {
+            let mut tail = Tail::new(usize::MAX);
+            (0..10).for_each(|index| _ = tail.push(entry(index)));
+            tail.written(written);
+            tail.shrink(LogIndex(last), kept_bytes, evicted_bytes_max);
+            assert_eq!(tail.first(), Some(LogIndex(first)));
         }
     }
 

@@ -201,8 +201,8 @@ impl DiskFile for RealFile {
         self.0.sync_data()
     }
 
-    /// Extends the length too (no `FALLOC_FL_KEEP_SIZE`). Later writes do not change the length, so fdatasync need not
-    /// journal the inode for each group commit. As a result, a file ends in zeros after a crash.
+    /// Extends the length too (no `FALLOC_FL_KEEP_SIZE`). A write over zeros then changes no metadata: see
+    /// [`crate::write::zeros`]. As a result, a file ends in zeros after a crash.
     fn allocate(&self, position_bytes: u64, length_bytes: u64) -> io::Result<()> {
         let off = |bytes: u64| libc::off_t::try_from(bytes).map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge));
         // SAFETY: only numbers are passed, and the descriptor is open.

@@ -33,6 +33,7 @@ use crate::write::shared::{
 use crate::write::steps::LogSteps;
 use crate::write::threads::{self, Changes};
 use crate::write::writer;
+use crate::write::zeros::FlushSize;
 
 /// The commit log of one broker group. Cheap to clone. Dropping the last handle stops the threads without a flush, as
 /// in a crash; [`CommitLog::close`] flushes first.
@@ -112,6 +113,7 @@ impl CommitLog {
             flushed: opened.flushed,
             flushed_last: recovered.last,
             unflushed_bytes: 0,
+            flush_size: FlushSize::UNKNOWN,
             urgency: None,
             waiting: Vec::new(),
             in_flight: InFlight::Idle,
@@ -449,6 +451,12 @@ impl CommitLog {
     /// Changes [`LogOptions::tail_cache_bytes`].
     pub fn resize_tail_cache(&self, bytes: usize) {
         self.shared().front.lock().tail.resize(bytes);
+    }
+
+    /// Announces that the entries up to `last` will hardly be read again. The tail cache shrinks towards 1 MiB, so that new
+    /// entries reuse memory that the CPU has cached. One call frees about 4 MiB at most, because appends wait for it.
+    pub fn shrink_tail_cache(&self, last: LogIndex) {
+        self.shared().front.lock().tail.shrink(last, 1 << 20, 4 << 20);
     }
 
     /// Whether this handle has no clone.

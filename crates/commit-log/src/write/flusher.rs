@@ -80,6 +80,7 @@ fn is_full(shared: &Shared, state: &FlushState) -> bool {
 
 fn begin(state: &mut FlushState) -> Flush {
     state.urgency = None;
+    state.flush_size.add(state.unflushed_bytes);
     state.in_flight = InFlight::Flushing { cut: None, bytes: std::mem::take(&mut state.unflushed_bytes) };
     Flush {
         sealed: std::mem::take(&mut state.sealed),

@@ -7,3 +7,4 @@ pub(crate) mod staged;
 pub(crate) mod steps;
 pub(crate) mod threads;
 pub(crate) mod writer;
+pub(crate) mod zeros;

@@ -29,6 +29,7 @@ use crate::table::SegmentTable;
 use crate::tail::Tail;
 use crate::write::options::{LogObserver, LogOptions};
 use crate::write::threads::Changes;
+use crate::write::zeros::FlushSize;
 
 /// Called once, when the data is flushed or the flush has failed.
 pub type FlushCallback = Box<dyn FnOnce(Result<(), LogError>) + Send>;
@@ -140,6 +141,7 @@ pub(crate) struct FlushState {
     pub(crate) flushed: Extent,
     pub(crate) flushed_last: Option<LogId>,
     pub(crate) unflushed_bytes: u64,
+    pub(crate) flush_size: FlushSize,
     pub(crate) urgency: Option<FlushDeadline>,
     pub(crate) waiting: Vec<FlushCallback>,
     pub(crate) in_flight: InFlight,

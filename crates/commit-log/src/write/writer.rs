@@ -1,5 +1,6 @@
 //! The writer: takes commands in order, and writes many with one pwritev.
 
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,7 @@ use crate::write::shared::{
 };
 use crate::write::staged::{RecordChain, TableChange, slices};
 use crate::write::steps::Step;
+use crate::write::zeros::Zeros;
 
 /// The size limit of one write, unless it is a single command.
 const WRITE_BYTES_MAX: u64 = 8 << 20;
@@ -58,8 +60,9 @@ pub(crate) struct Writer {
     recent_bytes: u64,
     busy_at: Instant,
     staged: Staged,
-    /// Belongs to the active segment.
+    /// These belong to the active segment.
     direct: DirectWriter,
+    zeros: Zeros,
 }
 
 /// The records of the next pwritev, and their effects.
@@ -115,6 +118,7 @@ impl Writer {
             busy_at: Instant::now(),
             staged,
             direct: DirectWriter::Unopened,
+            zeros: Zeros::default(),
         }
     }
 
@@ -347,16 +351,29 @@ impl Writer {
             } else {
                 file.write_all_at(&slices, self.active.end_bytes)
             };
+            let written = written.and_then(|()| self.write_zeros());
             written.map_err(|e| LogError::io("write", &self.active.segment.path, e))?;
         }
         self.publish();
         Ok(())
     }
 
+    /// Prepares the space after the staged records, if somebody waits for their flush.
+    fn write_zeros(&mut self) -> io::Result<()> {
+        if self.staged.urgency != Some(FlushDeadline::Now) || self.staged.last_entry.is_none() {
+            return Ok(());
+        }
+        let end_bytes = self.active.allocated_bytes.min(self.shared.options.segment_size_bytes);
+        let flush_size = self.shared.flush.lock().flush_size;
+        self.zeros.extend(&*self.active.file, self.active.end_bytes + self.staged.bytes..end_bytes, flush_size)
+    }
+
     /// Whether the staged records bypass the page cache. A few other records among them do not prevent it. A backlog
-    /// does, because its entries leave the tail cache before they are applied.
+    /// does, because its entries leave the tail cache before they are applied. So do zeros, because no page is written both ways.
     fn is_direct(&self) -> bool {
-        if self.staged.bypass_bytes < DIRECT_BYTES_MIN.max(self.staged.bytes / 8 * 7) {
+        if self.staged.bypass_bytes < DIRECT_BYTES_MIN.max(self.staged.bytes / 8 * 7)
+            || self.zeros.reach(self.active.end_bytes)
+        {
             return false;
         }
         let front = self.shared.front.lock();
@@ -526,6 +543,7 @@ impl Writer {
         };
         let old = std::mem::replace(&mut self.active, next);
         self.direct = DirectWriter::Unopened;
+        self.zeros = Zeros::default();
         self.run_end = None;
         old.file.set_len(old.end_bytes).map_err(|e| LogError::io("truncate", &old.segment.path, e))?;
         let index = {

@@ -96,6 +96,33 @@ fn a_crash_at_any_operation_keeps_the_flushed_entries() {
     panic!("the entries were never all flushed");
 }
 
+/// The small entries have zeros ahead of them, which the first large one overwrites.
+#[test]
+fn large_entries_follow_small_ones_through_a_crash_at_any_operation() {
+    let sizes = [100, 5_000, 100, LARGE_BYTES, LARGE_BYTES, 100];
+    for operation in 0..100 {
+        let (disk, hook) = (SimDisk::new(), Arc::new(DirectWrites::default()));
+        let hooked = Arc::new(HookedDisk::new(Arc::new(disk.process()), hook.clone()));
+        let (log, _) = CommitLog::open(hooked, Path::new(DIR), options(), Arc::new(NoopObserver)).unwrap();
+        disk.crash_at_operation(operation);
+        let entries = Vec::from_iter((0..).zip(sizes).map(|(index, bytes)| sized(index, bytes)));
+        let store = |entry: &&LogEntry| {
+            log.append_with(vec![(*entry).clone()], Caching::Bypass, None).is_ok() && log.flush_and_wait().is_ok()
+        };
+        let flushed = entries.iter().take_while(store).count();
+        drop(log);
+        disk.power_loss(operation);
+        let (log, _) = open_with(&disk, options()).unwrap();
+        let found = log.read(LogIndex(0)..LogIndex(9), usize::MAX).unwrap();
+        assert!(found.len() >= flushed && entries.starts_with(&found), "crash at {operation}");
+        if flushed == sizes.len() {
+            assert_eq!(hook.count.load(Ordering::SeqCst), 1, "no direct write replaces cached zeros");
+            return;
+        }
+    }
+    panic!("the entries were never all flushed");
+}
+
 #[test]
 fn a_pack_that_bypasses_the_page_cache_survives_a_power_loss() {
     for (caching, direct_writes) in [(Caching::Bypass, 2), (Caching::Keep, 0)] {
