@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use duolog_raft::storage::apply_pacer::ApplyUrgency;
 use duolog_raft::storage::log_store::AppendListener;
 use duolog_record::entry::{EntryView, Slot, SlotKind};
 use duolog_state::command::{Command, PartitionCommand};
@@ -42,7 +43,7 @@ impl LogEnds for Ends<'_> {
 }
 
 impl AppendListener for AppendHook {
-    fn entry_appended(&self, term: Term, index: LogIndex, kind: EntryKind, body: &Bytes) {
+    fn entry_appended(&self, term: Term, index: LogIndex, kind: EntryKind, body: &Bytes) -> ApplyUrgency {
         match kind {
             EntryKind::RunBarrier => {
                 // A corrupt barrier opens no run; apply stops the replica.
@@ -50,10 +51,11 @@ impl AppendListener for AppendHook {
                     self.0.validator().lock().barrier(term, barrier);
                 }
             }
-            EntryKind::Batches => self.batches(term, index, body),
+            EntryKind::Batches => return self.batches(term, index, body),
             EntryKind::Command => self.command(term, index, body),
             EntryKind::Blank | EntryKind::Membership => {}
         }
+        ApplyUrgency::Prompt
     }
 
     fn truncated_after(&self, _: Option<LogIndex>) {
@@ -68,10 +70,10 @@ impl AppendListener for AppendHook {
 }
 
 impl AppendHook {
-    fn batches(&self, term: Term, index: LogIndex, body: &Bytes) {
+    fn batches(&self, term: Term, index: LogIndex, body: &Bytes) -> ApplyUrgency {
         let mut leader = self.0.leader().lock();
-        let Some(log) = leader.as_mut().filter(|log| log.term() == term) else { return };
-        let Ok(view) = EntryView::parse(body.clone()) else { return };
+        let Some(log) = leader.as_mut().filter(|log| log.term() == term) else { return ApplyUrgency::Prompt };
+        let Ok(view) = EntryView::parse(body.clone()) else { return ApplyUrgency::Prompt };
         let header = view.header();
         let slots: Vec<Slot> = view.slots().collect();
         let mut validator = self.0.validator().lock();
@@ -113,6 +115,9 @@ impl AppendHook {
         drop(leader);
         // The send fails only when the node stops.
         let _ = self.0.sequencer_events.send(event);
+        // The leader's tail has neither light queues, nor deferred messages, nor the outcomes of transactions.
+        let is_plain = |slot: &Slot| slot.kind == SlotKind::Batch && !slot.has_light_queues();
+        if slots.iter().all(is_plain) { ApplyUrgency::Relaxed } else { ApplyUrgency::Prompt }
     }
 
     /// Batches that follow a topic's deletion in the log are skipped. Those that follow a stricter config obey it.

@@ -235,7 +235,7 @@ impl Replica {
 
     /// Waits until an entry is applied. False if the replica closes first.
     pub(crate) async fn wait_applied(&self, index: LogIndex) -> bool {
-        self.group().applied().wait_for(|mark| mark.is_some_and(|mark| mark.index >= index.0)).await.is_ok()
+        self.group().wait_applied(index).await
     }
 
     /// Whether this node leads and is not suspended. A new leader may still wait for its barrier.

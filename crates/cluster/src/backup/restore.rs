@@ -299,7 +299,7 @@ impl Restore<'_> {
     ) -> io::Result<Vec<RaftEntry>> {
         let topology = &self.plan.topology;
         let voters = topology.groups[&id].replicas.iter().map(|replica| replica.0).collect();
-        let member = |replica: ReplicaId| (replica.0, topology.nodes[&replica.node()].member.clone());
+        let member = |replica: ReplicaId| (replica.0, topology.nodes[&replica.node()].member.clone().into());
         let members: BTreeMap<_, _> =
             topology.nodes.keys().filter_map(|node| topology.replica_on(id, *node)).map(member).collect();
         let membership = RaftMembership::new(vec![voters], members).map_err(io::Error::other)?;

@@ -138,3 +138,16 @@ fn only_followers_evict_large_entries_from_the_page_cache() {
     }
     assert_eq!(nodes.space(1).evicted_bytes(), 0);
 }
+
+#[scenario]
+fn only_followers_drop_applied_entries_from_the_tail_cache() {
+    let nodes = Nodes::led_by(1, Settings::default());
+    let write = |_| nodes.outcome(nodes.propose(1, body("large", 200_000), FlushPolicy::Now)).unwrap().0;
+    let indexes: Vec<LogIndex> = (0..8).map(write).collect();
+    nodes.write_everywhere("after");
+    let cached = |id| indexes.iter().filter(|index| nodes.group(id).log().is_cached(**index)).count();
+    for follower in nodes.others(1) {
+        nodes.until_true("1 MiB remains", || cached(follower) == 5);
+    }
+    assert_eq!(cached(1), 8);
+}

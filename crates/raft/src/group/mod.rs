@@ -43,6 +43,7 @@ use crate::group::followers::received_marks::ReceivedMarks;
 use crate::group::network::renewals::Renewals;
 use crate::group::repair_source::Peers;
 use crate::group::suspension::Suspension;
+use crate::storage::apply_pacer::ApplyPacer;
 use crate::storage::discarded::TailSaver;
 use crate::storage::log_store::LogProgress;
 use crate::storage::maintenance::Maintenance;
@@ -88,6 +89,7 @@ pub struct RaftGroup {
     pub progress: LogProgress,
     /// The applied state and its directory.
     pub cell: Arc<StateDir>,
+    apply_pacer: Arc<ApplyPacer>,
     /// The node's power-loss guard.
     pub guard: Arc<PowerLossGuard>,
     pub(crate) lease: Arc<Lease>,
@@ -238,6 +240,16 @@ impl RaftGroup {
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<Option<Mark>> {
         self.cell.applied()
+    }
+
+    /// Waits until an entry is applied, and ends a leader's pause for that. False if the replica closes first.
+    pub async fn wait_applied(&self, index: LogIndex) -> bool {
+        let is_applied = |mark: &Option<Mark>| mark.is_some_and(|mark| mark.index >= index.0);
+        let mut applied = self.applied();
+        if !is_applied(&applied.borrow()) {
+            self.apply_pacer.hurry();
+        }
+        applied.wait_for(is_applied).await.is_ok()
     }
 
     /// Notes that a reader needs a recent state of this follower. From the next append on, it applies entries in short runs.

@@ -210,6 +210,7 @@ impl RaftGroup {
             options.hooks.injected_bugs,
         );
         options.tasks.spawn("state-flusher", Some(options.id), state_machine.flusher());
+        let apply_pacer = log_store.apply_pacer.clone();
         let shard = options.shard;
         // openraft spawns the task that applies entries on the runtime that builds it.
         let building = Raft::build(options.replica.0, Arc::new(config), PeerFactory(network), log_store, state_machine);
@@ -246,6 +247,7 @@ impl RaftGroup {
             progress,
             maintenance: Maintenance { cell: cell.clone(), cleaner: options.cleaner, sources, scrub, scrub_schedule },
             cell,
+            apply_pacer,
             guard: options.guard,
             lease,
             times: options.times,
@@ -408,7 +410,7 @@ async fn until_released(broker_group: BrokerGroupId, is_released: impl Fn() -> b
 /// Writes the entry with which openraft initializes a group. Every founder writes the same one before it can vote. openraft
 /// would refuse to initialize a replica that has voted, and the group would then depend on the candidate alone.
 async fn write_founders(log: &CommitLog, founders: &BTreeMap<ReplicaId, Member>) -> io::Result<()> {
-    let members: BTreeMap<u64, Member> = founders.iter().map(|(id, member)| (id.0, member.clone())).collect();
+    let members: BTreeMap<_, _> = founders.iter().map(|(id, member)| (id.0, Arc::new(member.clone()))).collect();
     let entry = RaftEntry { log_id: raft_log_id(0, 0), payload: EntryPayload::Membership(members.into()) };
     log.append(vec![to_log_entry(&entry)], None).map_err(io::Error::other)?;
     flushed(log).await

@@ -37,6 +37,8 @@ impl ProgressTracker {
     pub(crate) async fn run(mut self) {
         let mut server = self.raft.server_metrics();
         let mut commit = self.raft.watch_commit_progress();
+        // The log's thread wakes the Raft core after a flush. A wait for the log itself would wake the shard a second time.
+        let mut flush = self.raft.watch_log_progress();
         let mut marks = self.marks.subscribe();
         loop {
             let metrics = server.borrow_watched().clone();
@@ -74,7 +76,7 @@ impl ProgressTracker {
                     }
                     changed = commit.changed(), if leadership.is_self => changed.is_ok(),
                     changed = self.progress.written.changed(), if leadership.is_self => changed.is_ok(),
-                    changed = self.progress.flushed.changed(), if leadership.is_self => changed.is_ok(),
+                    changed = flush.changed(), if leadership.is_self => changed.is_ok(),
                     changed = marks.changed(), if leadership.is_self => changed.is_ok(),
                 };
                 if !open {

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use duolog_commit_log::{Activity, CommitLog};
 use duolog_node::files;
@@ -25,7 +26,7 @@ use crate::storage::snapshot::SnapshotSource;
 use crate::storage::state_dir::{StateDir, write_current};
 use crate::storage::state_machine::applied_entry;
 use crate::transport::codec::to_log_entry;
-use crate::types::type_config::{Member, Proposal, RaftEntry, RaftVote, raft_log_id};
+use crate::types::type_config::{Proposal, RaftEntry, RaftVote, raft_log_id};
 use crate::types::watermarks::Mark;
 
 /// The file in the child's directory that completes a fork.
@@ -190,7 +191,7 @@ impl Fork {
 
     fn entries_after(&self, last: Option<u64>) -> Vec<RaftEntry> {
         let founders = self.intent.placement.founders.iter();
-        let members: BTreeMap<u64, Member> = founders.map(|(id, member)| (id.0, member.clone())).collect();
+        let members: BTreeMap<_, _> = founders.map(|(id, member)| (id.0, Arc::new(member.clone()))).collect();
         let command = Command::BecomeChild(Box::new(self.intent.clone())).encode(self.level);
         let entry = |index, payload| RaftEntry { log_id: raft_log_id(self.term.0, index), payload };
         let entries = [

@@ -20,6 +20,7 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
+use crate::storage::apply_pacer::{ApplyPacer, ApplyUrgency};
 use crate::storage::cleaning::SMALL_BATCH_BYTES;
 use crate::storage::discarded::TailSaver;
 use crate::storage::scrub::Scrub;
@@ -39,7 +40,7 @@ const CACHED_ENTRIES_AFTER_ASYNC: u64 = 1024;
 /// Listener that sees every entry of this replica in log order, as it is appended.
 pub trait AppendListener: Send + Sync + 'static {
     /// An entry was appended but not yet written. Called for all entry kinds, on leaders and followers.
-    fn entry_appended(&self, term: Term, index: LogIndex, kind: EntryKind, body: &Bytes);
+    fn entry_appended(&self, term: Term, index: LogIndex, kind: EntryKind, body: &Bytes) -> ApplyUrgency;
     /// The entries after this index were truncated.
     fn truncated_after(&self, index: Option<LogIndex>);
     /// Whether the entry may be acknowledged before it is flushed. If so, the power-loss guard must record that first.
@@ -112,6 +113,7 @@ pub(crate) struct LogStore {
     guard: Arc<PowerLossGuard>,
     scrub: Arc<Scrub>,
     pub(super) tail_saver: TailSaver,
+    pub(crate) apply_pacer: Arc<ApplyPacer>,
     /// Whether another node is known to lead.
     pub(super) is_follower: Arc<dyn Fn() -> bool + Send + Sync>,
 }
@@ -126,7 +128,7 @@ impl LogStore {
         tail_saver: TailSaver,
         is_follower: Arc<dyn Fn() -> bool + Send + Sync>,
     ) -> Self {
-        Self { log, observer, append_hook, guard, scrub, tail_saver, is_follower }
+        Self { log, observer, append_hook, guard, scrub, tail_saver, apply_pacer: Arc::default(), is_follower }
     }
 
     /// A follower's large `sync/sync` batches need no page cache.
@@ -363,7 +365,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         for entry in entries {
             let log_entry = to_log_entry(&entry);
             let kind = EntryKind::from_byte(log_entry.kind).expect("made by to_log_entry");
-            self.append_hook.entry_appended(log_entry.term, log_entry.index, kind, &log_entry.body);
+            let urgency = self.append_hook.entry_appended(log_entry.term, log_entry.index, kind, &log_entry.body);
+            self.apply_pacer.appended(log_entry.index, log_entry.body.len(), urgency);
             let is_acked_unflushed = self.append_hook.is_acked_unflushed(kind, &log_entry.body);
             if is_acked_unflushed || log_entry.flush != FlushPolicy::Now {
                 *self.observer.awaited.lock() = Some(Mark { term: log_entry.term.0, index: log_entry.index.0 });
@@ -416,7 +419,9 @@ mod tests {
     struct NoopListener;
 
     impl AppendListener for NoopListener {
-        fn entry_appended(&self, _: Term, _: LogIndex, _: EntryKind, _: &Bytes) {}
+        fn entry_appended(&self, _: Term, _: LogIndex, _: EntryKind, _: &Bytes) -> ApplyUrgency {
+            ApplyUrgency::Prompt
+        }
         fn truncated_after(&self, _: Option<LogIndex>) {}
         fn is_acked_unflushed(&self, _: EntryKind, _: &Bytes) -> bool {
             false

@@ -1,5 +1,6 @@
 //! openraft's log storage, state machine and snapshots, on the commit log and the state directory.
 
+pub mod apply_pacer;
 pub mod cleaning;
 pub mod copy;
 pub mod discarded;

@@ -154,7 +154,8 @@ impl StateMachine {
             self.scheduler.note_client_activity();
         }
         let changes_catalog = self.group.is_system() && entries.iter().any(|entry| entry.kind == EntryKind::Command);
-        let evicted = self.eviction.add(&entries).filter(|_| (self.store.is_follower)());
+        let is_follower = (self.store.is_follower)();
+        let evicted = self.eviction.add(&entries).filter(|_| is_follower);
         let cell = self.cell.clone();
         let may_block = self.cell.may_block(&entries);
         let apply = move || {
@@ -173,6 +174,10 @@ impl StateMachine {
             if let Some(responder) = responder {
                 responder.send(response);
             }
+        }
+        if is_follower {
+            // Consumers read from the leader.
+            self.log.shrink_tail_cache(LogIndex(last.index));
         }
         if let Some(indexes) = evicted {
             let log = self.log.clone();
@@ -228,14 +233,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         run_after_ready_tasks().await;
         let mut entries = entries.fuse();
         let mut pending = Vec::new();
+        let mut last = LogIndex(0);
         loop {
             while pending.len() < APPLY_ENTRIES_MAX
                 && let Some(item) = entries.next().await
             {
                 pending.push(item?);
             }
+            last = pending.last().map_or(last, |(entry, _): &EntryResponder<TypeConfig>| LogIndex(entry.log_id.index));
             self.apply_first(&mut pending).await?;
             if pending.is_empty() && entries.is_done() {
+                self.store.apply_pacer.pause_after(last).await;
                 return Ok(());
             }
             // A long backlog must not delay the shard's heartbeats.

@@ -201,7 +201,7 @@ mod tests {
 
         fn set_voters(&self, group: usize, count: u64) {
             let voters = (0..count).map(|node| self.replica(group, node)).collect();
-            let members = BTreeMap::from([0, 1].map(|node| (self.replica(group, node), Member::default())));
+            let members = BTreeMap::from([0, 1].map(|node| (self.replica(group, node), Arc::new(Member::default()))));
             let membership = RaftMembership::new(vec![voters], members).unwrap();
             self.groups[group].lead(Some(Arc::new(StoredMembership::new(Some(raft_log_id(1, ADDED_AT)), membership))));
         }

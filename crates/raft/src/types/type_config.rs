@@ -1,6 +1,7 @@
 //! openraft type configuration. There is one leader per term, so the term serves as Kafka's leader epoch.
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use duolog_state::{EntryKind, Response};
@@ -9,12 +10,12 @@ pub use duolog_types::topology::Member;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 openraft::declare_raft_types!(
-    /// openraft's types for a broker group.
+    /// openraft's types for a broker group. A node is shared, because a follower's core clones its leader's for every message.
     pub TypeConfig:
         D = Proposal,
         R = CommandResponse,
         NodeId = u64,
-        Node = Member,
+        Node = Arc<Member>,
         Term = u64,
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
         AsyncRuntime = openraft_rt_tokio::TokioRuntime,
@@ -35,13 +36,13 @@ pub type CommittedLeaderId = openraft::type_config::alias::CommittedLeaderIdOf<T
 /// The content of an entry.
 pub type RaftPayload = openraft::type_config::alias::EntryPayloadOf<TypeConfig>;
 /// A change of the voters or the learners.
-pub type MembershipChange = openraft::ChangeMembers<u64, Member>;
+pub type MembershipChange = openraft::ChangeMembers<u64, Arc<Member>>;
 /// A membership with the id of its entry.
 pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 /// The position and the membership of a snapshot.
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 /// The voters and learners of a broker group.
-pub type RaftMembership = openraft::Membership<u64, Member>;
+pub type RaftMembership = openraft::Membership<u64, Arc<Member>>;
 
 /// A proposal to a broker group. Cloning is cheap, and serde never touches the payload.
 #[derive(Clone, PartialEq, Eq)]

@@ -166,7 +166,13 @@ pub(crate) async fn run(
                 if changed.is_err() { break }
                 task.release(*watermarks.borrow_and_update());
             }
-            Some(outcome) = task.outcomes.next() => task.on_outcome(outcome).await,
+            Some(outcome) = task.outcomes.next() => {
+                task.on_outcome(outcome).await;
+                // A run of entries is applied at once.
+                while let Some(Some(outcome)) = task.outcomes.next().now_or_never() {
+                    task.on_outcome(outcome).await;
+                }
+            }
             () = &mut timer, if deadline.is_some() => {
                 task.release(*watermarks.borrow_and_update());
                 task.on_timer().await;

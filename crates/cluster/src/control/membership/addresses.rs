@@ -113,11 +113,11 @@ async fn update(group: &RaftGroup, announced: &BTreeMap<NodeId, Member>) {
     }
 }
 
-fn moved_members(membership: &RaftMembership, announced: &BTreeMap<NodeId, Member>) -> BTreeMap<u64, Member> {
+fn moved_members(membership: &RaftMembership, announced: &BTreeMap<NodeId, Member>) -> BTreeMap<u64, Arc<Member>> {
     let mut moved = BTreeMap::new();
     for (id, member) in membership.nodes() {
-        let is_moved = |new: &&Member| new.incarnation == member.incarnation && *new != member;
-        moved.extend(announced.get(&ReplicaId(*id).node()).filter(is_moved).map(|new| (*id, new.clone())));
+        let is_moved = |new: &&Member| new.incarnation == member.incarnation && **new != **member;
+        moved.extend(announced.get(&ReplicaId(*id).node()).filter(is_moved).map(|new| (*id, Arc::new(new.clone()))));
     }
     moved
 }

@@ -54,7 +54,7 @@ fn current(topology: &Topology, membership: &RaftMembership, node: NodeId) -> Op
             let is_old_voter = membership.get_joint_config().first().is_some_and(|voters| voters.contains(*id));
             (!topology.is_member(node, &member.incarnation), !is_old_voter)
         });
-    newest.map(|(_, member)| member).or_else(|| Some(&topology.nodes.get(&node)?.member)).cloned()
+    newest.map(|(_, member)| &**member).or_else(|| Some(&topology.nodes.get(&node)?.member)).cloned()
 }
 
 #[cfg(test)]
@@ -69,8 +69,10 @@ mod tests {
             for (registered, replicas) in [(0, 2), (1, 2), (2, 2), (2, 1)] {
                 let mut topology = Topology::default();
                 order[..registered].iter().for_each(|name| topology.register(node, member(name)));
-                let nodes: BTreeMap<_, _> =
-                    order[..replicas].iter().map(|name| (ReplicaId::system(node, name).0, member(name))).collect();
+                let nodes: BTreeMap<_, _> = order[..replicas]
+                    .iter()
+                    .map(|name| (ReplicaId::system(node, name).0, member(name).into()))
+                    .collect();
                 let voters = BTreeSet::from([ReplicaId::system(node, order[0]).0]);
                 let membership = RaftMembership::new(vec![voters], nodes).unwrap();
                 assert_eq!(current(&topology, &membership, node), Some(member(order[1])), "{registered} {replicas}");

@@ -83,7 +83,7 @@ fn learner_change(topology: &Topology, group: BrokerGroupId, membership: &RaftMe
     }
     let missing = replicas.iter().filter(|replica| membership.get_node(&replica.0).is_none());
     let missing: BTreeMap<_, _> =
-        missing.map(|replica| (replica.0, topology.nodes[&replica.node()].member.clone())).collect();
+        missing.map(|replica| (replica.0, topology.nodes[&replica.node()].member.clone().into())).collect();
     (!missing.is_empty()).then_some(MembershipChange::AddNodes(missing))
 }
 

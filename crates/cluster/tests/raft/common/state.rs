@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use duolog_raft::storage::apply_pacer::ApplyUrgency;
 use duolog_raft::storage::log_store::AppendListener;
 use duolog_raft::storage::state_dir::{ReplicatedState, StateFactory, StateFiles};
 use duolog_raft::types::type_config::CommandResponse;
@@ -291,8 +292,9 @@ pub const ACKED_WHEN_COMMITTED: &str = "acked when committed";
 pub struct NoopListener;
 
 impl AppendListener for NoopListener {
-    fn entry_appended(&self, _: Term, _: LogIndex, _: EntryKind, body: &Bytes) {
+    fn entry_appended(&self, _: Term, _: LogIndex, _: EntryKind, body: &Bytes) -> ApplyUrgency {
         assert!(text_of(body) != PANIC, "as the test wants it");
+        ApplyUrgency::Prompt
     }
     fn truncated_after(&self, _: Option<LogIndex>) {}
     fn is_acked_unflushed(&self, _: EntryKind, body: &Bytes) -> bool {

@@ -35,6 +35,7 @@ impl RaftGroup {
     /// # Errors
     /// See [`InitializeError`].
     pub async fn initialize(&self, voters: BTreeMap<u64, Member>) -> Result<(), InitializeError> {
+        let voters: BTreeMap<_, _> = voters.into_iter().map(|(id, member)| (id, Arc::new(member))).collect();
         self.raft.initialize(voters).await.map_err(|error| match error {
             RaftError::APIError(errors::InitializeError::NotAllowed(_)) => InitializeError::AlreadyInitialized,
             RaftError::APIError(_) => InitializeError::NotMember,
@@ -89,6 +90,7 @@ impl RaftGroup {
         if self.last_entry() != last {
             return None;
         }
+        let members: BTreeMap<_, _> = members.into_iter().map(|(id, member)| (id, Arc::new(member))).collect();
         let membership = RaftMembership::new(vec![[self.replica.0].into()], members).expect("the voter is a member");
         // A crash may keep only the first entry. The group then still has no quorum, and is rebuilt again.
         let payloads = [RaftPayload::Normal(first), RaftPayload::Membership(membership)];

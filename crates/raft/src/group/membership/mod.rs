@@ -169,7 +169,7 @@ fn members_of(membership: &StoredMembership) -> Vec<MemberView> {
         .map(|(id, member)| MemberView {
             replica: ReplicaId(*id),
             node_id: ReplicaId(*id).node(),
-            member: member.clone(),
+            member: Member::clone(member),
             voter: voters.contains(id),
         })
         .collect()

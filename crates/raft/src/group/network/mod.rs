@@ -176,11 +176,11 @@ impl PeerFactory {
 impl RaftNetworkFactory<TypeConfig> for PeerFactory {
     type Network = Peer;
 
-    async fn new_client(&mut self, target: u64, node: &Member) -> Peer {
+    async fn new_client(&mut self, target: u64, node: &Arc<Member>) -> Peer {
         self.peer(target, node, false)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> Peer {
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Arc<Member>) -> Peer {
         self.peer(target, node, true)
     }
 }
