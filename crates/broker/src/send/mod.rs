@@ -74,6 +74,14 @@ pub struct Sent {
 }
 
 impl PartitionService {
+    /// Stores a message, and waits for its topic's ack point.
+    ///
+    /// # Errors
+    /// The message is invalid, this node cannot store it, or the outcome is unknown.
+    pub async fn send_message(&self, message: SendMessage, timeout: Duration) -> ItemResult<Unconfirmed<Sent>> {
+        send_one(self, message, Writer::RocketMq, timeout).await
+    }
+
     /// Stores messages; each is acknowledged at its topic's ack point. Results in order. The messages of one partition are
     /// stored together or not at all.
     pub async fn send_messages(
@@ -82,7 +90,7 @@ impl PartitionService {
         timeout: Duration,
     ) -> Vec<ItemResult<Unconfirmed<Sent>>> {
         match <[SendMessage; 1]>::try_from(messages) {
-            Ok([message]) => vec![send_one(self, message, Writer::RocketMq, timeout).await],
+            Ok([message]) => vec![self.send_message(message, timeout).await],
             // Boxed, so that this large future is not part of every send.
             Err(messages) => Box::pin(send_by_partition(self, messages, timeout)).await,
         }

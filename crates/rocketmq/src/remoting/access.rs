@@ -50,7 +50,9 @@ pub(super) fn authenticate(
         false => check_user(server, &origin.session, |_| false),
     };
     match &result {
-        Ok(()) if requires_signature => command.fields.retain(|name, _| name != SIGNATURE && name != SECURITY_TOKEN),
+        Ok(()) if requires_signature => {
+            [SIGNATURE, SECURITY_TOKEN].into_iter().for_each(|name| command.fields.remove(name))
+        }
         Err(error) if !error.is_transient() => {
             let (mechanism, user) = match requires_signature {
                 true => ("signature", command.optional_text(ACCESS_KEY)),
@@ -234,7 +236,7 @@ mod tests {
             assert!(is_valid(&command.clone().with("__ZONE_NAME", "z")));
             assert!(!is_signed_with(&command, command.text(SIGNATURE).unwrap(), "12345679"));
             assert!(!is_valid(&command.clone().with_body("other")));
-            for name in command.fields.keys().map(|name| name.as_str()).chain(["new"]) {
+            for name in command.fields.iter().map(|(name, _)| name).chain(["new"]) {
                 assert!(!is_valid(&command.clone().with(name, "AAAA")), "{name}");
             }
         }
@@ -246,7 +248,7 @@ mod tests {
         let java = decoded(JAVA_5_JSON);
         let without_token = java.clone().with(SIGNATURE, "Lm+9jZhdbHReAthbyAEgPNfBxz0=");
         assert!(!is_valid(&without_token));
-        assert!(is_valid(&Command { language: "GO".to_owned(), ..without_token }));
+        assert!(is_valid(&Command { language: "GO".into(), ..without_token }));
         let without_flag = java.with(SIGNATURE, "fAeb3gsnJzZKiKjrZjONGzQARYc=");
         assert!(!is_valid(&without_flag));
         assert!(is_valid(&Command { version: VERSION_4_9_3, ..without_flag }));

@@ -42,7 +42,7 @@ pub(super) async fn admit_send(server: &Server, request: &Request) -> Result<()>
     let (Some(connection), Some(quota)) = (&request.connection, quota(server, request, QuotaKind::Produce)) else {
         return Ok(());
     };
-    let bytes = request.command.body.len() + request.command.fields.values().map(|value| value.len()).sum::<usize>();
+    let bytes = request.command.body.len() + request.command.fields.iter().map(|(_, value)| value.len()).sum::<usize>();
     let wait = reserve_send(server.broker.metadata().quota_limiter(), quota, bytes, SEND_WAIT_MAX)
         .map_err(|remark| RemotingError::new(codes::SYSTEM_BUSY, remark))?;
     let until = Instant::now() + wait;

@@ -97,7 +97,7 @@ pub(super) async fn heartbeat(server: &Server, request: &Request) -> Result<Comm
         client_id,
         session: origin.session.clone(),
         address: origin.client.to_string(),
-        language: command.language.clone(),
+        language: command.language.to_string(),
         version: command.version,
     };
     let producer_groups = producer_data_set.into_iter().flatten().map(|data| data.group_name).collect();
@@ -117,9 +117,9 @@ pub(super) async fn heartbeat(server: &Server, request: &Request) -> Result<Comm
 
 fn consumption(data: ConsumerData) -> Consumption {
     Consumption {
-        consume_type: variant_name(data.consume_type, &CONSUME_TYPES),
-        message_model: variant_name(data.message_model, &MESSAGE_MODELS).to_ascii_uppercase(),
-        consume_from_where: variant_name(data.consume_from_where, &START_POSITIONS),
+        consume_type: variant_name(&data.consume_type, &CONSUME_TYPES).to_owned(),
+        message_model: variant_name(&data.message_model, &MESSAGE_MODELS).to_ascii_uppercase(),
+        consume_from_where: variant_name(&data.consume_from_where, &START_POSITIONS).to_owned(),
         subscriptions: data.subscription_data_set.unwrap_or_default(),
     }
 }

@@ -115,7 +115,7 @@ mod tests {
             let required = "producerGroup topic defaultTopic defaultTopicQueueNums queueId sysFlag bornTimestamp flag \
                             bornHost storeHost storeTimestamp";
             for name in required.split(' ') {
-                assert!(command.fields.contains_key(name), "{name}");
+                assert!(command.fields.get(name).is_some(), "{name}");
             }
         }
     }

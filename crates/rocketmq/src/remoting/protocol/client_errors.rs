@@ -48,7 +48,7 @@ mod tests {
             (java_5, 105, codes::TOPIC_NOT_EXIST, false),
             (go, 10, codes::SERVICE_NOT_AVAILABLE, false),
         ] {
-            let command = Command { language: language.to_owned(), version, ..Command::new(Kind::Request, request) };
+            let command = Command { language: language.into(), version, ..Command::new(Kind::Request, request) };
             assert_eq!(is_withheld(&command, code), expected, "{language} {version}: {request} gets {code}");
         }
     }

@@ -10,17 +10,17 @@
 //! Invalid UTF-8 in a header is replaced, as the Java clients do.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 
 use bytes::{BufMut, Bytes};
 use duolog_frontend::handshake::{TLS_HANDSHAKE, UNEXPECTED_TLS};
-use serde::de::{self, MapAccess, Visitor};
+use serde::de::{self, DeserializeSeed, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use smol_str::{SmolStr, ToSmolStr};
 
 use super::command::{Command, Kind};
+use super::fields::Fields;
 use super::json::variant_name;
 use super::lenient;
 
@@ -34,6 +34,9 @@ const HEADER_BYTES_MAX: usize = 256 << 10;
 pub(crate) const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - HEADER_BYTES_MAX;
 /// The largest requests of clients have about 25 fields.
 const FIELDS_MAX: usize = 128;
+/// Room for the fields of a send or a pull.
+const EXPECTED_FIELDS: usize = 16;
+const EXPECTED_FIELD_BYTES: usize = 384;
 /// The size of the header form and the header length.
 const MARK_BYTES: usize = 4;
 
@@ -157,9 +160,10 @@ fn decode_json(header: &[u8]) -> Result<Command, FrameError> {
     #[serde(rename_all = "camelCase")]
     struct Header {
         code: i32,
-        ext_fields: Option<Fields>,
+        ext_fields: Option<JsonFields>,
         flag: Option<i32>,
-        language: Option<Scalar>,
+        #[serde(default, deserialize_with = "language")]
+        language: Option<SmolStr>,
         opaque: Option<i32>,
         remark: Option<String>,
         version: Option<i32>,
@@ -172,10 +176,7 @@ fn decode_json(header: &[u8]) -> Result<Command, FrameError> {
         code: header.code,
         kind: kind_of(header.flag.unwrap_or(0)),
         opaque: header.opaque.unwrap_or(0),
-        language: header.language.map_or_else(
-            || LANGUAGES[OTHER_LANGUAGE].to_owned(),
-            |language| variant_name(language.0.into(), &LANGUAGES),
-        ),
+        language: header.language.unwrap_or(SmolStr::new_static(LANGUAGES[OTHER_LANGUAGE])),
         version: header.version.unwrap_or(0),
         remark: header.remark.filter(|remark| !remark.is_empty()),
         fields: header.ext_fields.map(|fields| fields.0).unwrap_or_default(),
@@ -189,7 +190,7 @@ fn encode_json(command: &Command, out: &mut Vec<u8>) {
     struct Header<'a> {
         code: i32,
         #[serde(skip_serializing_if = "Option::is_none")]
-        ext_fields: Option<&'a BTreeMap<SmolStr, SmolStr>>,
+        ext_fields: Option<&'a Fields>,
         flag: i32,
         language: &'a str,
         opaque: i32,
@@ -209,70 +210,73 @@ fn encode_json(command: &Command, out: &mut Vec<u8>) {
     serde_json::to_writer(out, &header).expect("a header is plain data");
 }
 
-/// The members of `extFields` that are not null.
-struct Fields(BTreeMap<SmolStr, SmolStr>);
+fn language<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<SmolStr>, D::Error> {
+    Scalar(|text: &str| variant_name(text, &LANGUAGES).into()).deserialize(deserializer)
+}
 
-impl<'de> Deserialize<'de> for Fields {
+/// The members of `extFields` that are not null.
+struct JsonFields(Fields);
+
+impl<'de> Deserialize<'de> for JsonFields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(FieldsVisitor)
+        deserializer.deserialize_map(Self(Fields::with_capacity(EXPECTED_FIELDS, EXPECTED_FIELD_BYTES)))
     }
 }
 
-struct FieldsVisitor;
-
-impl<'de> Visitor<'de> for FieldsVisitor {
-    type Value = Fields;
+impl<'de> Visitor<'de> for JsonFields {
+    type Value = Self;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Fields, A::Error> {
-        let mut fields = BTreeMap::new();
-        while let Some((name, value)) = members.next_entry::<SmolStr, Option<Scalar>>()? {
-            if let Some(Scalar(value)) = value {
-                fields.insert(name, value);
-            }
-            if fields.len() > FIELDS_MAX {
+    fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<Self, A::Error> {
+        while let Some(name) = members.next_key::<SmolStr>()? {
+            members.next_value_seed(Scalar(|value: &str| self.0.insert(&name, value)))?;
+            if self.0.len() > FIELDS_MAX {
                 return Err(de::Error::custom(FrameError::Fields));
             }
         }
-        Ok(Fields(fields))
+        Ok(self)
     }
 }
 
-/// A string, or the text of an integer or a boolean. RocketMQ's broker accepts these as field values.
-struct Scalar(SmolStr);
+/// Passes on a string, or the text of an integer or a boolean, and skips null. RocketMQ's broker accepts these as field values.
+struct Scalar<F>(F);
 
-impl<'de> Deserialize<'de> for Scalar {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(ScalarVisitor)
+impl<'de, T, F: FnOnce(&str) -> T> DeserializeSeed<'de> for Scalar<F> {
+    type Value = Option<T>;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Option<T>, D::Error> {
+        deserializer.deserialize_any(self)
     }
 }
 
-struct ScalarVisitor;
-
-impl Visitor<'_> for ScalarVisitor {
-    type Value = Scalar;
+impl<T, F: FnOnce(&str) -> T> Visitor<'_> for Scalar<F> {
+    type Value = Option<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a string, an integer or a boolean")
     }
 
-    fn visit_str<E: de::Error>(self, value: &str) -> Result<Scalar, E> {
-        Ok(Scalar(value.into()))
+    fn visit_unit<E: de::Error>(self) -> Result<Option<T>, E> {
+        Ok(None)
     }
 
-    fn visit_i64<E: de::Error>(self, value: i64) -> Result<Scalar, E> {
-        Ok(Scalar(value.to_smolstr()))
+    fn visit_str<E: de::Error>(self, value: &str) -> Result<Option<T>, E> {
+        Ok(Some(self.0(value)))
     }
 
-    fn visit_u64<E: de::Error>(self, value: u64) -> Result<Scalar, E> {
-        Ok(Scalar(value.to_smolstr()))
+    fn visit_i64<E: de::Error>(self, value: i64) -> Result<Option<T>, E> {
+        self.visit_str(&value.to_smolstr())
     }
 
-    fn visit_bool<E: de::Error>(self, value: bool) -> Result<Scalar, E> {
-        Ok(Scalar(value.to_smolstr()))
+    fn visit_u64<E: de::Error>(self, value: u64) -> Result<Option<T>, E> {
+        self.visit_str(&value.to_smolstr())
+    }
+
+    fn visit_bool<E: de::Error>(self, value: bool) -> Result<Option<T>, E> {
+        self.visit_str(&value.to_smolstr())
     }
 }
 
@@ -284,11 +288,11 @@ fn decode_binary(mut header: &[u8]) -> Result<Command, FrameError> {
     let kind = kind_of(i32::from_be_bytes(take_array(&mut header)?));
     let remark = take_sized(&mut header)?;
     let mut entries = take_sized(&mut header)?;
-    let mut fields = BTreeMap::new();
+    let mut fields = Fields::with_capacity(EXPECTED_FIELDS, entries.len());
     while !entries.is_empty() {
         let length = usize::from(u16::from_be_bytes(take_array(&mut entries)?));
-        let name = text(take(&mut entries, length)?).into();
-        fields.insert(name, text(take_sized(&mut entries)?).into());
+        let name = text(take(&mut entries, length)?);
+        fields.insert(&name, &text(take_sized(&mut entries)?));
         if fields.len() > FIELDS_MAX {
             return Err(FrameError::Fields);
         }
@@ -298,7 +302,7 @@ fn decode_binary(mut header: &[u8]) -> Result<Command, FrameError> {
         code: if kind != Kind::Response && WIDE_CODES.contains(&wide_code) { wide_code } else { code },
         kind,
         opaque,
-        language: LANGUAGES.get(usize::from(language)).copied().unwrap_or(LANGUAGES[OTHER_LANGUAGE]).to_owned(),
+        language: LANGUAGES.get(usize::from(language)).copied().unwrap_or(LANGUAGES[OTHER_LANGUAGE]).into(),
         version,
         remark: (!remark.is_empty()).then(|| text(remark).into_owned()),
         fields,
@@ -318,7 +322,7 @@ fn encode_binary(command: &Command, out: &mut Vec<u8>) {
     out.put_i32(flag_of(command.kind));
     put_sized(out, command.remark.as_deref().unwrap_or_default());
     out.put_u32(command.fields.iter().map(|(name, value)| 2 + name.len() + 4 + value.len()).sum::<usize>() as u32);
-    for (name, value) in &command.fields {
+    for (name, value) in command.fields.iter() {
         out.put_u16(name.len() as u16);
         out.put_slice(name.as_bytes());
         put_sized(out, value);
@@ -385,8 +389,7 @@ mod tests {
     #[test]
     fn json_members_may_be_null_missing_or_unquoted() {
         let go = r#"{"code":106,"language":"GO","version":317,"opaque":3,"flag":0,"remark":"","extFields":null}"#;
-        let expected =
-            Command { language: "GO".to_owned(), version: 317, opaque: 3, ..Command::new(Kind::Request, 106) };
+        let expected = Command { language: "GO".into(), version: 317, opaque: 3, ..Command::new(Kind::Request, 106) };
         assert_eq!(from_json(go), Ok(expected));
         let loose = from_json(r#"{"code":1,"x":[{}],"extFields":{"a":-1,"b":2,"c":true,"d":null}}"#).unwrap();
         assert_eq!(loose.fields, Command::success().with("a", -1).with("b", 2).with("c", true).fields);

@@ -1,14 +1,15 @@
 //! A request or a response, independent of its encoding.
 
-use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::str::FromStr;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use smol_str::{SmolStr, ToSmolStr};
+use smol_str::SmolStr;
 
 use super::error::{RemotingError, Result};
+use super::fields::Fields;
 use super::{codes, lenient};
 
 /// The version in this server's commands: that of RocketMQ 5.5.0.
@@ -34,20 +35,19 @@ pub(crate) struct Command {
     /// Matches a response to its request. The connection sets it.
     pub(crate) opaque: i32,
     /// The sender's language, such as `JAVA` or `GO`.
-    pub(crate) language: String,
+    pub(crate) language: SmolStr,
     /// The sender's version number.
     pub(crate) version: i32,
     /// The text of an error.
     pub(crate) remark: Option<String>,
-    /// The fields of the request's own header (`extFields`).
-    pub(crate) fields: BTreeMap<SmolStr, SmolStr>,
+    pub(crate) fields: Fields,
     pub(crate) body: Bytes,
 }
 
 impl Command {
     pub(crate) fn new(kind: Kind, code: i32) -> Self {
-        let language = "JAVA".to_owned();
-        let fields = BTreeMap::new();
+        let language = SmolStr::new_static("JAVA");
+        let fields = Fields::default();
         Self { code, kind, opaque: 0, language, version: VERSION, remark: None, fields, body: Bytes::new() }
     }
 
@@ -64,8 +64,8 @@ impl Command {
     }
 
     /// Sets a field.
-    pub(crate) fn with(mut self, name: &str, value: impl ToSmolStr) -> Self {
-        self.fields.insert(name.into(), value.to_smolstr());
+    pub(crate) fn with(mut self, name: &str, value: impl Display) -> Self {
+        self.fields.insert_display(name, value);
         self
     }
 
@@ -79,7 +79,7 @@ impl Command {
 
     /// A field, unless it is missing or empty.
     pub(crate) fn optional_text(&self, name: &str) -> Option<&str> {
-        self.fields.get(name).map(SmolStr::as_str).filter(|value| !value.is_empty())
+        self.fields.get(name).filter(|value| !value.is_empty())
     }
 
     /// A required field.

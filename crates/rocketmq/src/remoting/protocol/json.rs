@@ -29,8 +29,8 @@ pub(crate) fn numbering_of(broker_name: &str) -> Numbering {
 }
 
 /// The name of an enum's variant, which a client may give by its position. An unknown name is kept.
-pub(crate) fn variant_name(text: String, variants: &[&str]) -> String {
-    text.parse().ok().and_then(|position: usize| variants.get(position)).map_or(text, |name| (*name).to_owned())
+pub(crate) fn variant_name<'a>(text: &'a str, variants: &[&'a str]) -> &'a str {
+    text.parse().ok().and_then(|position: usize| variants.get(position)).map_or(text, |name| name)
 }
 
 /// A queue as clients name it.

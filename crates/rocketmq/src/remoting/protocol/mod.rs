@@ -5,6 +5,7 @@ pub(crate) mod codec;
 pub(crate) mod codes;
 pub(crate) mod command;
 pub(crate) mod error;
+pub(crate) mod fields;
 pub(crate) mod json;
 mod lenient;
 pub(crate) mod message;

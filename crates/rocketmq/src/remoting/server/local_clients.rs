@@ -108,5 +108,5 @@ async fn deliver(server: &Server, delivery: DirectDelivery) -> Result<ListenerRe
         return Err(format!("{} (code {})", response.remark.unwrap_or_default(), response.code));
     }
     let result: ListenerResult = response.json().map_err(|error| error.remark)?;
-    Ok(ListenerResult { consume_result: variant_name(result.consume_result, &RESULTS), ..result })
+    Ok(ListenerResult { consume_result: variant_name(&result.consume_result, &RESULTS).to_owned(), ..result })
 }

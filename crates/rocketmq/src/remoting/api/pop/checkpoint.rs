@@ -99,7 +99,7 @@ mod tests {
         for (body, code) in [("", codes::PULL_NOT_FOUND), ("message", codes::SUCCESS)] {
             let response = MINUTE.popped(Bytes::from(body));
             assert_eq!(response.code, code);
-            let names: Vec<&str> = response.fields.keys().map(|name| name.as_str()).collect();
+            let names: Vec<&str> = response.fields.iter().map(|(name, _)| name).collect();
             assert_eq!(names, ["invisibleTime", "popTime", "restNum", "reviveQid", "startOffsetInfo"]);
         }
     }

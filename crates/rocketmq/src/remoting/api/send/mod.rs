@@ -121,8 +121,7 @@ async fn store(
     let left = deadline.saturating_duration_since(Instant::now());
     let timeout = left.max(TIMEOUT_MIN);
     let message = SendMessage { topic, partition, batch, delivery, has_light_queues: !light_queues.is_empty() };
-    let mut results = server.broker.partitions().send_messages(vec![message], timeout).await;
-    let sent = results.pop().expect("the broker returns a result per message")?;
+    let sent = server.broker.partitions().send_message(message, timeout).await?;
     let response = sent.map(|sent| {
         let mut response = acknowledgement(queue, &sent, count, request.origin.store_host);
         if queue.is_static && request.send_numbering() == Numbering::LogicalIfStatic {
