@@ -14,12 +14,14 @@ use duolog_types::{FlushPolicy, Offset, TopicPartition};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
 
 use super::stored_offsets::{ReadOffsets, StoredOffset};
 use super::{GroupCoordinator, admit};
 use crate::clock::deadline;
 use crate::error::ItemResult;
 use crate::metadata::cache::MetadataCache;
+use crate::partition::PartitionService;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::term::LeaderTerm;
@@ -139,7 +141,13 @@ impl LeaderQuery for CommitCarried {
     type Response = ();
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<()> {
-        commit(&leader.partitions.replicas, &leader.partitions.metadata, &leader.term, &self.0).await;
-        Ok(())
+        let PartitionService { replicas, metadata, .. } = leader.partitions.clone();
+        let (done, ended) = oneshot::channel();
+        // The commit must outlast a caller that gives up, or a deletion would not wait for its proposal.
+        leader.term.spawn("carried-offsets", |term| async move {
+            commit(&replicas, &metadata, &term, &self.0).await;
+            let _ = done.send(());
+        });
+        ended.await.map_err(|_| leader.replica.not_leader())
     }
 }

@@ -265,6 +265,31 @@ fn carried_offset_undoes_no_deletion() {
 }
 
 #[scenario]
+fn commit_of_a_carried_offset_outlasts_the_consumer_that_caused_it() {
+    const STEP: Duration = Duration::from_millis(50);
+    let disk = DiskTiming::default();
+    let node = Node::start_with(|settings, options| {
+        settings.consumer_offset_interval = Duration::from_secs(60);
+        options.log.driver = disk.driver();
+    });
+    node.create_topic("t", &[]);
+    node.send_each(&["0", "1", "2"]);
+    let (groups, first, id) = (node.broker.groups(), partition(&node.broker), group());
+    commit_as_puller(&node, "g", first, 0).unwrap();
+    pull_two(&node, 2, Some(2));
+    disk.slow_down(6 * STEP);
+    // The carried offset loses against this commit, and the consumer leaves before the next attempt.
+    let commit = groups.commit_at_coordinator(&id, vec![(first, Offset(1))]);
+    let start = async {
+        tokio::time::sleep(STEP).await;
+        tokio::time::timeout(STEP, groups.resume_at(&id, first)).await.is_ok()
+    };
+    assert_eq!(node.runtime.block_on(async { tokio::join!(commit, start) }), (Ok(()), false));
+    pass(40 * STEP);
+    assert_eq!(node.committed("g"), Some(Offset(2)));
+}
+
+#[scenario]
 fn commit_of_a_carried_offset_in_flight_undoes_no_deletion() {
     const STEP: Duration = Duration::from_millis(50);
     // The commit is periodic, or a consumer that starts causes it.
