@@ -18,6 +18,7 @@ mod rocketmq;
 mod round;
 mod script;
 mod side;
+mod system;
 mod table;
 mod xfs;
 
@@ -203,7 +204,10 @@ fn measure(options: &Options, dir: PathBuf, report: &mut Report) -> Result<()> {
     let peers = options.peer.map_or(vec![Peer::Kafka, Peer::Nats, Peer::Rocketmq, Peer::S3], |peer| vec![peer]);
     let cases = select(peers.iter().flat_map(|peer| peer.case_names()).collect(), &options.cases)?;
     let peers = peers.into_iter().filter(|peer| peer.case_names().iter().any(|name| cases.contains(name)));
-    // Install first, so that a missing dependency fails early.
+    // A missing dependency fails early.
+    if cases.iter().any(|name| name.starts_with(xfs::PREFIX)) {
+        xfs::check().context("cannot run the cases on XFS; select others with --case")?;
+    }
     let peers: Vec<(Peer, Script)> = peers.map(|peer| Ok((peer, peer.install()?))).collect::<Result<_>>()?;
     let server = std::path::absolute(options.binary.as_ref().context("--binary is missing: use `cargo xtask bench`")?)?;
     fs::create_dir_all(&dir)?;

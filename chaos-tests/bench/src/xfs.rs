@@ -8,8 +8,18 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::system;
+
+/// The start of the cases' names.
+pub const PREFIX: &str = "xfs-";
 /// Room for three replicas of a stream, and for the space that the logs allocate ahead.
 const IMAGE_MIB: u32 = 12 << 10;
+
+/// Checks that this machine and user can run the cases.
+pub fn check() -> Result<()> {
+    ensure!(rustix::process::geteuid().is_root(), "they mount a loop device, which needs root");
+    execute(Command::new("mkfs.xfs").arg("-V")).map(drop)
+}
 
 /// Runs `work` with a file system whose image is in `dir`. A mount that an interrupted run has left is used again, because it
 /// has the process ids of that run's peer.
@@ -26,8 +36,6 @@ pub fn with_mount(dir: &Path, work: impl FnOnce(&Path) -> Result<()>) -> Result<
 }
 
 fn create(image: &Path, mount: &Path) -> Result<()> {
-    ensure!(rustix::process::geteuid().is_root(), "the cases on XFS mount a loop device: run them as root");
-    execute(Command::new("mkfs.xfs").arg("-V"))?;
     // In a sparse image, each flush would also allocate blocks of the outer file system.
     let mut file = File::create(image)?;
     let zeros = vec![0; 1 << 20];
@@ -42,9 +50,6 @@ fn create(image: &Path, mount: &Path) -> Result<()> {
     mounted.map(drop)
 }
 
-/// Returns the output.
 fn execute(command: &mut Command) -> Result<String> {
-    let output = command.output().with_context(|| format!("the cases on XFS need xfsprogs: cannot run {command:?}"))?;
-    ensure!(output.status.success(), "{command:?} failed: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?)
+    system::execute(command, "xfsprogs and util-linux")
 }

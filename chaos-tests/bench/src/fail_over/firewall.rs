@@ -3,7 +3,9 @@
 use std::process::Command;
 use std::{io, thread};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail};
+
+use crate::system;
 
 /// Runs `work` on a thread with its own network namespace, which its child processes inherit.
 pub fn in_namespace(work: impl FnOnce(&Firewall) -> Result<()> + Send) -> Result<()> {
@@ -36,8 +38,5 @@ impl Firewall {
 
 fn execute(line: &str) -> Result<()> {
     let words: Vec<&str> = line.split(' ').collect();
-    let status = Command::new(words[0]).args(&words[1..]).status();
-    let status = status.with_context(|| format!("this case needs iproute2 and nftables: cannot run `{}`", words[0]))?;
-    ensure!(status.success(), "`{line}` failed ({status})");
-    Ok(())
+    system::execute(Command::new(words[0]).args(&words[1..]), "iproute2 and nftables").map(drop)
 }
