@@ -96,10 +96,10 @@ fn a_crash_at_any_operation_keeps_the_flushed_entries() {
     panic!("the entries were never all flushed");
 }
 
-/// The small entries have zeros ahead of them, which the first large one overwrites.
+/// The zeros stop after the flush of the first large entry, so the second one still begins in them.
 #[test]
 fn large_entries_follow_small_ones_through_a_crash_at_any_operation() {
-    let sizes = [100, 5_000, 100, LARGE_BYTES, LARGE_BYTES, 100];
+    let sizes = [100, 5_000, 100, LARGE_BYTES, LARGE_BYTES, LARGE_BYTES, 100];
     for operation in 0..100 {
         let (disk, hook) = (SimDisk::new(), Arc::new(DirectWrites::default()));
         let hooked = Arc::new(HookedDisk::new(Arc::new(disk.process()), hook.clone()));
