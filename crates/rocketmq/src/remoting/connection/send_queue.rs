@@ -167,8 +167,10 @@ impl SendQueue {
 }
 
 fn size_bytes(command: &Command) -> usize {
-    let field_bytes: usize = command.fields.iter().map(|(name, value)| name.len() + value.len()).sum();
-    field_bytes + command.language.len() + command.remark.as_ref().map_or(0, String::len) + command.body.len()
+    command.fields.size_bytes()
+        + command.language.len()
+        + command.remark.as_ref().map_or(0, String::len)
+        + command.body.len()
 }
 
 #[cfg(test)]
@@ -182,6 +184,14 @@ mod tests {
     use super::*;
 
     const CALL_TIME: Duration = Duration::from_millis(20);
+
+    #[test]
+    fn replaced_field_counts_towards_the_queue() {
+        let mut command = Command::success();
+        command.fields.insert("topic", &"a".repeat(100_000));
+        command.fields.insert("topic", "b");
+        assert!(size_bytes(&command) > 100_000);
+    }
 
     fn session(listener: &str) -> Session {
         Session::new(Principal::Anonymous, [127, 0, 0, 1].into(), listener.into())

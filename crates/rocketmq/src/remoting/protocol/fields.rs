@@ -42,6 +42,11 @@ impl Fields {
         self.fields.len()
     }
 
+    /// The size of the buffer, which includes replaced and removed fields.
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.text.len()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.fields.is_empty()
     }
