@@ -410,8 +410,5 @@ fn write_fresh(
     let file = write_atomically(&**disk, &path, &slices(&records))?;
     segment.remember_file(file.clone());
     disk.sync_dir(dir).map_err(|e| LogError::io("flush", dir, e))?;
-    let last_crc = chain.last_crc;
-    let active =
-        ActiveSegment { file, segment, end_bytes, allocated_bytes: end_bytes, header_bytes, last_crc, records: 0 };
-    Ok((active, flushed))
+    Ok((ActiveSegment::new(file, segment, header_bytes, end_bytes, chain.last_crc), flushed))
 }

@@ -42,7 +42,32 @@ pub(crate) struct ActiveSegment {
     pub(crate) header_bytes: u64,
     pub(crate) last_crc: u32,
     /// The records written since the log was opened.
-    pub(crate) records: u64,
+    records: u64,
+    direct: DirectWriter,
+    zeros: Zeros,
+}
+
+impl ActiveSegment {
+    /// A segment whose file ends with its last record.
+    pub(crate) fn new(
+        file: Arc<dyn DiskFile>,
+        segment: Arc<Segment>,
+        header_bytes: u64,
+        end_bytes: u64,
+        last_crc: u32,
+    ) -> Self {
+        Self {
+            file,
+            segment,
+            end_bytes,
+            allocated_bytes: end_bytes,
+            header_bytes,
+            last_crc,
+            records: 0,
+            direct: DirectWriter::Unopened,
+            zeros: Zeros::default(),
+        }
+    }
 }
 
 pub(crate) struct Writer {
@@ -60,9 +85,6 @@ pub(crate) struct Writer {
     recent_bytes: u64,
     busy_at: Instant,
     staged: Staged,
-    /// These belong to the active segment.
-    direct: DirectWriter,
-    zeros: Zeros,
 }
 
 /// The records of the next pwritev, and their effects.
@@ -117,8 +139,6 @@ impl Writer {
             recent_bytes: 0,
             busy_at: Instant::now(),
             staged,
-            direct: DirectWriter::Unopened,
-            zeros: Zeros::default(),
         }
     }
 
@@ -347,7 +367,7 @@ impl Writer {
             let file = &*self.active.file;
             let slices = slices(&self.staged.records);
             let written = if self.is_direct() {
-                self.direct.write(file, &slices, self.active.end_bytes)
+                self.active.direct.write(file, &slices, self.active.end_bytes)
             } else {
                 file.write_all_at(&slices, self.active.end_bytes)
             };
@@ -364,15 +384,16 @@ impl Writer {
             return Ok(());
         }
         let end_bytes = self.active.allocated_bytes.min(self.shared.options.segment_size_bytes);
-        let flush_size = self.shared.flush.lock().flush_size;
-        self.zeros.extend(&*self.active.file, self.active.end_bytes + self.staged.bytes..end_bytes, flush_size)
+        let mut flush_size = self.shared.flush.lock().flush_size;
+        flush_size.add(self.staged.bytes);
+        self.active.zeros.extend(&*self.active.file, self.active.end_bytes + self.staged.bytes..end_bytes, flush_size)
     }
 
     /// Whether the staged records bypass the page cache. A few other records among them do not prevent it. A backlog
     /// does, because its entries leave the tail cache before they are applied. So do zeros, because no page is written both ways.
     fn is_direct(&self) -> bool {
         if self.staged.bypass_bytes < DIRECT_BYTES_MIN.max(self.staged.bytes / 8 * 7)
-            || self.zeros.reach(self.active.end_bytes)
+            || self.active.zeros.reach(self.active.end_bytes)
         {
             return false;
         }
@@ -532,18 +553,8 @@ impl Writer {
         }
         let segment = Arc::new(Segment::new(path.clone(), sequence, salt, Some(file.clone())));
         self.recorded_flushed = self.recorded_flushed.max(flushed.position);
-        let next = ActiveSegment {
-            file: file.clone(),
-            segment: segment.clone(),
-            end_bytes: header_bytes,
-            allocated_bytes,
-            header_bytes,
-            last_crc: chain.last_crc,
-            records: 0,
-        };
-        let old = std::mem::replace(&mut self.active, next);
-        self.direct = DirectWriter::Unopened;
-        self.zeros = Zeros::default();
+        let next = ActiveSegment::new(file.clone(), segment.clone(), header_bytes, header_bytes, chain.last_crc);
+        let old = std::mem::replace(&mut self.active, ActiveSegment { allocated_bytes, ..next });
         self.run_end = None;
         old.file.set_len(old.end_bytes).map_err(|e| LogError::io("truncate", &old.segment.path, e))?;
         let index = {
