@@ -15,7 +15,7 @@ use duolog_node::{Tasks, ThreadSafe, blocking};
 use duolog_scheduler::Scheduler;
 use duolog_types::topology::ReplicaId;
 use duolog_types::{BrokerGroupId, LogIndex, NodeId};
-use openraft::{Config, EntryPayload, Raft, SnapshotPolicy};
+use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -47,7 +47,7 @@ use crate::transport::codec::to_log_entry;
 use crate::transport::dialer::Dialer;
 use crate::transport::hooks::Hooks;
 use crate::types::raft_times::RaftTimes;
-use crate::types::type_config::{Member, RaftEntry, raft_log_id};
+use crate::types::type_config::{Member, RaftEntry, founding_payload, raft_log_id};
 use crate::types::watermarks::{Mark, Watermarks};
 
 /// How often a discarded replica checks for other handles, and after which time it reports them.
@@ -410,8 +410,7 @@ async fn until_released(broker_group: BrokerGroupId, is_released: impl Fn() -> b
 /// Writes the entry with which openraft initializes a group. Every founder writes the same one before it can vote. openraft
 /// would refuse to initialize a replica that has voted, and the group would then depend on the candidate alone.
 async fn write_founders(log: &CommitLog, founders: &BTreeMap<ReplicaId, Member>) -> io::Result<()> {
-    let members: BTreeMap<_, _> = founders.iter().map(|(id, member)| (id.0, Arc::new(member.clone()))).collect();
-    let entry = RaftEntry { log_id: raft_log_id(0, 0), payload: EntryPayload::Membership(members.into()) };
+    let entry = RaftEntry { log_id: raft_log_id(0, 0), payload: founding_payload(founders) };
     log.append(vec![to_log_entry(&entry)], None).map_err(io::Error::other)?;
     flushed(log).await
 }

@@ -17,12 +17,12 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
+use crate::storage::run_size::RunSize;
+
 /// An append ends a pause of this length.
 const RUN_TIME: Duration = Duration::from_millis(10);
 /// Without an append, a pause ends after this time.
 const PAUSE_MAX: Duration = Duration::from_millis(15);
-/// Appends of this size end a pause. It is half of the sequencer's shortest window, which they occupy until they are applied.
-const RUN_BYTES_MAX: usize = 128 << 10;
 
 /// When an appended entry is needed in the state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub(crate) struct ApplyPacer(Mutex<Pace>);
 struct Pace {
     /// The entry after the last one that was prompt or has filled a run.
     relaxed_from: Option<LogIndex>,
-    run_bytes: usize,
+    run: RunSize,
     /// When apply last went on, unless it had waited in vain.
     resumed_at: Option<Instant>,
     /// The start of the pause. Dropping the sender ends it.
@@ -50,7 +50,7 @@ struct Pace {
 
 impl Pace {
     fn hurry(&mut self) {
-        (self.relaxed_from, self.run_bytes, self.pause) = (None, 0, None);
+        (self.relaxed_from, self.run, self.pause) = (None, RunSize::default(), None);
     }
 }
 
@@ -61,15 +61,15 @@ impl ApplyPacer {
     }
 
     /// Notes an appended entry.
-    pub(crate) fn appended(&self, index: LogIndex, bytes: usize, urgency: ApplyUrgency) {
+    pub(crate) fn appended(&self, index: LogIndex, size: RunSize, urgency: ApplyUrgency) {
         let mut pace = self.0.lock();
-        pace.run_bytes += bytes;
-        if urgency == ApplyUrgency::Prompt || pace.run_bytes >= RUN_BYTES_MAX {
+        pace.run = pace.run.plus(size);
+        if urgency == ApplyUrgency::Prompt || pace.run.reaches(RunSize::LEADER_MAX) {
             return pace.hurry();
         }
         pace.relaxed_from.get_or_insert(index);
         if pace.pause.take_if(|(start, _)| start.elapsed() >= RUN_TIME).is_some() {
-            pace.run_bytes = bytes;
+            pace.run = size;
         }
     }
 
@@ -99,19 +99,21 @@ mod tests {
     use super::ApplyUrgency::{Prompt, Relaxed};
     use super::*;
 
+    const SMALL: RunSize = RunSize { batches: 1, bytes: 1 };
+
     /// Appends and applies entry 2 after `gap`, then appends entry 3 after `next`. Returns the length of the pause.
-    async fn pause(gap: u64, second: ApplyUrgency, next: u64, bytes: usize, third: ApplyUrgency) -> u128 {
+    async fn pause(gap: u64, second: ApplyUrgency, next: u64, size: RunSize, third: ApplyUrgency) -> u128 {
         let pacer = ApplyPacer::default();
-        pacer.appended(LogIndex(1), 1, Relaxed);
+        pacer.appended(LogIndex(1), SMALL, Relaxed);
         let start = Instant::now();
         pacer.pause_after(LogIndex(1)).await;
         assert_eq!(start.elapsed(), Duration::ZERO, "a lone entry");
         sleep(Duration::from_millis(gap)).await;
-        pacer.appended(LogIndex(2), 1, second);
+        pacer.appended(LogIndex(2), SMALL, second);
         let start = Instant::now();
         let append = async {
             sleep(Duration::from_millis(next)).await;
-            pacer.appended(LogIndex(3), bytes, third);
+            pacer.appended(LogIndex(3), size, third);
         };
         let apply = async {
             pacer.pause_after(LogIndex(2)).await;
@@ -122,23 +124,24 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_stream_of_relaxed_entries_pauses() {
-        assert_eq!(pause(1, Relaxed, 2, 1, Relaxed).await, 15);
-        assert_eq!(pause(10, Relaxed, 2, 1, Relaxed).await, 0);
-        assert_eq!(pause(1, Prompt, 2, 1, Relaxed).await, 0);
+        assert_eq!(pause(1, Relaxed, 2, SMALL, Relaxed).await, 15);
+        assert_eq!(pause(10, Relaxed, 2, SMALL, Relaxed).await, 0);
+        assert_eq!(pause(1, Prompt, 2, SMALL, Relaxed).await, 0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_late_large_or_prompt_entry_ends_the_pause() {
-        assert_eq!(pause(1, Relaxed, 11, 1, Relaxed).await, 11);
-        assert_eq!(pause(1, Relaxed, 2, RUN_BYTES_MAX, Relaxed).await, 2);
-        assert_eq!(pause(1, Relaxed, 2, 1, Prompt).await, 2);
+        assert_eq!(pause(1, Relaxed, 11, SMALL, Relaxed).await, 11);
+        assert_eq!(pause(1, Relaxed, 2, RunSize { batches: 1, ..RunSize::LEADER_MAX }, Relaxed).await, 2);
+        assert_eq!(pause(1, Relaxed, 2, RunSize { bytes: 1, ..RunSize::LEADER_MAX }, Relaxed).await, 2);
+        assert_eq!(pause(1, Relaxed, 2, SMALL, Prompt).await, 2);
     }
 
     #[tokio::test(start_paused = true)]
     async fn no_pause_begins_before_a_prompt_entry_is_applied() {
         let pacer = ApplyPacer::default();
         for (index, urgency) in [(1, Relaxed), (2, Relaxed), (3, Prompt), (4, Relaxed)] {
-            pacer.appended(LogIndex(index), 1, urgency);
+            pacer.appended(LogIndex(index), SMALL, urgency);
         }
         let start = Instant::now();
         for index in 1..=3 {

@@ -7,10 +7,9 @@
 //!
 //! Invariant: a parent writes to a child's directory only until it has `fork.json` or is claimed. So a replay changes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use duolog_commit_log::{Activity, CommitLog};
 use duolog_node::files;
@@ -26,7 +25,7 @@ use crate::storage::snapshot::SnapshotSource;
 use crate::storage::state_dir::{StateDir, write_current};
 use crate::storage::state_machine::applied_entry;
 use crate::transport::codec::to_log_entry;
-use crate::types::type_config::{Proposal, RaftEntry, RaftVote, raft_log_id};
+use crate::types::type_config::{Proposal, RaftEntry, RaftVote, founding_payload, raft_log_id};
 use crate::types::watermarks::Mark;
 
 /// The file in the child's directory that completes a fork.
@@ -190,12 +189,10 @@ impl Fork {
     }
 
     fn entries_after(&self, last: Option<u64>) -> Vec<RaftEntry> {
-        let founders = self.intent.placement.founders.iter();
-        let members: BTreeMap<_, _> = founders.map(|(id, member)| (id.0, Arc::new(member.clone()))).collect();
         let command = Command::BecomeChild(Box::new(self.intent.clone())).encode(self.level);
         let entry = |index, payload| RaftEntry { log_id: raft_log_id(self.term.0, index), payload };
         let entries = [
-            entry(self.index.0, EntryPayload::Membership(members.into())),
+            entry(self.index.0, founding_payload(&self.intent.placement.founders)),
             entry(self.index.0 + 1, EntryPayload::Normal(Proposal::command(command))),
         ];
         entries.into_iter().filter(|entry| Some(entry.log_id.index) > last).collect()

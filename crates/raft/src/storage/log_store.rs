@@ -23,6 +23,7 @@ use tokio::sync::{oneshot, watch};
 use crate::storage::apply_pacer::{ApplyPacer, ApplyUrgency};
 use crate::storage::cleaning::SMALL_BATCH_BYTES;
 use crate::storage::discarded::TailSaver;
+use crate::storage::run_size::RunSize;
 use crate::storage::scrub::Scrub;
 use crate::transport::codec::{from_log_entry, to_log_entry};
 use crate::types::type_config::{RaftEntry, RaftLogId, RaftVote, TypeConfig, raft_log_id, term_of};
@@ -366,7 +367,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let log_entry = to_log_entry(&entry);
             let kind = EntryKind::from_byte(log_entry.kind).expect("made by to_log_entry");
             let urgency = self.append_hook.entry_appended(log_entry.term, log_entry.index, kind, &log_entry.body);
-            self.apply_pacer.appended(log_entry.index, log_entry.body.len(), urgency);
+            self.apply_pacer.appended(log_entry.index, RunSize::of(&entry), urgency);
             let is_acked_unflushed = self.append_hook.is_acked_unflushed(kind, &log_entry.body);
             if is_acked_unflushed || log_entry.flush != FlushPolicy::Now {
                 *self.observer.awaited.lock() = Some(Mark { term: log_entry.term.0, index: log_entry.index.0 });

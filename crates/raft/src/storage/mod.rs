@@ -11,6 +11,7 @@ pub mod maintenance;
 pub(crate) mod page_eviction;
 pub(crate) mod pinned_files;
 pub(crate) mod repair_queue;
+pub(crate) mod run_size;
 pub mod scrub;
 pub mod scrub_schedule;
 pub mod snapshot;

@@ -1,5 +1,6 @@
 //! openraft type configuration. There is one leader per term, so the term serves as Kafka's leader epoch.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -7,6 +8,7 @@ use bytes::Bytes;
 use duolog_state::{EntryKind, Response};
 use duolog_types::FlushPolicy;
 pub use duolog_types::topology::Member;
+use duolog_types::topology::ReplicaId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 openraft::declare_raft_types!(
@@ -109,6 +111,16 @@ pub fn has_records(entry: &RaftEntry) -> bool {
 pub(crate) fn entry_bytes(entry: &RaftEntry) -> usize {
     let openraft::EntryPayload::Normal(proposal) = &entry.payload else { return 0 };
     proposal.body.len()
+}
+
+/// Members as openraft's nodes, by replica id.
+pub(crate) fn raft_nodes(members: impl IntoIterator<Item = (u64, Member)>) -> BTreeMap<u64, Arc<Member>> {
+    members.into_iter().map(|(id, member)| (id, Arc::new(member))).collect()
+}
+
+/// The first membership of a data group.
+pub(crate) fn founding_payload(founders: &BTreeMap<ReplicaId, Member>) -> RaftPayload {
+    RaftPayload::Membership(raft_nodes(founders.iter().map(|(id, member)| (id.0, member.clone()))).into())
 }
 
 /// Builds an openraft log id.

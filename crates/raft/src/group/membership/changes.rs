@@ -12,7 +12,7 @@ use crate::group::proposals::{ProposeError, outcome};
 use crate::group::{RaftGroup, error_text};
 use crate::types::type_config::{
     AppendRequest, CommittedLeaderId, Member, MembershipChange, Proposal, RaftEntry, RaftMembership, RaftPayload,
-    RaftVote, StoredMembership, raft_log_id,
+    RaftVote, StoredMembership, raft_log_id, raft_nodes,
 };
 
 /// Why a broker group was not initialized.
@@ -35,8 +35,7 @@ impl RaftGroup {
     /// # Errors
     /// See [`InitializeError`].
     pub async fn initialize(&self, voters: BTreeMap<u64, Member>) -> Result<(), InitializeError> {
-        let voters: BTreeMap<_, _> = voters.into_iter().map(|(id, member)| (id, Arc::new(member))).collect();
-        self.raft.initialize(voters).await.map_err(|error| match error {
+        self.raft.initialize(raft_nodes(voters)).await.map_err(|error| match error {
             RaftError::APIError(errors::InitializeError::NotAllowed(_)) => InitializeError::AlreadyInitialized,
             RaftError::APIError(_) => InitializeError::NotMember,
             RaftError::Fatal(error) => InitializeError::Stopped(error_text::fatal(&error)),
@@ -90,8 +89,8 @@ impl RaftGroup {
         if self.last_entry() != last {
             return None;
         }
-        let members: BTreeMap<_, _> = members.into_iter().map(|(id, member)| (id, Arc::new(member))).collect();
-        let membership = RaftMembership::new(vec![[self.replica.0].into()], members).expect("the voter is a member");
+        let membership =
+            RaftMembership::new(vec![[self.replica.0].into()], raft_nodes(members)).expect("the voter is a member");
         // A crash may keep only the first entry. The group then still has no quorum, and is rebuilt again.
         let payloads = [RaftPayload::Normal(first), RaftPayload::Membership(membership)];
         let next_index = last.map_or(0, |(_, index)| index.0 + 1);

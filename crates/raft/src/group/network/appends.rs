@@ -23,11 +23,11 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::coalescer::Coalescer;
 use super::{GroupNetwork, Sent, last_of, unreachable};
-use crate::storage::state_machine::applied_entry;
+use crate::storage::run_size::RunSize;
 use crate::transport::append_lane::AppendLane;
 use crate::transport::codec::{self, proto};
 use crate::transport::lane::{Event, Frame};
-use crate::types::type_config::{AppendResult, RaftEntry, RaftLogId, TypeConfig, entry_bytes, term_of};
+use crate::types::type_config::{AppendResult, RaftEntry, RaftLogId, TypeConfig, term_of};
 use crate::types::watermarks::Mark;
 
 /// The least time between two appends that advance the follower's commit index.
@@ -36,9 +36,6 @@ const COMMIT_INTERVAL: Duration = Duration::from_millis(4);
 const COMMIT_DELAY_MAX: Duration = Duration::from_millis(5);
 /// Replaces both times for a long run. Heartbeats carry the commit index too, so they usually end the run earlier.
 const LONG_RUN_INTERVAL: Duration = Duration::from_millis(100);
-/// A long run ends at this size. So the follower applies it on its shard and from its tail cache, and a new leader has
-/// little to catch up on.
-const RUN_SIZE_MAX: RunSize = RunSize { batches: 128, bytes: 256 << 10 };
 /// The pause after a session with a full follower has failed. Any successful request resets openraft's own backoff.
 const FULL_DISK_BACKOFF: Duration = Duration::from_millis(250);
 
@@ -46,27 +43,6 @@ const FULL_DISK_BACKOFF: Duration = Duration::from_millis(250);
 pub(super) type LeaderLane = AppendLane<proto::LaneResponse>;
 type Request = AppendEntriesRequest<TypeConfig>;
 type Response = Result<AppendResult, RPCError<TypeConfig>>;
-
-/// The size of consecutive entries.
-#[derive(Clone, Copy, Default)]
-struct RunSize {
-    batches: u64,
-    bytes: usize,
-}
-
-impl RunSize {
-    fn of(entry: &RaftEntry) -> Self {
-        Self { batches: applied_entry(entry).slot_count().map_or(0, u64::from), bytes: entry_bytes(entry) }
-    }
-
-    fn plus(self, other: Self) -> Self {
-        Self { batches: self.batches + other.batches, bytes: self.bytes + other.bytes }
-    }
-
-    fn is_full(self) -> bool {
-        self.batches >= RUN_SIZE_MAX.batches || self.bytes >= RUN_SIZE_MAX.bytes
-    }
-}
 
 /// Decides when the follower learns of a commit.
 struct CommitPacer {
@@ -118,7 +94,7 @@ impl CommitPacer {
             self.urgent = Some(entry.log_id);
         }
         let size = request.entries.iter().map(RunSize::of).fold(RunSize::default(), RunSize::plus);
-        if size.is_full() || !request.entries.iter().all(has_batches) {
+        if size.reaches(RunSize::FOLLOWER_MAX) || !request.entries.iter().all(has_batches) {
             self.prompt = last_of(&request);
         }
         self.run = self.run.plus(size);
@@ -150,7 +126,7 @@ impl CommitPacer {
 
     /// Whether the follower has only a few batches to apply, and nothing waits for them.
     fn is_in_long_run(&self) -> bool {
-        !self.has_readers && self.sent.0 >= self.prompt && !self.run.is_full()
+        !self.has_readers && self.sent.0 >= self.prompt && !self.run.reaches(RunSize::FOLLOWER_MAX)
     }
 
     fn due(&self) -> Option<Instant> {
