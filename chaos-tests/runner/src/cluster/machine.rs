@@ -5,7 +5,8 @@
 //! ```
 //!
 //! The disk is a qcow2 file. A cut loses the guest's page cache, and the unflushed first writes of a block, whose
-//! mapping QEMU caches. It tears no sector. `chaos-tests/guest/node.sh` makes the image.
+//! mapping QEMU caches. Zeros map no block, so a write over them is a first write. A cut tears no sector.
+//! `chaos-tests/guest/node.sh` makes the image.
 
 use std::fs::{self, File};
 use std::ops::Range;
@@ -77,7 +78,7 @@ impl Machines {
         command.arg("-append").arg(format!("console=ttyS0 quiet panic=-1 {speed} file_system={file_system}"));
         for (file, options) in [
             (self.image.join("root.img"), "format=raw,readonly=on"),
-            (node.path(DISK_FILE), "format=qcow2"),
+            (node.path(DISK_FILE), "format=qcow2,detect-zeroes=on"),
             (node.config(), "format=raw,readonly=on"),
         ] {
             command.arg("-drive").arg(format!("file={},if=virtio,{options}", file.display()));
