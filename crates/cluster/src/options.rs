@@ -54,6 +54,8 @@ pub struct ClusterOptions {
     pub data_dir: PathBuf,
     /// The number of broker groups of a new cluster, the system group included.
     pub broker_groups: u32,
+    /// Whether its data groups are multiplied on large machines. The founders do not compare their cores.
+    pub scales_broker_groups: bool,
     /// The replication factor of a new cluster.
     pub replication_factor: u32,
     /// This node's rack.
@@ -97,6 +99,17 @@ pub struct ClusterOptions {
 }
 
 impl ClusterOptions {
+    /// The broker groups of a cluster whose first leader is this node. The nodes of one host share its cores.
+    #[must_use]
+    pub fn founding_groups(&self, cores: usize) -> u32 {
+        /// A busy group's shard, log and clients take over two cores, and the default is three data groups.
+        const CORES_PER_STEP: usize = 8;
+        let host = self.nodes.iter().find(|node| node.id == self.node_id).map(|node| &node.host);
+        let sharers = self.nodes.iter().filter(|node| Some(&node.host) == host).count().max(1);
+        let factor = if self.scales_broker_groups { (cores / sharers / CORES_PER_STEP).clamp(1, 4) } else { 1 };
+        1 + (self.broker_groups - 1) * factor as u32
+    }
+
     /// The directory of this node's replica of a broker group.
     pub(crate) fn group_dir(&self, id: BrokerGroupId) -> PathBuf {
         self.data_dir.join("groups").join(id.to_string())

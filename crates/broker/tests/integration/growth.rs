@@ -1,12 +1,14 @@
 //! The decision to split: on request, and for nodes that lead nothing.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use duolog_cluster::admin::TopologyChange;
+use duolog_cluster::{ClusterOptions, NodeAddress};
 use duolog_simulator::{pass, scenario};
-use duolog_test_broker::{DATA_GROUP, TestNode, batch, topic_ref, until};
-use duolog_types::BrokerGroupId;
+use duolog_test_broker::{DATA_GROUP, TestNode, batch, cluster_options, topic_ref, until};
+use duolog_types::{BrokerGroupId, NodeId};
 
 fn data_groups(node: &TestNode) -> usize {
     node.replication().topology().data_groups().count()
@@ -19,6 +21,22 @@ pub fn split(node: &TestNode) {
         node.replication().topology().running_split().is_none()
             && node.metadata().data_groups().is_ok_and(|groups| groups.contains(&child))
     });
+}
+
+#[test]
+fn new_cluster_gets_data_groups_for_the_cores_of_a_node() {
+    let options = |scales_broker_groups| ClusterOptions {
+        broker_groups: 4,
+        scales_broker_groups,
+        ..cluster_options(Path::new(""))
+    };
+    let (fixed, mut scaled) = (options(false), options(true));
+    assert_eq!(fixed.founding_groups(64), 4);
+    assert_eq!([1, 15, 16, 24, 32, 192].map(|cores| scaled.founding_groups(cores)), [4, 4, 7, 10, 13, 13]);
+    scaled.nodes.push(NodeAddress { id: NodeId(1), host: "another".to_owned(), ..fixed.nodes[0].clone() });
+    assert_eq!(scaled.founding_groups(32), 13);
+    scaled.nodes.push(NodeAddress { id: NodeId(2), ..fixed.nodes[0].clone() });
+    assert_eq!(scaled.founding_groups(32), 7, "two nodes share the host");
 }
 
 #[track_caller]

@@ -31,8 +31,8 @@ pub struct Memory {
     pub write_buffer_bytes: Option<usize>,
     /// Total block cache size of all state stores, in bytes. If unset, it follows the limit.
     pub block_cache_bytes: Option<usize>,
-    /// Recent log entries kept in memory for consumers and followers, across all broker groups, in bytes. If unset, it follows
-    /// the limit.
+    /// Recent log entries kept in memory for consumers and followers, in bytes. Each broker group has an equal share, which only
+    /// its leader fills. If unset, it follows the limit.
     pub log_tail_bytes: Option<usize>,
 }
 

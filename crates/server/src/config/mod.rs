@@ -46,9 +46,8 @@ pub struct NodeConfig {
     /// Directory for all of the node's data. Used by one process at a time.
     pub data_dir: PathBuf,
     /// Number of broker groups of a new cluster, including the system group: 2 to 64. Must be the same on all initial nodes.
-    /// Groups split when the cluster grows, so the default suits any size.
-    #[serde(default = "default_broker_groups")]
-    pub broker_groups: u32,
+    /// If unset, it is 4. Without a remoting listener, nodes with 16, 24 or 32 cores get 7, 10 or 13. Groups split when the cluster grows.
+    pub broker_groups: Option<u32>,
     /// Replicas per broker group in a new cluster: 3 or 5. With fewer nodes, every node has one. Must be the same on all initial
     /// nodes. Later, `duolog cluster alter` changes it.
     #[serde(default = "default_replication_factor")]
@@ -329,10 +328,6 @@ pub struct Testing {
     pub busy_lane_bytes: Option<usize>,
 }
 
-fn default_broker_groups() -> u32 {
-    4
-}
-
 fn default_replication_factor() -> u32 {
     REPLICATION_FACTORS[0]
 }
@@ -437,7 +432,7 @@ grpc_port = 7070
     #[test]
     fn minimal_file_is_valid() {
         let config = load::parse(GOOD, &[]).unwrap().config;
-        assert_eq!(config.broker_groups, 4);
+        assert_eq!((config.least_broker_groups(), config.scales_broker_groups()), (4, true));
         assert_eq!((config.listen.rocketmq, config.nodes[0].rocketmq_port), (None, 0));
         assert_eq!((config.listen.remoting, config.nodes[0].remoting_port), (None, 0));
         assert_eq!(config.log.segment_size_bytes, 256 << 20);

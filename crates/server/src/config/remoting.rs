@@ -11,6 +11,18 @@ use super::{NodeConfig, ResolvedListener};
 const CLUSTER_NAME_CHARS_MAX: usize = 115;
 
 impl NodeConfig {
+    /// The broker groups of a new cluster on small machines.
+    pub fn least_broker_groups(&self) -> u32 {
+        self.broker_groups.unwrap_or(4)
+    }
+
+    /// Whether a new cluster gets more groups on large machines. With a remoting listener, they would need ports that no firewall
+    /// or load balancer knows.
+    pub fn scales_broker_groups(&self) -> bool {
+        let is_remoting = |listener: &ResolvedListener| listener.endpoint.protocol == Protocol::Remoting;
+        self.broker_groups.is_none() && !self.client_listeners().iter().any(is_remoting)
+    }
+
     /// The cluster's name for classic clients. They make it part of a topic name, so it is shortened, and `_` replaces the
     /// characters that they reject.
     pub fn remoting_cluster_name(&self) -> String {
@@ -32,12 +44,12 @@ impl NodeConfig {
                 (group, address)
             })
         };
-        (0..self.broker_groups).map(BrokerGroupId).flat_map(of_group).collect()
+        (0..self.least_broker_groups()).map(BrokerGroupId).flat_map(of_group).collect()
     }
 
     /// The ports that a listener at `first` occupies. They may exceed 65535.
     fn ports_from(&self, protocol: Protocol, first: u16) -> Range<u32> {
-        let count = if protocol == Protocol::Remoting { BrokerPorts::STRIDE * self.broker_groups } else { 1 };
+        let count = if protocol == Protocol::Remoting { BrokerPorts::STRIDE * self.least_broker_groups() } else { 1 };
         u32::from(first)..u32::from(first) + count
     }
 
@@ -222,8 +234,9 @@ mod tests {
     #[test]
     fn routed_port_and_its_vip_port_serve_the_same_group() {
         let config = parse("127.0.0.1:9876", 9876, "").unwrap();
+        assert!(!config.scales_broker_groups());
         for broker_groups in [1, 4, 13, 64] {
-            let config = NodeConfig { broker_groups, ..config.clone() };
+            let config = NodeConfig { broker_groups: Some(broker_groups), ..config.clone() };
             let listeners = config.client_listeners();
             let listener = listeners.iter().find(|listener| listener.key == "listen.remoting").unwrap();
             let sockets = config.socket_addresses(listener);

@@ -23,10 +23,9 @@ impl NodeConfig {
         if self.data_dir.as_os_str().is_empty() {
             return Err("data_dir = \"\": expected a directory".to_owned());
         }
-        if !(2..=BROKER_GROUPS_MAX).contains(&self.broker_groups) {
+        if let Some(count) = self.broker_groups.filter(|count| !(2..=BROKER_GROUPS_MAX).contains(count)) {
             return Err(format!(
-                "broker_groups = {}: expected 2 to {BROKER_GROUPS_MAX}; the first is the system group, which holds no records",
-                self.broker_groups
+                "broker_groups = {count}: expected 2 to {BROKER_GROUPS_MAX}; the first is the system group, which holds no records"
             ));
         }
         if !REPLICATION_FACTORS.contains(&self.replication_factor) {

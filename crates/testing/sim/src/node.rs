@@ -571,6 +571,7 @@ impl SimNode {
             node_id: NodeId(u64::from(self.id)),
             data_dir: dir.join("data"),
             broker_groups: self.setup.broker_groups,
+            scales_broker_groups: false,
             replication_factor: NODES,
             rack: self.setup.has_racks.then(|| format!("rack-{}", self.id % RACKS)),
             auto_join: self.setup.auto_join,

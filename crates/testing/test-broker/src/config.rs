@@ -61,6 +61,7 @@ pub fn cluster_options(data_dir: &Path) -> ClusterOptions {
         node_id: NodeId(0),
         data_dir: data_dir.to_owned(),
         broker_groups: 2,
+        scales_broker_groups: false,
         boot_id_path: "/proc/sys/kernel/random/boot_id".into(),
         replication_factor: 3,
         rack: None,

@@ -121,8 +121,8 @@ async fn round(shared: &Shared) -> Result<(), TopologyError> {
     let current = shared.current_topology().await?;
     if current.version == 0 {
         let members = shared.system().members().into_iter().map(|view| (view.node_id, view.member)).collect();
-        let first =
-            balancer::initial_topology(members, shared.options.broker_groups, shared.options.replication_factor);
+        let groups = shared.options.founding_groups(std::thread::available_parallelism().map_or(1, usize::from));
+        let first = balancer::initial_topology(members, groups, shared.options.replication_factor);
         return shared.put_topology(Topology { feature_level: shared.identity.level(), ..first }).await.map(drop);
     }
     let mut next = Topology { feature_level: current.feature_level.continued(), ..Topology::clone(&current) };

@@ -250,6 +250,7 @@ impl Nodes {
             node_id: NodeId(id),
             data_dir: node.dir.join("data"),
             broker_groups: self.settings.broker_groups,
+            scales_broker_groups: false,
             boot_id_path,
             replication_factor: 3,
             rack: None,
