@@ -25,7 +25,7 @@ const LANE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Simulates `kill -9`: no leadership transfer, flush or clean marker. All tasks have stopped on return. The remaining
 /// threads exit when the node is dropped.
 pub fn kill(node: &Cluster) {
-    node.take_runtimes().into_iter().for_each(|runtime| runtime.shutdown_timeout(Duration::from_secs(5)));
+    node.shut_down_runtimes(Duration::from_secs(5));
 }
 
 /// A condition that holds once the node's leader balancer has had enough complete rounds from now on to move a leader.

@@ -8,4 +8,5 @@ pub mod listener;
 pub mod metrics;
 pub mod pipeline;
 pub mod proxy_protocol;
+pub mod shared_stream;
 pub mod write_buffer;

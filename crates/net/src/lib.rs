@@ -4,6 +4,7 @@
 #![warn(missing_docs)]
 
 mod eviction;
+pub mod guest;
 mod network;
 mod resolver;
 mod socket;
@@ -11,4 +12,4 @@ mod socket;
 pub use eviction::oldest_of_busiest;
 pub use network::{CONNECT_TIMEOUT, Net, Network, connect_tcp};
 pub use resolver::Resolver;
-pub use socket::{ServerSocket, SimulatedServerSocket, SimulatedSocket, Socket, SocketWriter};
+pub use socket::{ServerSocket, SimulatedServerSocket, SimulatedSocket, Socket};

@@ -3,14 +3,12 @@
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, WriteHalf};
-use tokio::net::tcp::OwnedWriteHalf;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio_util::either::Either;
 
 /// One end of a connection.
 pub enum Socket {
@@ -27,24 +25,6 @@ pub trait SimulatedSocket: AsyncRead + AsyncWrite + Send + Sync + Unpin {
 
     /// Returns the next byte without consuming it; `None` at the end of the stream.
     fn poll_peek(&self, context: &mut Context<'_>) -> Poll<io::Result<Option<u8>>>;
-}
-
-/// The writing half of a connection.
-pub trait SocketWriter: AsyncWrite + Unpin {
-    /// The non-blocking TCP socket, if written bytes reach it unchanged.
-    fn plain_tcp(&self) -> Option<BorrowedFd<'_>> {
-        None
-    }
-}
-
-impl<S: AsyncWrite> SocketWriter for WriteHalf<S> {}
-
-impl<W: AsyncWrite + Unpin> SocketWriter for Either<OwnedWriteHalf, W> {
-    fn plain_tcp(&self) -> Option<BorrowedFd<'_>> {
-        let Self::Left(half) = self else { return None };
-        let stream: &TcpStream = half.as_ref();
-        Some(stream.as_fd())
-    }
 }
 
 /// A listening socket.
@@ -117,20 +97,6 @@ impl Socket {
                 Ok((stream.peek(&mut byte).await? > 0).then_some(byte[0]))
             }
             Self::Simulated(stream) => poll_fn(|context| stream.poll_peek(context)).await,
-        }
-    }
-
-    /// Splits the socket. The halves of TCP share no lock.
-    pub fn into_split(self) -> (impl AsyncRead + Send + Sync + Unpin, impl SocketWriter + Send + Sync) {
-        match self {
-            Self::Tcp(stream) => {
-                let (input, output) = stream.into_split();
-                (Either::Left(input), Either::Left(output))
-            }
-            Self::Simulated(stream) => {
-                let (input, output) = tokio::io::split(stream);
-                (Either::Right(input), Either::Right(output))
-            }
         }
     }
 

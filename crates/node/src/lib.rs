@@ -15,7 +15,7 @@ mod tasks;
 mod thread_safe;
 
 pub use backoff::Backoff;
-pub use blocking::blocking;
+pub use blocking::{allow_threads, allows_threads, blocking};
 pub use injected_bugs::{InjectedBugs, start_needless_move};
 pub use tasks::Tasks;
 pub use thread_safe::ThreadSafe;

@@ -180,6 +180,6 @@ fn due(
 /// Waits until an acknowledged item is applied. That may never happen if it is not committed and the term ends.
 pub(super) async fn applied(replica: &Replica, sequenced: Sequenced) {
     if let Some((_, index)) = sequenced.entry {
-        replica.wait_applied(index).await;
+        replica.group().wait_applied(index).await;
     }
 }

@@ -142,7 +142,7 @@ pub(super) async fn wait_applied(replica: &Arc<Replica>, handle: &DeferredHandle
     if handle.term != term || last.is_none_or(|last| last < handle.index) {
         return if replica.group().lease_is_valid(term) { Err(no_such_message()) } else { Err(replica.not_leader()) };
     }
-    match tokio::time::timeout_at(deadline, replica.wait_applied(handle.index)).await {
+    match tokio::time::timeout_at(deadline, replica.group().wait_applied(handle.index)).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(replica.not_leader()),
         Err(_) => Err(BrokerError::RequestTimedOut("the message itself is not committed yet".to_owned())),

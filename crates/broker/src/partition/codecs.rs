@@ -3,6 +3,7 @@
 //! Costly work needs a reservation in the pool of codecs. Its size also bounds how many threads do such work.
 //! What a batch has grown by stays reserved until its ack point. No holder waits for another pool, so the pools cannot deadlock.
 
+use duolog_net::guest;
 use duolog_record::CodecCost;
 use duolog_resources::{Client, PoolKind, Reservation, Resources};
 use duolog_types::{TopicPartition, fnv1a};
@@ -22,6 +23,12 @@ pub(crate) struct Codecs {
     client: Client,
     /// They keep the messages of a partition in order while one waits for a codec.
     turns: [Mutex<()>; TURNS],
+}
+
+/// Waits for a reservation. Its work must not run on a shard.
+pub(crate) async fn reserve(client: &Client, bytes: usize) -> Reservation {
+    guest::go_home().await;
+    client.reserve(PoolKind::Codecs, bytes).await
 }
 
 /// Runs `work`. With a reservation, another thread first takes over this worker's tasks.
@@ -58,7 +65,7 @@ impl Codecs {
     }
 
     pub(crate) async fn reserve(&self, bytes: Option<usize>) -> Option<Reservation> {
-        Some(self.client.reserve(PoolKind::Codecs, bytes?).await)
+        Some(reserve(&self.client, bytes?).await)
     }
 
     /// Takes a position in the first poll, and waits for the partition's earlier messages.

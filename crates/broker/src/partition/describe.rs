@@ -104,7 +104,7 @@ impl PartitionService {
         // The leader acknowledges a batch before it applies it.
         if reader.replica.leadership().is_self
             && let Some((_, last)) = reader.replica.group().last_entry()
-            && timeout(APPLY_WAIT, reader.replica.wait_applied(last)).await != Ok(true)
+            && timeout(APPLY_WAIT, reader.replica.group().wait_applied(last)).await != Ok(true)
         {
             return Err(BrokerError::LeaderNotAvailable);
         }

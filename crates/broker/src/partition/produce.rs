@@ -9,7 +9,7 @@ use duolog_leader::sequencer::{Item, MirrorItem, ProduceItem, TransactionalWrite
 use duolog_node::disk_space::DiskState;
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{CodecCost, RecordBatch, ValidationRules, inspect_produced, validate_produced};
-use duolog_resources::{PoolKind, Reservation, Stage};
+use duolog_resources::{Client, PoolKind, Reservation, Stage};
 use duolog_types::{
     Durability, FlushPolicy, LogIndex, Offset, ProducerId, ReplicationMode, Term, TimestampMs, TimestampType,
     TopicPartition, TransactionError,
@@ -86,6 +86,11 @@ pub struct ProduceMemory {
 }
 
 impl ProduceMemory {
+    /// Waits for the reservation of [`PartitionService::codec_bytes`].
+    pub async fn reserve_codecs(&mut self, client: &Client, bytes: usize) {
+        self.codecs = Some(codecs::reserve(client, bytes).await);
+    }
+
     /// Validates the batches of a request, and returns them with the memory of what they have become.
     pub(crate) fn validate<B: FromIterator<ItemResult<ValidBatch>>>(
         self,
@@ -414,6 +419,10 @@ pub(crate) fn submit_parts(
 ) -> ItemResult<SmallVec<PendingResponse, 1>> {
     if replica.group().injected_bugs().full_queue_rejects() && replica.inbox().is_full() {
         return Err(replica.not_leader());
+    }
+    // The other requests of a transaction would soon end the visit.
+    if transaction.is_none() {
+        replica.group().invite_guest();
     }
     let config = &location.topic.produce_config;
     let arrival = replica.clock().now();

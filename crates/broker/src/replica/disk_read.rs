@@ -10,6 +10,7 @@
 
 use std::cell::Cell;
 
+use duolog_net::guest;
 use duolog_types::blocking;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
@@ -28,6 +29,7 @@ thread_local! {
 /// # Cancel safety
 /// It can be cancelled only before `read` starts. It returns in the same poll that runs `read`.
 pub(crate) async fn cold<T>(read: impl FnOnce() -> T) -> T {
+    guest::go_home().await;
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return read();
     }
@@ -38,6 +40,7 @@ pub(crate) async fn cold<T>(read: impl FnOnce() -> T) -> T {
 /// As [`cold`], for a short read whose data is probably cached. It gives up the worker only when it misses a cache.
 /// Also returns whether it has kept the worker.
 pub(crate) async fn warm<T>(read: impl FnOnce() -> T) -> (T, bool) {
+    guest::go_home().await;
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return (read(), true);
     }
@@ -52,7 +55,7 @@ fn block_in_place(step: &mut dyn FnMut()) {
     tokio::task::block_in_place(step);
 }
 
-/// As [`cold`], for a caller that bounds the threads itself.
+/// As [`cold`], for a caller that bounds the threads itself. On a shard it runs inline.
 pub(crate) fn leave_worker<T>(work: impl FnOnce() -> T) -> T {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return work();

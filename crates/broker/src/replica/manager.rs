@@ -170,7 +170,7 @@ impl ReplicaManager {
                     None => sleep(POLL_INTERVAL).await,
                 }
             };
-            replica.wait_applied(last).await.then_some(term)
+            replica.group().wait_applied(last).await.then_some(term)
         };
         tokio::time::timeout_at(deadline, caught_up).await.ok().flatten()
     }

@@ -233,11 +233,6 @@ impl Replica {
         self.group().current_leadership()
     }
 
-    /// Waits until an entry is applied. False if the replica closes first.
-    pub(crate) async fn wait_applied(&self, index: LogIndex) -> bool {
-        self.group().wait_applied(index).await
-    }
-
     /// Whether this node leads and is not suspended. A new leader may still wait for its barrier.
     pub(crate) fn accepts_requests(&self) -> bool {
         self.leadership().is_self && !self.group().is_suspended()

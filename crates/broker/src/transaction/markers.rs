@@ -112,7 +112,7 @@ pub(super) async fn append(service: &TransactionService, request: WriteMarkers) 
     }
     // The producer's next transaction must not find this one open in the applied state.
     if let Some((_, index)) = last
-        && !replica.wait_applied(index).await
+        && !replica.group().wait_applied(index).await
     {
         return Err(replica.not_leader());
     }

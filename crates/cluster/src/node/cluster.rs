@@ -46,6 +46,9 @@ use crate::control::placement::leader_balancer;
 use crate::node::{service, start};
 use crate::options::{ClusterOptions, PrepareReplica, StartError, context};
 
+/// How long a stop waits for the blocking tasks of each runtime.
+const STOP_WAIT: Duration = Duration::from_secs(2);
+
 /// The replication layer of one node.
 pub struct Cluster {
     pub(crate) shared: ThreadSafe<Arc<Shared>>,
@@ -82,7 +85,7 @@ impl Cluster {
         let shards_max = options.shards_max.unwrap_or(cores / 2);
         let shards = Shards::start(shards_max, options.busy_lane_bytes.unwrap_or(BUSY_BYTES)).map_err(failed())?;
         let started = control.block_on(start::start(options, prepare, hooks, shards.clone(), scheduler));
-        let started = started.inspect_err(|_| drop(shards.take_runtimes()))?;
+        let started = started.inspect_err(|_| shards.shut_down(STOP_WAIT))?;
         Ok(Self::new(started, Some(control), shards))
     }
 
@@ -120,9 +123,11 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn take_runtimes(&self) -> Vec<Runtime> {
+    /// Drops all tasks, and waits for each runtime up to `wait_max`.
+    pub(crate) fn shut_down_runtimes(&self, wait_max: Duration) {
         let control = self.control.lock().take();
-        control.into_iter().chain(self.shards.take_runtimes()).collect()
+        control.into_iter().for_each(|runtime| runtime.shutdown_timeout(wait_max));
+        self.shards.shut_down(wait_max);
     }
 
     /// See [`Shards::busy_times`].
@@ -478,7 +483,7 @@ impl Cluster {
     /// A flush failed. The next start is treated as a start after a crash.
     pub fn stop(&self) -> io::Result<()> {
         let result = self.close();
-        self.take_runtimes().into_iter().for_each(|runtime| runtime.shutdown_timeout(Duration::from_secs(2)));
+        self.shut_down_runtimes(STOP_WAIT);
         result
     }
 
@@ -512,6 +517,6 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.take_runtimes().into_iter().for_each(Runtime::shutdown_background);
+        self.shut_down_runtimes(Duration::ZERO);
     }
 }

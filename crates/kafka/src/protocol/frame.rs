@@ -12,7 +12,7 @@
 use std::io;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use duolog_broker::resources::{Client, PoolKind, Reservation};
 use duolog_frontend::frame_reader::{FrameReader, ReadError};
 use duolog_frontend::handshake::{TLS_HANDSHAKE, UNEXPECTED_TLS};
@@ -66,6 +66,12 @@ impl From<io::Error> for FrameError {
 }
 
 pub(crate) type Reader<R> = FrameReader<R, READ_AHEAD_BYTES>;
+
+/// The API key and the length of the frame that begins with these bytes, if they include both.
+pub(crate) fn peek_head(mut bytes: &[u8]) -> Option<(i16, usize)> {
+    let length = bytes.try_get_u32().ok()?;
+    Some((bytes.try_get_i16().ok()?, length as usize))
+}
 
 /// Reads a frame whose first byte has arrived.
 pub(crate) async fn read_frame<R: AsyncRead + Unpin>(

@@ -17,6 +17,7 @@
 //!   enqueued.
 //! - Commits that the broker has not accepted by then are dropped, because the member may continue on another
 //!   connection. They are kept if the member left its group.
+//! - A connection that waits for each small produce runs on a shard, as a [`guest`].
 //! - A node with stale metadata closes a connection after a request that any node can serve. Java and librdkafka
 //!   would otherwise repeat that request on the same connection.
 
@@ -36,21 +37,21 @@ use duolog_frontend::frame_reader::ReadError;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_rejection};
 use duolog_frontend::listener::Accepted;
 use duolog_frontend::pipeline::{advance_during, advance_until};
-use duolog_net::{Socket, SocketWriter};
+use duolog_frontend::shared_stream::SharedStream;
+use duolog_net::Socket;
+use duolog_net::guest::{self, Next};
 use duolog_types::Protocol;
 use futures_util::poll;
 use kafka_protocol::messages::ApiKey;
-use tokio::io::AsyncRead;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::unconstrained;
 use tokio::time::{Sleep, sleep, timeout};
-use tokio_util::either::Either;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::metrics::KafkaMetrics;
 use crate::protocol::api::{OrderingClass, SupportedApi};
-use crate::protocol::frame::{Frame, FrameError, Reader, read_frame};
+use crate::protocol::frame::{Frame, FrameError, Reader, peek_head, read_frame};
 use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{CloseReason, Response};
 use crate::request_context::Peer;
@@ -146,17 +147,13 @@ pub(crate) async fn run(server: ServerState, accepted: Accepted, stop: Cancellat
             Err(error) => return log_rejection("Kafka", &listener.name, peer, &error),
         };
     permit.eviction_guard.protect(true);
-    let result = match stream {
-        Either::Left(plain) => {
-            let (input, output) = plain.into_split();
-            serve(&server, &client, authenticator, input, output, &stop).await
-        }
-        // One task uses both halves, so their lock is never contended.
-        Either::Right(tls) => {
-            let (input, output) = tokio::io::split(tls);
-            serve(&server, &client, authenticator, input, output, &stop).await
-        }
+    let state = server.clone();
+    let serving = |stream| async move {
+        // An aborted guest counts as open until its shard has dropped it.
+        let _permit = permit;
+        serve(&state, &client, authenticator, stream, &stop).await
     };
+    let result = SharedStream::serve(stream, serving).await;
     if let Err(error) = result {
         log_end(&server, &listener.name, peer, &error);
     }
@@ -198,18 +195,17 @@ async fn serve(
     server: &ServerState,
     client: &Client,
     authenticator: Authenticator,
-    input: impl AsyncRead + Unpin,
-    output: impl SocketWriter,
+    stream: SharedStream,
     stop: &CancellationToken,
 ) -> Result<(), ConnectionError> {
-    let mut responses = ResponseQueue::new(&server.config, &server.metrics, client, output);
+    let mut responses = ResponseQueue::new(&server.config, &server.metrics, client, stream.clone());
     let ending = Arc::new(CloseState::default());
     let _has_ended = ending.has_ended.clone().drop_guard();
     let commits = Commits { in_flight: Vec::new(), connection: ending };
     let read = tokio::select! {
         biased;
         () = stop.cancelled() => None,
-        read = read_requests(server, client, authenticator, Reader::new(input), &mut responses, commits) => Some(read),
+        read = read_requests(server, client, authenticator, Reader::new(stream), &mut responses, commits) => Some(read),
     };
     match read {
         None => advance_until(&mut responses, ResponseQueue::is_empty).await.map_err(ConnectionError::Write),
@@ -224,12 +220,12 @@ async fn serve(
 }
 
 /// Reads and starts requests until the end of the stream or the idle timeout.
-async fn read_requests<R: AsyncRead + Unpin, W: SocketWriter>(
+async fn read_requests(
     server: &ServerState,
     client: &Client,
     mut authenticator: Authenticator,
-    mut reader: Reader<R>,
-    responses: &mut ResponseQueue<'_, W>,
+    mut reader: Reader<SharedStream>,
+    responses: &mut ResponseQueue<'_>,
     mut commits: Commits,
 ) -> Result<(), ConnectionError> {
     let response_turn = ResponseTurn::new();
@@ -243,6 +239,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: SocketWriter>(
         if !next_request(&mut reader, responses, idle.as_mut(), idle_max).await? {
             return Ok(());
         }
+        guest::before(next_of(reader.unread(), responses)).await;
         let frame = {
             let read = pin!(async {
                 authenticator.peer.throttle().wait(client).await;
@@ -280,10 +277,18 @@ async fn read_requests<R: AsyncRead + Unpin, W: SocketWriter>(
     }
 }
 
+/// The kind of the request that begins with `unread`.
+fn next_of(unread: &[u8], responses: &ResponseQueue<'_>) -> Next {
+    match peek_head(unread) {
+        Some((key, bytes)) if key == ApiKey::Produce as i16 => Next::write(bytes, responses.is_empty()),
+        _ => Next::Other,
+    }
+}
+
 /// Waits for the first byte of a request. Returns `false` on end of stream or idle timeout.
-async fn next_request<R: AsyncRead + Unpin, W: SocketWriter>(
-    reader: &mut Reader<R>,
-    responses: &mut ResponseQueue<'_, W>,
+async fn next_request(
+    reader: &mut Reader<SharedStream>,
+    responses: &mut ResponseQueue<'_>,
     mut idle: Pin<&mut Sleep>,
     idle_max: Duration,
 ) -> Result<bool, ConnectionError> {

@@ -15,8 +15,8 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::{ItemResult, VerifiedPiece};
 use duolog_broker::resources::{Client, Reservation, Traced};
 use duolog_frontend::pipeline::Pipeline;
+use duolog_frontend::shared_stream::SharedStream;
 use duolog_frontend::write_buffer::WriteBuffer;
-use duolog_net::SocketWriter;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use tokio::sync::OwnedSemaphorePermit;
@@ -32,10 +32,10 @@ use crate::server::registry::Pending;
 const CONTINUATIONS_PER_YIELD: usize = 16;
 
 /// The unwritten responses of a connection, in request order. After an error it is empty.
-pub(super) struct ResponseQueue<'a, W> {
+pub(super) struct ResponseQueue<'a> {
     config: &'a KafkaConfig,
     metrics: &'a KafkaMetrics,
-    output: W,
+    output: SharedStream,
     buffer: WriteBuffer,
     /// The responses in `buffer`, which precede `items`.
     writing: Option<Writing>,
@@ -105,8 +105,13 @@ pub(super) enum WriteError {
     Socket(#[from] io::Error),
 }
 
-impl<'a, W: SocketWriter> ResponseQueue<'a, W> {
-    pub(super) fn new(config: &'a KafkaConfig, metrics: &'a KafkaMetrics, client: &Client, output: W) -> Self {
+impl<'a> ResponseQueue<'a> {
+    pub(super) fn new(
+        config: &'a KafkaConfig,
+        metrics: &'a KafkaMetrics,
+        client: &Client,
+        output: SharedStream,
+    ) -> Self {
         Self { config, metrics, output, buffer: WriteBuffer::new(client), writing: None, items: VecDeque::new() }
     }
 
@@ -143,13 +148,15 @@ impl<'a, W: SocketWriter> ResponseQueue<'a, W> {
             while let Some(writing) = &mut self.writing {
                 let stall_max = Duration::from_millis(self.config.write_timeout_ms);
                 ready!(self.buffer.poll_write(cx, &mut self.output, stall_max))?;
-                let socket = self.output.plain_tcp();
-                match ready!(writing.poll_next(cx, socket.is_some()))? {
+                let accepts_pages = !writing.continuations.is_empty() && self.output.with_plain_tcp(|_| ()).is_some();
+                match ready!(writing.poll_next(cx, accepts_pages))? {
                     Some(VerifiedPiece { buffers, pages }) => {
                         // The buffer was empty, so it now starts with the bytes of the pages.
                         self.buffer.extend(buffers);
-                        if let Some((pages, socket)) = pages.zip(socket) {
-                            self.buffer.consume(pages.send(socket));
+                        if let Some(sent) =
+                            pages.and_then(|pages| self.output.with_plain_tcp(|socket| pages.send(socket)))
+                        {
+                            self.buffer.consume(sent);
                         }
                     }
                     None => self.writing = None,
@@ -200,7 +207,7 @@ impl<'a, W: SocketWriter> ResponseQueue<'a, W> {
     }
 }
 
-impl<W: SocketWriter> Pipeline for ResponseQueue<'_, W> {
+impl Pipeline for ResponseQueue<'_> {
     type Error = WriteError;
 
     fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), WriteError> {

@@ -133,6 +133,11 @@ impl RaftGroup {
         self.shard.number
     }
 
+    /// Invites the connection of the current task to this group's shard.
+    pub fn invite_guest(&self) {
+        duolog_net::guest::invite(&self.shard.runtime);
+    }
+
     /// Spawns a supervised task on this group's shard; see [`Tasks::spawn`]. The task must never block, because the
     /// shard's thread also serves heartbeats. Its span has the level DEBUG, so its log lines must name the broker group.
     pub fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {

@@ -2,16 +2,17 @@
 //!
 //! A group's Raft core, sequencer, apply and lanes all run on its shard, so an entry passes between them without waking
 //! a thread. Nothing may block there, because the shard also serves the heartbeats of its groups.
-//! A busy append lane moves to the lane threads.
+//! A busy append lane moves to the lane threads. A connection with small writes comes here as a [`duolog_net::guest`].
 
 use std::collections::BTreeMap;
-use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
+use std::{io, thread};
 
 use duolog_types::BrokerGroupId;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::oneshot;
 
 use crate::group::network::heartbeats::HeartbeatLanes;
 use crate::transport::append_lane::LaneThreads;
@@ -40,11 +41,42 @@ struct Pool {
     /// The shard of each group's latest replica.
     assigned: BTreeMap<BrokerGroupId, Shard>,
     lane_threads: Option<LaneThreads>,
-    runtimes: Vec<Runtime>,
+    lane_runtime: Option<Runtime>,
+    threads: Vec<ShardThread>,
+}
+
+/// The thread that owns a shard's runtime. That is single-threaded, so ready tasks run in their order: all guests submit
+/// their writes before the sequencer takes its round.
+struct ShardThread {
+    /// Takes the longest wait for blocking tasks.
+    stop: oneshot::Sender<Duration>,
+    /// Closes when the runtime has shut down.
+    ended: mpsc::Receiver<()>,
+}
+
+impl ShardThread {
+    fn start() -> io::Result<(Self, Handle)> {
+        let runtime = Builder::new_current_thread().thread_name("shard").enable_all().build()?;
+        let handle = runtime.handle().clone();
+        let (stop, stopped) = oneshot::channel();
+        let (running, ended) = mpsc::channel();
+        thread::Builder::new().name("shard".to_owned()).spawn(move || {
+            duolog_node::allow_threads();
+            let wait_max = runtime.block_on(stopped).unwrap_or_default();
+            runtime.shutdown_timeout(wait_max);
+            drop(running);
+        })?;
+        Ok((Self { stop, ended }, handle))
+    }
+
+    fn shut_down(self, wait_max: Duration) {
+        let _ = self.stop.send(wait_max);
+        let _ = self.ended.recv_timeout(wait_max);
+    }
 }
 
 impl Shards {
-    /// Starts the first shard. Others start on demand, up to `shards_max`. The owner must end them with [`Shards::take_runtimes`].
+    /// Starts the first shard. Others start on demand, up to `shards_max`. The owner must end them with [`Shards::shut_down`].
     /// See [`LaneThreads::busy_bytes`] for `busy_lane_bytes`.
     ///
     /// # Errors
@@ -55,7 +87,7 @@ impl Shards {
             let runtime =
                 Builder::new_multi_thread().worker_threads(shards_max).thread_name("lane").enable_all().build()?;
             pool.lane_threads = Some(LaneThreads { runtime: runtime.handle().clone(), busy_bytes: busy_lane_bytes });
-            pool.runtimes.push(runtime);
+            pool.lane_runtime = Some(runtime);
         }
         pool.grow()?;
         Ok(Self(Arc::new(Mutex::new(pool))))
@@ -92,25 +124,29 @@ impl Shards {
         self.0.lock().shards.iter().map(|shard| shard.runtime.metrics().worker_total_busy_duration(0)).collect()
     }
 
-    /// Hands over the runtimes for their shutdown. No shard starts afterwards.
-    pub fn take_runtimes(&self) -> Vec<Runtime> {
-        let mut pool = self.0.lock();
-        pool.shards_max = 0;
-        std::mem::take(&mut pool.runtimes)
+    /// Drops all tasks, and waits for each runtime up to `wait_max`. No shard starts afterwards.
+    pub fn shut_down(&self, wait_max: Duration) {
+        let (lane_runtime, threads) = {
+            let mut pool = self.0.lock();
+            pool.shards_max = 0;
+            (pool.lane_runtime.take(), std::mem::take(&mut pool.threads))
+        };
+        lane_runtime.into_iter().for_each(|runtime| runtime.shutdown_timeout(wait_max));
+        threads.into_iter().for_each(|thread| thread.shut_down(wait_max));
     }
 }
 
 impl Pool {
     fn grow(&mut self) -> io::Result<()> {
-        let runtime = Builder::new_multi_thread().worker_threads(1).thread_name("shard").enable_all().build()?;
+        let (thread, runtime) = ShardThread::start()?;
         let number = self.shards.len();
         self.shards.push(Arc::new(Shard {
             number,
-            runtime: runtime.handle().clone(),
+            runtime,
             lane_threads: self.lane_threads.clone(),
             heartbeat_lanes: Arc::default(),
         }));
-        self.runtimes.push(runtime);
+        self.threads.push(thread);
         Ok(())
     }
 }
@@ -126,8 +162,23 @@ mod tests {
             let _replicas: Vec<_> = (0..replicas).map(|id| shards.assign(BrokerGroupId(id))).collect();
             let has_lane_threads = shards.of(BrokerGroupId(0)).lane_threads.is_some();
             assert_eq!(has_lane_threads, threads > 1);
-            assert_eq!(shards.take_runtimes().len(), threads + usize::from(has_lane_threads));
+            assert_eq!(shards.0.lock().threads.len(), threads);
         }
+    }
+
+    #[test]
+    fn blocking_work_leaves_the_shard_and_a_shutdown_drops_its_tasks() {
+        let shards = Shards::start(1, 0).unwrap();
+        let (sender, threads) = mpsc::channel();
+        shards.of(BrokerGroupId(0)).runtime.spawn(async move {
+            let other = duolog_node::blocking(|| Ok(thread::current().id())).await.unwrap();
+            sender.send((thread::current().id(), other)).unwrap();
+            std::future::pending::<()>().await;
+        });
+        let (own, other) = threads.recv().unwrap();
+        assert_ne!(own, other);
+        shards.shut_down(Duration::from_secs(60));
+        assert_eq!(threads.try_recv(), Err(mpsc::TryRecvError::Disconnected));
     }
 
     #[test]

@@ -21,6 +21,7 @@ mod dev;
 mod full_disk;
 mod golden;
 mod guard;
+mod guests;
 mod health_log;
 mod http_cluster;
 mod http_data;

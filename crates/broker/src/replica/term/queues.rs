@@ -8,7 +8,7 @@ use duolog_leader::pop::{PopQueue, PopUpdate, QueueKind};
 use duolog_record::group::GroupId;
 use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition};
 use parking_lot::Mutex;
-use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::acked::AckedReceipts;
@@ -186,7 +186,7 @@ impl Drop for Queues {
 fn free(queues: HashMap<QueueKey, QueueHandle>) {
     if !queues.is_empty()
         && let Ok(runtime) = Handle::try_current()
-        && runtime.runtime_flavor() != RuntimeFlavor::CurrentThread
+        && duolog_node::allows_threads(&runtime)
     {
         runtime.spawn_blocking(move || drop(queues));
     }

@@ -8,7 +8,6 @@ use std::fmt;
 
 use bytes::Bytes;
 use duolog_broker::api::{Acks, ItemResult, ProducePartition, Produced, TopicRef, Unconfirmed};
-use duolog_broker::resources::PoolKind;
 use duolog_broker::{BrokerError, ProduceMemory};
 use duolog_record::{BatchView, Compression};
 use duolog_types::{AclOperation, AclResourceType, Action, NodeId, QuotaKind};
@@ -129,7 +128,7 @@ impl Handler for ProduceRequest {
         drop((named, request.unknown_tagged_fields));
         let mut memory = ProduceMemory { request: context.take_permit(), codecs: None };
         if let Some(bytes) = server.broker.partitions().codec_bytes(&partitions) {
-            memory.codecs = Some(context.throttle().hold_during(context.client.reserve(PoolKind::Codecs, bytes)).await);
+            context.throttle().hold_during(memory.reserve_codecs(&context.client, bytes)).await;
         }
         let required_acks = match acks {
             ACKS_ALL => Acks::All { timeout: duration(request.timeout_ms) },

@@ -37,6 +37,8 @@ use super::{members, routing};
 
 /// The requests that may be held until there are messages: pull, lite pull and pop.
 pub(super) const LONG_POLLS: [i32; 3] = [11, 361, 200_050];
+/// The requests that store messages.
+pub(super) const SENDS: [i32; 3] = [10, 310, 320];
 
 /// Adds the audit event to the response of a request that is marked `audited`. One that is marked `loaded` describes the catalog,
 /// so it fails until this node has loaded that.

@@ -11,6 +11,7 @@
 //! - Reading pauses at the limits of requests, request memory and unwritten responses. Long polls have their own limit,
 //!   at which they are rejected, so they never pause it.
 //! - Requests advance even if the client does not read, because they may hold resources that others wait for.
+//! - A connection that waits for each small send runs on a shard, as a [`guest`].
 //! - When the connection ends, long polls are dropped and all other requests complete.
 
 use std::future::poll_fn;
@@ -27,15 +28,15 @@ use duolog_frontend::frame_reader::ReadError;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_rejection};
 use duolog_frontend::listener::{Accepted, EvictionGuard};
 use duolog_frontend::pipeline::{Pipeline, advance_during, advance_until};
+use duolog_frontend::shared_stream::SharedStream;
 use duolog_net::Socket;
+use duolog_net::guest::{self, Next};
 use duolog_types::{Principal, Protocol, Session};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::unconstrained;
 use tokio::time::{Instant, Sleep, sleep, timeout};
-use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 use super::reader::{Frame, InputError, Reader, read_frame};
@@ -90,18 +91,13 @@ pub(super) async fn run(server: Server, unauthenticated: Client, accepted: Accep
     let opened = stop.run_until_cancelled(Box::pin(open(&server, stream, peer, &config))).await;
     let Some(Some((stream, origin, requires_signature))) = opened else { return };
     let connection = Arc::new(Connection::new(requires_signature, &unauthenticated));
-    let scope = Scope { server: &server, connection: &connection, eviction_guard: &permit.eviction_guard };
-    match stream {
-        Either::Left(plain) => {
-            let (input, output) = plain.into_split();
-            Task::new(scope, origin, unauthenticated, output).serve(Reader::new(input), &stop).await;
-        }
-        Either::Right(tls) => {
-            // One task uses both halves, so their lock is never contended.
-            let (input, output) = tokio::io::split(tls);
-            Task::new(scope, origin, unauthenticated, output).serve(Reader::new(input), &stop).await;
-        }
-    }
+    let serving = |stream: SharedStream| async move {
+        // An aborted guest counts as open until its shard has dropped it.
+        let permit = permit;
+        let scope = Scope { server: &server, connection: &connection, eviction_guard: &permit.eviction_guard };
+        Task::new(scope, origin, unauthenticated, stream.clone()).serve(Reader::new(stream), &stop).await;
+    };
+    SharedStream::serve(stream, serving).await;
 }
 
 /// Performs the handshake, and logs a failure. The last value is whether requests must be signed.
@@ -157,7 +153,7 @@ struct Scope<'a> {
     eviction_guard: &'a EvictionGuard,
 }
 
-struct Task<'a, W> {
+struct Task<'a> {
     scope: Scope<'a>,
     /// Its principal is that of the last request.
     origin: Origin,
@@ -165,7 +161,7 @@ struct Task<'a, W> {
     is_unauthenticated: bool,
     /// Shared with other connections until this one is authenticated. With signatures, it counts for the user of the first.
     client: Client,
-    output: W,
+    output: SharedStream,
     /// Each future queues its response.
     requests: FuturesUnordered<BoxFuture<'a, ()>>,
     polls: FuturesUnordered<BoxFuture<'a, ()>>,
@@ -175,15 +171,15 @@ struct Task<'a, W> {
 }
 
 /// Also runs when the task is aborted.
-impl<W> Drop for Task<'_, W> {
+impl Drop for Task<'_> {
     fn drop(&mut self) {
         self.scope.connection.close();
         members::disconnected(self.scope.server, self.scope.connection.id);
     }
 }
 
-impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
-    fn new(scope: Scope<'a>, origin: Origin, client: Client, output: W) -> Self {
+impl<'a> Task<'a> {
+    fn new(scope: Scope<'a>, origin: Origin, client: Client, output: SharedStream) -> Self {
         Self {
             scope,
             origin,
@@ -197,7 +193,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         }
     }
 
-    async fn serve<R: AsyncRead + Unpin>(mut self, mut reader: Reader<R>, stop: &CancellationToken) {
+    async fn serve(mut self, mut reader: Reader<SharedStream>, stop: &CancellationToken) {
         let reading = async {
             if !self.scope.connection.requires_signature
                 && let Err(error) = self.connect()
@@ -238,7 +234,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
     }
 
     /// Reads a frame, and starts its request.
-    async fn read_request<R: AsyncRead + Unpin>(&mut self, reader: &mut Reader<R>) -> Result<(), End> {
+    async fn read_request(&mut self, reader: &mut Reader<SharedStream>) -> Result<(), End> {
         let Scope { server, connection, .. } = self.scope;
         advance_until(self, Self::has_room).await?;
         let Frame { mut command, form, bytes, permit } = {
@@ -252,6 +248,8 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
             connection.complete(command);
             return Ok(());
         }
+        let is_send = api::SENDS.contains(&command.code);
+        guest::before(if is_send { Next::write(bytes, !self.is_busy()) } else { Next::Other }).await;
         server.metrics.count_request(metric_index(command.code));
         if let Err(error) = access::authenticate(server, &mut self.origin, connection.requires_signature, &mut command)
         {
@@ -376,7 +374,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
     }
 }
 
-impl<W: AsyncWrite + Unpin> Pipeline for Task<'_, W> {
+impl Pipeline for Task<'_> {
     type Error = End;
 
     fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), End> {

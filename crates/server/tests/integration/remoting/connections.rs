@@ -9,6 +9,7 @@ use super::client::{Client, Frame, SUCCESS};
 use super::setup::{broker, send_first, start};
 use crate::cli::Commands;
 use crate::common::{Cluster, Layout, wait_for, wait_for_some};
+use crate::guests;
 
 const NOT_SUPPORTED: i32 = 3;
 const SERVICE_NOT_AVAILABLE: i32 = 14;
@@ -29,6 +30,20 @@ fn responses_have_the_form_of_the_request() {
         assert_eq!(client.call(Frame { is_binary, ..Frame::route("missing") }).code, TOPIC_NOT_EXIST);
     }
     assert_eq!(cluster.node(0).metric("duolog_remoting_requests_total{request=\"UNSUPPORTED\"}"), 3);
+}
+
+#[test]
+fn sender_moves_to_the_shard_and_leaves_it_for_a_pull() {
+    let cluster = guests::start();
+    let mut client = broker(&cluster, 0);
+    for offset in 1..=guests::WRITES {
+        assert_eq!(&client.call(Frame::send("t", "body")).fields["queueOffset"], &offset.to_string());
+    }
+    guests::wait_for_moves(&cluster, 1);
+    assert_eq!(client.call(Frame::pull("g", "t", guests::WRITES as _)).messages().len(), 1);
+    guests::wait_for_moves(&cluster, 2);
+    drop(client);
+    wait_for("the end of the connection", || cluster.node(0).metric("duolog_remoting_connections ") == 0);
 }
 
 #[test]
