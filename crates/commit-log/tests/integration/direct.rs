@@ -96,7 +96,7 @@ fn a_crash_at_any_operation_keeps_the_flushed_entries() {
     panic!("the entries were never all flushed");
 }
 
-/// The zeros stop after the flush of the first large entry, so the second one still begins in them.
+/// The first large entry begins in the zeros, and adds none.
 #[test]
 fn large_entries_follow_small_ones_through_a_crash_at_any_operation() {
     let sizes = [100, 5_000, 100, LARGE_BYTES, LARGE_BYTES, LARGE_BYTES, 100];
@@ -116,7 +116,7 @@ fn large_entries_follow_small_ones_through_a_crash_at_any_operation() {
         let found = log.read(LogIndex(0)..LogIndex(9), usize::MAX).unwrap();
         assert!(found.len() >= flushed && entries.starts_with(&found), "crash at {operation}");
         if flushed == sizes.len() {
-            assert_eq!(hook.count.load(Ordering::SeqCst), 1, "no direct write replaces cached zeros");
+            assert_eq!(hook.count.load(Ordering::SeqCst), 2, "no direct write replaces cached zeros");
             return;
         }
     }
