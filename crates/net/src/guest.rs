@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Each handover wakes a thread, which costs more than the request itself. A guest goes home before any other request, and all
-//! guests go home while their shard is busy. So they delay its heartbeats by two [`LOAD_PERIOD`]s at most, and do not lower its
-//! capacity. A simulation has one runtime, so nothing moves there.
+//! guests go home while their shard is busy. So they delay its heartbeats only briefly, and leave a busy group its whole core.
+//! A simulation has one runtime, so nothing moves there.
 
 use std::cell::Cell;
 use std::future::{pending, poll_fn};
