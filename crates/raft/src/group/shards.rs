@@ -163,6 +163,7 @@ mod tests {
             let has_lane_threads = shards.of(BrokerGroupId(0)).lane_threads.is_some();
             assert_eq!(has_lane_threads, threads > 1);
             assert_eq!(shards.0.lock().threads.len(), threads);
+            assert_eq!(shards.0.lock().lane_runtime.is_some(), has_lane_threads);
         }
     }
 
