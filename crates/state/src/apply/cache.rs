@@ -2,6 +2,8 @@
 //!
 //! Between applied chunks the caches match the tables. Within a chunk, cached producers are ahead of the overlay, because
 //! they are written once at its end.
+//!
+//! Producer ids ascend, so a new producer is usually above all stored ones of a partition. Its first batch then reads no table either.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +25,8 @@ pub(super) struct Caches {
     partitions: BTreeMap<TopicPartition, PartitionEnd>,
     producers: BTreeMap<(TopicPartition, ProducerId), CachedProducer>,
     dirty_producers: BTreeSet<(TopicPartition, ProducerId)>,
+    /// By partition, the last key of a producer that may have a row and not be cached.
+    last_uncached: BTreeMap<TopicPartition, Option<u64>>,
     /// `None` for the default.
     pub(super) producers_max: Option<usize>,
     /// The last evicted producer.
@@ -94,7 +98,12 @@ impl Caches {
         let cached = match self.producers.entry((tp, id)) {
             Entry::Occupied(cached) => cached.into_mut(),
             Entry::Vacant(vacant) => {
-                vacant.insert(CachedProducer::clean(reader::producer(tables, tp, id)?.unwrap_or_else(new)))
+                let last_uncached = match self.last_uncached.entry(tp) {
+                    Entry::Occupied(known) => *known.get(),
+                    Entry::Vacant(unknown) => *unknown.insert(reader::last_producer(tables, tp)?.map(key_of)),
+                };
+                let stored = if Some(key_of(id)) > last_uncached { None } else { reader::producer(tables, tp, id)? };
+                vacant.insert(CachedProducer::clean(stored.unwrap_or_else(new)))
             }
         };
         if !std::mem::replace(&mut cached.is_dirty, true) {
@@ -116,6 +125,7 @@ impl Caches {
         }
     }
 
+    /// Evicts a producer whose row is deleted.
     pub(super) fn evict_producer(&mut self, tp: TopicPartition, id: ProducerId) {
         self.producers.remove(&(tp, id));
         self.dirty_producers.remove(&(tp, id));
@@ -126,6 +136,7 @@ impl Caches {
         let [first, last] = [0, u32::MAX].map(|partition| TopicPartition { topic, partition });
         let producers = (first, ProducerId(i64::MIN))..=(last, ProducerId(i64::MAX));
         self.partitions.extract_if(first..=last, |_, _| true).for_each(drop);
+        self.last_uncached.extract_if(first..=last, |_, _| true).for_each(drop);
         self.producers.extract_if(producers, |_, _| true).for_each(drop);
         self.dirty_producers.retain(|(tp, _)| tp.topic != topic);
     }
@@ -148,6 +159,10 @@ impl Caches {
             let key = *below.or_else(|| self.producers.last_key_value()).expect("the cache is not empty").0;
             self.producers.remove(&key);
             self.eviction_cursor = Some(key);
+            self.last_uncached.entry(key.0).and_modify(|last| *last = (*last).max(Some(key_of(key.1))));
+        }
+        if self.last_uncached.len() > PARTITIONS_MAX {
+            self.last_uncached.clear();
         }
         if self.partitions.len() > PARTITIONS_MAX {
             self.partitions.clear();
@@ -155,11 +170,44 @@ impl Caches {
     }
 }
 
+/// The part of a row's key after its partition.
+fn key_of(id: ProducerId) -> u64 {
+    id.0.cast_unsigned()
+}
+
 #[cfg(test)]
 mod tests {
     use duolog_types::ProducerEpoch;
 
     use super::*;
+    use crate::tables::{MemoryTables, TableWriter};
+
+    #[test]
+    fn only_a_producer_that_may_be_stored_is_read() {
+        let tp = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
+        let mut tables = MemoryTables::default();
+        // Raises the epoch of a producer. Returns the former one, and whether the tables were read.
+        let mut write = |caches: &mut Caches, id| {
+            let new = || ProducerRow {
+                epoch: ProducerEpoch(0),
+                batches: Vec::new(),
+                transaction_start: None,
+                last_marker: None,
+            };
+            let (mut overlay, before) = (Overlay::new(&tables), tables.rows_read());
+            let row = caches.producer_mut(&overlay, tp, ProducerId(id), new).unwrap();
+            row.epoch.0 += 1;
+            let found = (row.epoch.0 - 1, tables.rows_read() > before);
+            caches.write_producers(&mut overlay, FeatureLevel::LATEST);
+            tables.write(&overlay.into_changes()).unwrap();
+            caches.trim();
+            found
+        };
+        let mut caches = Caches::default();
+        assert_eq!([5, 7, 6].map(|id| write(&mut caches, id)), [(0, true), (0, false), (0, false)]);
+        let mut caches = Caches { producers_max: Some(0), ..Caches::default() };
+        assert_eq!([7, 9, 8, 9].map(|id| write(&mut caches, id)), [(1, true), (0, false), (0, true), (1, true)]);
+    }
 
     #[test]
     fn most_producers_stay_cached_just_above_the_limit() {

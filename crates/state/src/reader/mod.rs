@@ -59,6 +59,7 @@ pub use partitions::{
     scan_batches, tail,
 };
 pub use pop::{PopState, pop_cursor, pop_groups, pop_state, share_queues, share_state};
+pub(crate) use producers::last_producer;
 pub use producers::{producer, producers};
 pub use range::verified_range;
 pub use split::{last_split, moved_to};

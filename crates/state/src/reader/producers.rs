@@ -19,6 +19,12 @@ pub fn producer(
     get(tables, TableId::Producers, &keys::producer(tp, id))
 }
 
+/// The producer of a partition's last row.
+pub(crate) fn last_producer(tables: &dyn TableReader, tp: TopicPartition) -> Result<Option<ProducerId>, StateError> {
+    let last = tables.last(TableId::Producers, &keys::partition(tp), &keys::partition_end(tp))?;
+    last.map(|(key, _)| Ok(ProducerId(keys::split(TableId::Producers, &key)?.1.cast_signed()))).transpose()
+}
+
 /// All producers of a partition, by id.
 ///
 /// # Errors
