@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use duolog_net::{Socket, guest};
+use duolog_net::{Socket, visitor};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::either::Either;
@@ -18,13 +18,13 @@ use crate::handshake::Stream;
 pub struct SharedStream(Arc<Mutex<Stream>>);
 
 impl SharedStream {
-    /// Runs a connection that may become a [`guest`] of a shard. Its socket moves with it.
+    /// Runs a connection that may become a [`visitor`] of a shard. Its socket moves with it.
     pub async fn serve<F>(stream: Stream, connection: impl FnOnce(Self) -> F) -> F::Output
     where
         F: Future<Output: Send> + Send + 'static,
     {
         let stream = Self(Arc::new(Mutex::new(stream)));
-        guest::serve(Box::pin(connection(stream.clone())), move || stream.move_to_current_runtime()).await
+        visitor::serve(Box::pin(connection(stream.clone())), move || stream.move_to_current_runtime()).await
     }
 
     fn move_to_current_runtime(&self) {

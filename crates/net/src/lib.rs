@@ -4,10 +4,10 @@
 #![warn(missing_docs)]
 
 mod eviction;
-pub mod guest;
 mod network;
 mod resolver;
 mod socket;
+pub mod visitor;
 
 pub use eviction::oldest_of_busiest;
 pub use network::{CONNECT_TIMEOUT, Net, Network, connect_tcp};

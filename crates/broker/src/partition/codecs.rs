@@ -3,7 +3,7 @@
 //! Costly work needs a reservation in the pool of codecs. Its size also bounds how many threads do such work.
 //! What a batch has grown by stays reserved until its ack point. No holder waits for another pool, so the pools cannot deadlock.
 
-use duolog_net::guest;
+use duolog_net::visitor;
 use duolog_record::CodecCost;
 use duolog_resources::{Client, PoolKind, Reservation, Resources};
 use duolog_types::{TopicPartition, fnv1a};
@@ -27,7 +27,7 @@ pub(crate) struct Codecs {
 
 /// Waits for a reservation. Its work must not run on a shard.
 pub(crate) async fn reserve(client: &Client, bytes: usize) -> Reservation {
-    guest::go_home().await;
+    visitor::go_home().await;
     client.reserve(PoolKind::Codecs, bytes).await
 }
 

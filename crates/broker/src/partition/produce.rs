@@ -422,7 +422,7 @@ pub(crate) fn submit_parts(
     }
     // The other requests of a transaction would soon end the visit.
     if transaction.is_none() {
-        replica.group().invite_guest();
+        replica.group().invite_visitor();
     }
     let config = &location.topic.produce_config;
     let arrival = replica.clock().now();

@@ -10,7 +10,7 @@
 
 use std::cell::Cell;
 
-use duolog_net::guest;
+use duolog_net::visitor;
 use duolog_types::blocking;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
@@ -23,14 +23,19 @@ thread_local! {
     static KEPT_WORKER: Cell<bool> = const { Cell::new(true) };
 }
 
-/// Runs `read` after another thread has taken over this worker's tasks. On a single-threaded runtime it runs inline,
-/// because a simulation allows no other threads.
+/// False in a simulation, and on a shard.
+fn can_leave_worker() -> bool {
+    Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread
+}
+
+/// Runs `read` after another thread has taken over this worker's tasks. A visitor first leaves its shard. A simulation allows no
+/// other threads, so it runs inline there.
 ///
 /// # Cancel safety
 /// It can be cancelled only before `read` starts. It returns in the same poll that runs `read`.
 pub(crate) async fn cold<T>(read: impl FnOnce() -> T) -> T {
-    guest::go_home().await;
-    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+    visitor::go_home().await;
+    if !can_leave_worker() {
         return read();
     }
     let _permit = COLD_READS.acquire().await.expect("the semaphore is never closed");
@@ -40,8 +45,8 @@ pub(crate) async fn cold<T>(read: impl FnOnce() -> T) -> T {
 /// As [`cold`], for a short read whose data is probably cached. It gives up the worker only when it misses a cache.
 /// Also returns whether it has kept the worker.
 pub(crate) async fn warm<T>(read: impl FnOnce() -> T) -> (T, bool) {
-    guest::go_home().await;
-    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+    visitor::go_home().await;
+    if !can_leave_worker() {
         return (read(), true);
     }
     // A read cannot wait for the permit at its miss.
@@ -55,12 +60,9 @@ fn block_in_place(step: &mut dyn FnMut()) {
     tokio::task::block_in_place(step);
 }
 
-/// As [`cold`], for a caller that bounds the threads itself. On a shard it runs inline.
+/// As [`cold`], for a caller that bounds the threads itself, and that has left the shard.
 pub(crate) fn leave_worker<T>(work: impl FnOnce() -> T) -> T {
-    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
-        return work();
-    }
-    tokio::task::block_in_place(work)
+    if can_leave_worker() { tokio::task::block_in_place(work) } else { work() }
 }
 
 #[cfg(test)]

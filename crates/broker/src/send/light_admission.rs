@@ -51,7 +51,7 @@ pub(super) async fn admit<T>(
         if *admitted != Some(term) {
             // Until then, the tables may have a queue that expired before a split was measured.
             replica.served_term(deadline).await?;
-            if !disk_read::leave_worker(|| reader::has_light_message_queues(&*replica.tables()))? {
+            if !disk_read::cold(|| reader::has_light_message_queues(&*replica.tables())).await? {
                 exclude_splits(service, replica.id(), deadline).await.map_err(|_| BrokerError::LeaderNotAvailable)?;
             }
         }

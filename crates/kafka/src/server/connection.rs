@@ -17,7 +17,7 @@
 //!   enqueued.
 //! - Commits that the broker has not accepted by then are dropped, because the member may continue on another
 //!   connection. They are kept if the member left its group.
-//! - A connection that waits for each small produce runs on a shard, as a [`guest`].
+//! - A connection that waits for each small produce runs on a shard, as a [`visitor`].
 //! - A node with stale metadata closes a connection after a request that any node can serve. Java and librdkafka
 //!   would otherwise repeat that request on the same connection.
 
@@ -39,7 +39,7 @@ use duolog_frontend::listener::Accepted;
 use duolog_frontend::pipeline::{advance_during, advance_until};
 use duolog_frontend::shared_stream::SharedStream;
 use duolog_net::Socket;
-use duolog_net::guest::{self, Next};
+use duolog_net::visitor::{self, Next};
 use duolog_types::Protocol;
 use futures_util::poll;
 use kafka_protocol::messages::ApiKey;
@@ -149,7 +149,7 @@ pub(crate) async fn run(server: ServerState, accepted: Accepted, stop: Cancellat
     permit.eviction_guard.protect(true);
     let state = server.clone();
     let serving = |stream| async move {
-        // An aborted guest counts as open until its shard has dropped it.
+        // An aborted visitor counts as open until its shard has dropped it.
         let _permit = permit;
         serve(&state, &client, authenticator, stream, &stop).await
     };
@@ -239,7 +239,7 @@ async fn read_requests(
         if !next_request(&mut reader, responses, idle.as_mut(), idle_max).await? {
             return Ok(());
         }
-        guest::before(next_of(reader.unread(), responses)).await;
+        visitor::before(next_of(reader.unread(), responses)).await;
         let frame = {
             let read = pin!(async {
                 authenticator.peer.throttle().wait(client).await;

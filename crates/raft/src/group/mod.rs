@@ -134,8 +134,8 @@ impl RaftGroup {
     }
 
     /// Invites the connection of the current task to this group's shard.
-    pub fn invite_guest(&self) {
-        duolog_net::guest::invite(&self.shard.runtime);
+    pub fn invite_visitor(&self) {
+        duolog_net::visitor::invite(&self.shard.runtime);
     }
 
     /// Spawns a supervised task on this group's shard; see [`Tasks::spawn`]. The task must never block, because the

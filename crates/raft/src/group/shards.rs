@@ -2,7 +2,7 @@
 //!
 //! A group's Raft core, sequencer, apply and lanes all run on its shard, so an entry passes between them without waking
 //! a thread. Nothing may block there, because the shard also serves the heartbeats of its groups.
-//! A busy append lane moves to the lane threads. A connection with small writes comes here as a [`duolog_net::guest`].
+//! A busy append lane moves to the lane threads. A connection with small writes comes here as a [`duolog_net::visitor`].
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
@@ -45,7 +45,7 @@ struct Pool {
     threads: Vec<ShardThread>,
 }
 
-/// The thread that owns a shard's runtime. That is single-threaded, so ready tasks run in their order: all guests submit
+/// The thread that owns a shard's runtime. That is single-threaded, so ready tasks run in their order: all visitors submit
 /// their writes before the sequencer takes its round.
 struct ShardThread {
     /// Takes the longest wait for blocking tasks.

@@ -11,7 +11,7 @@
 //! - Reading pauses at the limits of requests, request memory and unwritten responses. Long polls have their own limit,
 //!   at which they are rejected, so they never pause it.
 //! - Requests advance even if the client does not read, because they may hold resources that others wait for.
-//! - A connection that waits for each small send runs on a shard, as a [`guest`].
+//! - A connection that waits for each small send runs on a shard, as a [`visitor`].
 //! - When the connection ends, long polls are dropped and all other requests complete.
 
 use std::future::poll_fn;
@@ -30,7 +30,7 @@ use duolog_frontend::listener::{Accepted, EvictionGuard};
 use duolog_frontend::pipeline::{Pipeline, advance_during, advance_until};
 use duolog_frontend::shared_stream::SharedStream;
 use duolog_net::Socket;
-use duolog_net::guest::{self, Next};
+use duolog_net::visitor::{self, Next};
 use duolog_types::{Principal, Protocol, Session};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -92,7 +92,7 @@ pub(super) async fn run(server: Server, unauthenticated: Client, accepted: Accep
     let Some(Some((stream, origin, requires_signature))) = opened else { return };
     let connection = Arc::new(Connection::new(requires_signature, &unauthenticated));
     let serving = |stream: SharedStream| async move {
-        // An aborted guest counts as open until its shard has dropped it.
+        // An aborted visitor counts as open until its shard has dropped it.
         let permit = permit;
         let scope = Scope { server: &server, connection: &connection, eviction_guard: &permit.eviction_guard };
         Task::new(scope, origin, unauthenticated, stream.clone()).serve(Reader::new(stream), &stop).await;
@@ -249,7 +249,7 @@ impl<'a> Task<'a> {
             return Ok(());
         }
         let is_send = api::SENDS.contains(&command.code);
-        guest::before(if is_send { Next::write(bytes, !self.is_busy()) } else { Next::Other }).await;
+        visitor::before(if is_send { Next::write(bytes, !self.is_busy()) } else { Next::Other }).await;
         server.metrics.count_request(metric_index(command.code));
         if let Err(error) = access::authenticate(server, &mut self.origin, connection.requires_signature, &mut command)
         {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use duolog_broker::resources::{Client, Reservation};
 use duolog_frontend::frame_reader::{FrameReader, ReadError, UNADMITTED_BYTES_MAX};
+use duolog_net::visitor;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::remoting::protocol::codec::{self, FrameError, HeaderForm, LENGTH_BYTES};
@@ -36,7 +37,7 @@ pub(super) enum InputError {
 
 pub(super) type Reader<R> = FrameReader<R, READ_BYTES>;
 
-/// Reads the next frame. A large one reserves its memory.
+/// Reads the next frame. A large one is never read on a shard, and reserves its memory.
 ///
 /// # Cancel safety
 /// A part of the frame may be lost.
@@ -47,6 +48,9 @@ pub(super) async fn read_frame<R: AsyncRead + Unpin>(
     let length = codec::frame_length(reader.read_u32().await.map_err(ReadError::from)?.to_be_bytes())?;
     let is_small = length <= UNADMITTED_BYTES_MAX;
     let bytes = LENGTH_BYTES + length;
+    if !is_small {
+        visitor::go_home().await;
+    }
     if is_small && let Some(frame) = reader.unread().get(..length) {
         // A slice would keep the whole buffer alive.
         let (command, form) = codec::decode(frame, Bytes::copy_from_slice)?;

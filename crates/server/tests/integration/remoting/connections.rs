@@ -9,7 +9,7 @@ use super::client::{Client, Frame, SUCCESS};
 use super::setup::{broker, send_first, start};
 use crate::cli::Commands;
 use crate::common::{Cluster, Layout, wait_for, wait_for_some};
-use crate::guests;
+use crate::visitors;
 
 const NOT_SUPPORTED: i32 = 3;
 const SERVICE_NOT_AVAILABLE: i32 = 14;
@@ -34,14 +34,14 @@ fn responses_have_the_form_of_the_request() {
 
 #[test]
 fn sender_moves_to_the_shard_and_leaves_it_for_a_pull() {
-    let cluster = guests::start();
+    let cluster = visitors::start();
     let mut client = broker(&cluster, 0);
-    for offset in 1..=guests::WRITES {
+    for offset in 1..=visitors::WRITES {
         assert_eq!(&client.call(Frame::send("t", "body")).fields["queueOffset"], &offset.to_string());
     }
-    guests::wait_for_moves(&cluster, 1);
-    assert_eq!(client.call(Frame::pull("g", "t", guests::WRITES as _)).messages().len(), 1);
-    guests::wait_for_moves(&cluster, 2);
+    visitors::wait_for_moves(&cluster, 1);
+    assert_eq!(client.call(Frame::pull("g", "t", visitors::WRITES as _)).messages().len(), 1);
+    visitors::wait_for_moves(&cluster, 2);
     drop(client);
     wait_for("the end of the connection", || cluster.node(0).metric("duolog_remoting_connections ") == 0);
 }

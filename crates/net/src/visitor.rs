@@ -1,12 +1,13 @@
-//! A connection that sends small records and waits for each runs as a *guest* on the shard of its broker group.
+//! A connection that sends small records and waits for each runs as a *visitor* on the shard of its broker group.
 //!
 //! ```text
 //!  at home   client thread: read ─▶ shard: sequence, replicate ─▶ client thread: write
-//!  guest     shard: read, sequence, replicate, write
+//!  visitor     shard: read, sequence, replicate, write
 //! ```
 //!
-//! Each handover wakes a thread, which costs more than the request itself. A guest goes home before any other request, and all
-//! guests go home while their shard is busy. So they delay its heartbeats only briefly, and leave a busy group its whole core.
+//! Each handover wakes a thread, which costs more than the request itself. A visitor goes home before any other request, and all
+//! visitors go home while their shard is busy. A shard has a limited number of seats. So visitors delay its heartbeats only briefly,
+//! and leave a busy group its whole core.
 //! A simulation has one runtime, so nothing moves there.
 
 use std::cell::Cell;
@@ -26,22 +27,25 @@ use tokio::task::JoinError;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The largest request of a guest.
+/// The largest request of a visitor.
 const REQUEST_BYTES_MAX: usize = 8 << 10;
-/// A connection moves after this many small writes in a row. The way there and back costs about as much as two of them.
+/// A connection moves after this many small writes in a row, so that one with mixed requests rarely does.
 const STREAK_MIN: u32 = 32;
 /// A shard is busy if its thread has used more than [`LOAD_MAX`] of a core in a period of at least this length.
 const LOAD_PERIOD: Duration = Duration::from_millis(50);
 const LOAD_MAX: f64 = 0.7;
-/// How long a shard counts as busy.
+/// How long a shard counts as busy or full.
 const BUSY_TIME: Duration = Duration::from_secs(5);
+/// The most visitors of a shard. If all send at once, a heartbeat waits for a request of each.
+const SEATS: usize = 256;
 
 tokio::task_local! {
-    static GUEST: Arc<Mutex<Guest>>;
+    static VISITOR: Arc<Mutex<Visitor>>;
 }
 
 thread_local! {
     static LOAD: Cell<Option<Load>> = const { Cell::new(None) };
+    static TAKEN_SEATS: Cell<usize> = const { Cell::new(0) };
 }
 
 /// The next request of a connection.
@@ -68,12 +72,12 @@ impl Next {
 }
 
 #[derive(Default)]
-struct Guest {
+struct Visitor {
     /// The shard that took the last write.
     invitation: Option<Handle>,
     streak: u32,
     is_on_shard: bool,
-    /// Its last shard was busy until then.
+    /// Its last shard counts as busy or full until then.
     stays_home_until: Option<Instant>,
     /// The move that the connection waits for.
     step: Option<Step>,
@@ -84,7 +88,7 @@ enum Step {
     GoHome,
 }
 
-impl Guest {
+impl Visitor {
     fn step_before(&mut self, next: Next) -> Option<Step> {
         let invitation = self.invitation.take().filter(|_| next != Next::Other);
         self.streak = if invitation.is_some() { self.streak.saturating_add(1) } else { 0 };
@@ -96,6 +100,25 @@ impl Guest {
             && next == Next::LoneWrite
             && self.stays_home_until.is_none_or(|until| until <= Instant::now());
         invitation.filter(|shard| may_visit && shard.id() != Handle::current().id()).map(Step::Visit)
+    }
+}
+
+/// A visitor's place on the current thread.
+struct Seat;
+
+impl Seat {
+    fn take() -> Option<Self> {
+        if TAKEN_SEATS.get() == SEATS {
+            return None;
+        }
+        TAKEN_SEATS.set(TAKEN_SEATS.get() + 1);
+        Some(Self)
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        TAKEN_SEATS.set(TAKEN_SEATS.get().saturating_sub(1));
     }
 }
 
@@ -129,7 +152,7 @@ fn cpu_time() -> Duration {
 
 /// Notes that this shard has taken a write of the current connection. Outside of [`serve`], it does nothing.
 pub fn invite(shard: &Handle) {
-    let _ = GUEST.try_with(|guest| guest.lock().invitation = Some(shard.clone()));
+    let _ = VISITOR.try_with(|visitor| visitor.lock().invitation = Some(shard.clone()));
 }
 
 /// Moves the current connection to where its next request belongs. Before the caller waits for anything else, it must poll its
@@ -138,10 +161,10 @@ pub fn invite(shard: &Handle) {
 /// # Panics
 /// Outside of [`serve`].
 pub async fn before(next: Next) {
-    let mut must_move = GUEST.with(|guest| {
-        let mut guest = guest.lock();
-        guest.step = guest.step_before(next).or(guest.step.take());
-        guest.step.is_some()
+    let mut must_move = VISITOR.with(|visitor| {
+        let mut visitor = visitor.lock();
+        visitor.step = visitor.step_before(next).or(visitor.step.take());
+        visitor.step.is_some()
     });
     // The next task polls without a wake-up.
     poll_fn(|_| if mem::take(&mut must_move) { Poll::Pending } else { Poll::Ready(()) }).await;
@@ -150,15 +173,15 @@ pub async fn before(next: Next) {
 /// Waits until the current connection is on no shard. Call it before work that leaves the worker, which a shard cannot do.
 /// Outside of [`serve`], it returns at once.
 pub async fn go_home() {
-    let must_move = |guest: &Arc<Mutex<Guest>>| {
-        let mut guest = guest.lock();
-        if guest.is_on_shard {
-            (guest.step, guest.streak) = (Some(Step::GoHome), 0);
+    let must_move = |visitor: &Arc<Mutex<Visitor>>| {
+        let mut visitor = visitor.lock();
+        if visitor.is_on_shard {
+            (visitor.step, visitor.streak) = (Some(Step::GoHome), 0);
         }
-        guest.is_on_shard
+        visitor.is_on_shard
     };
     poll_fn(|context| {
-        if GUEST.try_with(must_move) != Ok(true) {
+        if VISITOR.try_with(must_move) != Ok(true) {
             return Poll::Ready(());
         }
         // A set of futures polls only those that were woken.
@@ -170,16 +193,20 @@ pub async fn go_home() {
 
 /// Runs a connection that may move. `arrive` is called on each new runtime, to register the socket there.
 pub async fn serve<T: Send + 'static>(connection: BoxFuture<'static, T>, arrive: impl Fn() + Send + 'static) -> T {
-    let guest = Arc::<Mutex<Guest>>::default();
-    let connection = Box::pin(GUEST.scope(guest.clone(), connection));
-    let mut movable = Movable { connection, guest, arrive: Box::new(arrive) };
+    let visitor = Arc::<Mutex<Visitor>>::default();
+    let connection = Box::pin(VISITOR.scope(visitor.clone(), connection));
+    let mut movable = Movable { connection, visitor, arrive: Box::new(arrive) };
     loop {
         let shard = match movable.run().await {
             ControlFlow::Break(output) => return output,
             ControlFlow::Continue(Step::Visit(shard)) => shard,
-            ControlFlow::Continue(Step::GoHome) => unreachable!("only a guest goes home"),
+            ControlFlow::Continue(Step::GoHome) => unreachable!("only a visitor goes home"),
         };
         let visit = AbortOnDropHandle::new(shard.spawn(async move {
+            let Some(_seat) = Seat::take() else {
+                movable.visitor.lock().stays_home_until = Some(Instant::now() + BUSY_TIME);
+                return ControlFlow::Continue(movable);
+            };
             movable.arrive(true);
             movable.run().await.map_continue(|_| movable)
         }));
@@ -196,13 +223,13 @@ pub async fn serve<T: Send + 'static>(connection: BoxFuture<'static, T>, arrive:
 
 struct Movable<T> {
     connection: Pin<Box<dyn Future<Output = T> + Send>>,
-    guest: Arc<Mutex<Guest>>,
+    visitor: Arc<Mutex<Visitor>>,
     arrive: Box<dyn Fn() + Send>,
 }
 
 impl<T> Movable<T> {
     fn arrive(&mut self, is_on_shard: bool) {
-        self.guest.lock().is_on_shard = is_on_shard;
+        self.visitor.lock().is_on_shard = is_on_shard;
         (self.arrive)();
     }
 
@@ -211,7 +238,7 @@ impl<T> Movable<T> {
         poll_fn(|context| match self.connection.as_mut().poll(context) {
             Poll::Ready(output) => Poll::Ready(ControlFlow::Break(output)),
             Poll::Pending => {
-                self.guest.lock().step.take().map_or(Poll::Pending, |step| ControlFlow::Continue(step).into())
+                self.visitor.lock().step.take().map_or(Poll::Pending, |step| ControlFlow::Continue(step).into())
             }
         })
         .await
@@ -262,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn guest_goes_home_before_another_request_and_after_a_rejected_write() {
+    fn visitor_goes_home_before_another_request_and_after_a_rejected_write() {
         let moves = moves(async |shard| {
             assert_eq!(settle(&shard).await, STREAK_MIN + 1);
             assert!(request(&shard, Next::PipelinedWrite, true).await);
@@ -298,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn guest_leaves_a_busy_shard_and_does_not_return_at_once() {
+    fn visitor_leaves_a_busy_shard_and_does_not_return_at_once() {
         let moves = moves(async |shard| {
             settle(&shard).await;
             // As if the thread had worked since its start, in one period.
@@ -313,7 +340,32 @@ mod tests {
     }
 
     #[test]
-    fn aborted_guest_is_dropped_on_its_shard() {
+    fn full_shard_takes_a_visitor_only_after_another_has_left() {
+        let (home, shard) = (runtime(), runtime());
+        let arrive = || {
+            let (handle, (report, is_seated)) = (shard.handle().clone(), oneshot::channel());
+            let (leave, left) = oneshot::channel::<()>();
+            let connection = async move {
+                for _ in 0..STREAK_MIN {
+                    request(&handle, Next::LoneWrite, true).await;
+                }
+                report.send(request(&handle, Next::LoneWrite, true).await).unwrap();
+                let _ = left.await;
+            };
+            let task = home.spawn(serve(Box::pin(connection), || {}));
+            (is_seated.blocking_recv().unwrap(), leave, task)
+        };
+        let mut visitors = Vec::from_iter((0..SEATS).map(|_| arrive()));
+        assert!(visitors.iter().all(|(is_seated, ..)| *is_seated));
+        assert!(!arrive().0);
+        let (_, leave, task) = visitors.pop().unwrap();
+        drop(leave);
+        home.block_on(task).unwrap();
+        assert!(arrive().0);
+    }
+
+    #[test]
+    fn aborted_visitor_is_dropped_on_its_shard() {
         let (home, shard) = (runtime(), runtime());
         let ((arrived, arrival), (alive, dropped)) = (oneshot::channel(), oneshot::channel::<()>());
         let handle = shard.handle().clone();
