@@ -1,6 +1,6 @@
 //! `dist`: the release archive. It has the layout of `/usr/local`, and needs only glibc.
 //!
-//! The programs are built with the `dist` profile. Their other libraries, such as that of C++, are copied to
+//! The programs are built with the `dist` profile, and the server is [`guided`] by a training. Their other libraries, such as that of C++, are copied to
 //! `lib/PROGRAM`, where a relative run path finds them. The server thus never loads the chaos runner's OpenSSL.
 
 use std::ffi::OsStr;
@@ -11,7 +11,7 @@ use std::{env, fs};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 
-use crate::build::{self, Profile, output, tools};
+use crate::build::{self, Profile, guided, output, tools};
 
 const PROGRAMS: [&str; 2] = [build::SERVER, build::CHAOS_RUNNER];
 const CARGO_ABOUT_VERSION: &str = "0.9.3";
@@ -37,6 +37,9 @@ pub struct Options {
     /// A directory with `duolog` and `duolog-chaos` of this checkout. Default: build them.
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
+    /// Optimize the server with the `duolog.profdata` of an archive of this checkout, to repeat its build. Default: train anew.
+    #[arg(long, value_name = "FILE", conflicts_with = "programs")]
+    profdata: Option<PathBuf>,
 }
 
 /// Writes the archive and its checksum to `dist/`. Prints and returns the archive's path.
@@ -48,13 +51,20 @@ pub fn archive(options: &Options) -> Result<PathBuf> {
     if prefix.exists() {
         fs::remove_dir_all(&prefix).with_context(|| format!("cannot remove {}", prefix.display()))?;
     }
-    for program in PROGRAMS {
-        let prebuilt = options.programs.as_ref().map(|dir| dir.join(program));
-        add_program(&prebuilt.map_or_else(|| build::binary(program, Profile::Dist), Ok)?, &prefix)?;
-    }
-    if options.programs.is_some() {
-        // It writes the console's licences.
-        build::console::bundle()?;
+    let programs = match &options.programs {
+        Some(dir) => {
+            // It writes the console's licences.
+            build::console::bundle()?;
+            PROGRAMS.map(|program| dir.join(program))
+        }
+        None => {
+            let server = guided::server(options.profdata.as_deref())?;
+            copy_into(&guided::profdata(), &prefix.join(DOC_DIR))?;
+            [server, build::binary(build::CHAOS_RUNNER, Profile::Dist)?]
+        }
+    };
+    for program in programs {
+        add_program(&program, &prefix)?;
     }
     add_crate_licences(&prefix.join(DOC_DIR).join("licences"))?;
     for program in PROGRAMS {

@@ -5,6 +5,7 @@
 mod archive;
 pub mod console;
 pub mod disk;
+pub mod guided;
 pub mod metadata;
 pub mod rocksdb;
 pub mod times;
@@ -149,7 +150,7 @@ pub enum Profile {
     /// Cargo's `dev`: optimized only in a few inner loops. `up` and `test` share it.
     Quick,
     Release,
-    /// `Release` with thin link-time optimization.
+    /// `Release` with thin link-time optimization. See also [`guided`].
     Dist,
 }
 
@@ -196,13 +197,17 @@ pub fn prebuilt_or_binary(prebuilt: Option<&Path>, name: &str, profile: Profile)
 
 /// The last step of [`binary`].
 pub fn compile(name: &str, profile: Profile) -> Result<PathBuf> {
+    run(&mut compile_command(name, profile))?;
+    Ok(profile.dir().join(name))
+}
+
+fn compile_command(name: &str, profile: Profile) -> Command {
     let (profile_name, packages): (_, &[&str]) = match profile {
         Profile::Quick => ("dev", &["--workspace", LEAN]),
         Profile::Release => ("release", &RELEASE_PACKAGES),
         Profile::Dist => ("dist", &RELEASE_PACKAGES),
     };
-    cargo(&[&["build", "--profile", profile_name, "--bin", name], packages].concat())?;
-    Ok(profile.dir().join(name))
+    cargo_command(&[&["build", "--profile", profile_name, "--bin", name], packages].concat())
 }
 
 /// Builds the fuzz targets and returns their directory.

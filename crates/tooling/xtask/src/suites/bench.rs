@@ -22,7 +22,7 @@ pub fn run(options: &Options) -> Result<()> {
     // The driver only starts the load programs, so it needs no optimization.
     let mut driver = Command::new(build::compile("duolog-bench", Profile::Quick)?);
     if !options.rest.iter().any(|option| WITHOUT_BUILD.iter().any(|name| option.starts_with(name))) {
-        driver.arg("--binary").arg(build::binary(build::SERVER, Profile::Dist)?);
+        driver.arg("--binary").arg(build::guided::server(None)?);
     }
     build::exec(driver.args(&options.rest))
 }
