@@ -37,7 +37,7 @@ pub struct Options {
     /// A directory with `duolog` and `duolog-chaos` of this checkout. Default: build them.
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
-    /// Optimize the server with the `duolog.profdata` of an archive of this checkout, to repeat its build. Default: train anew.
+    /// Use this PGO profile, such as the `duolog.profdata` of an archive of this checkout. Default: run the training.
     #[arg(long, value_name = "FILE", conflicts_with = "programs")]
     profdata: Option<PathBuf>,
 }
