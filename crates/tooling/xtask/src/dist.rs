@@ -48,21 +48,21 @@ pub fn archive(options: &Options) -> Result<PathBuf> {
     let name = format!("duolog-{}-linux-{}", env!("CARGO_PKG_VERSION"), env::consts::ARCH);
     let dist = build::root().join("dist");
     let (prefix, archive) = (dist.join(&name), format!("{name}.tar.gz"));
-    if prefix.exists() {
-        fs::remove_dir_all(&prefix).with_context(|| format!("cannot remove {}", prefix.display()))?;
-    }
     let programs = match &options.programs {
         Some(dir) => {
             // It writes the console's licences.
             build::console::bundle()?;
             PROGRAMS.map(|program| dir.join(program))
         }
-        None => {
-            let server = guided::server(options.profdata.as_deref())?;
-            copy_into(&guided::profdata(), &prefix.join(DOC_DIR))?;
-            [server, build::binary(build::CHAOS_RUNNER, Profile::Dist)?]
-        }
+        None => [guided::server(options.profdata.as_deref())?, build::binary(build::CHAOS_RUNNER, Profile::Dist)?],
     };
+    // Only now, because the given profile may be in there.
+    if prefix.exists() {
+        fs::remove_dir_all(&prefix).with_context(|| format!("cannot remove {}", prefix.display()))?;
+    }
+    if options.programs.is_none() {
+        copy_into(&guided::profdata(), &prefix.join(DOC_DIR))?;
+    }
     for program in programs {
         add_program(&program, &prefix)?;
     }
