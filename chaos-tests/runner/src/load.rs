@@ -38,6 +38,12 @@ impl Load {
         Ok(if is_quick { Self::Light } else { Self::Full })
     }
 
+    /// Unoptimized clients fall minutes behind the full load, and the checkers would blame the nodes.
+    pub fn for_binary_and_runner(binary: &Path) -> Result<Self> {
+        let load = Self::for_binary(binary)?;
+        Ok(if cfg!(debug_assertions) { Self::Light } else { load })
+    }
+
     /// How many times less often clients poll and send than under the full load.
     pub fn slowdown(self) -> u32 {
         match self {
@@ -65,5 +71,18 @@ impl Load {
     /// Scales a timeout of the full load.
     pub fn timeout(self, full: Duration) -> Duration {
         full * self.time_scale()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quick_runner_gives_a_release_the_light_load() {
+        // It prints no notice of a quick build.
+        let release = Path::new("true");
+        assert_eq!(Load::for_binary(release).unwrap(), Load::Full);
+        assert_eq!(Load::for_binary_and_runner(release).unwrap(), Load::Light);
     }
 }

@@ -98,7 +98,7 @@ struct Options {
     /// Records per second and topic. A run is inconclusive unless a third of them, or 100, are acknowledged.
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u32).range(2..))]
     rate: u32,
-    /// How often the clients send requests. Default: light for a quick build, and for a scenario on fewer than six cores; otherwise full.
+    /// How often the clients send requests. Default: light for a quick build of the server or the runner, and for a scenario on fewer than six cores; otherwise full.
     #[arg(long)]
     load: Option<Load>,
     /// The directory for data, logs and history. Default: a new temporary directory.
@@ -246,7 +246,9 @@ fn run_new(options: &Options) -> Result<Outcome> {
     };
     progress(&format!("seed {seed}"));
     if settings.load == Load::Light {
-        progress("light load; the full load needs a release build, and six cores for a scenario");
+        progress(
+            "light load; the full load needs release builds of the server and the runner, and six cores for a scenario",
+        );
     }
     let outcome = run::run(&settings, &progress, &mut |event| print_fault(options, event));
     outcome.with_context(|| format!("data and logs are in {}", settings.dir.display()))
@@ -264,7 +266,7 @@ fn load(options: &Options, binary: &Path) -> Result<Load> {
         Some(load) => Ok(load),
         // Nodes that wait for a core miss their heartbeats, and the balancer then never comes to rest.
         None if options.scenario.is_some() && available_parallelism()?.get() < SCALED_NODES as usize => Ok(Load::Light),
-        None => Load::for_binary(binary),
+        None => Load::for_binary_and_runner(binary),
     }
 }
 
